@@ -29,27 +29,27 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// power is a set of things that a caller may do in a keyspace.
-type power int
+// permissions is a set of things that a caller may do in a keyspace.
+type permissions int
 
 const (
-	knock     power = 1 << iota // reach it
-	enter                       // be somebody there
-	change                      // not be read-only
-	readKeys                    // read the keys below "secret"
-	writeKeys                   // write them
-	inspect                     // read what only administrators may
-	govern                      // change what only they may
+	mayReach   permissions = 1 << iota // reach it
+	mayLogIn                           // have an identity there
+	change                             // not be read-only
+	readKeys                           // read the keys below "secret"
+	writeKeys                          // write them
+	inspect                            // read what only administrators may
+	administer                         // change what only they may
 
-	nothing    power = 0
-	limited          = knock | enter | change
-	readOnly         = knock | enter | readKeys | inspect
-	everything       = knock | enter | change | readKeys | writeKeys | inspect | govern
+	nothing    permissions = 0
+	limited                = mayReach | mayLogIn | change
+	readOnly               = mayReach | mayLogIn | readKeys | inspect
+	everything             = mayReach | mayLogIn | change | readKeys | writeKeys | inspect | administer
 )
 
-// attempts has a request for every method, and what it needs. Each aims at what plantSecret has made. <x> stands for x in base64.
+// attempts has a request for every method, and what it needs. Each targets what seedSecret has created. <x> stands for x in base64.
 var attempts = map[string]struct {
-	needs power
+	needs permissions
 	body  string
 }{
 	"KV/Range":       {readKeys, `{"key":"<app/>","range_end":"<z>"}`},
@@ -57,7 +57,7 @@ var attempts = map[string]struct {
 	"KV/Put":         {writeKeys, `{"key":"<secret/new>","prev_kv":true}`},
 	"KV/DeleteRange": {writeKeys, `{"key":"<secret/7>","prev_kv":true}`},
 	"KV/Txn":         {writeKeys, `{"success":[{"request_txn":{"success":[{"request_put":{"key":"<secret/7>","prev_kv":true}}]}}]}`},
-	"KV/Compact":     {govern, `{"revision":1}`},
+	"KV/Compact":     {administer, `{"revision":1}`},
 	"Watch/Watch":    {readKeys, `{"create_request":{"key":"<app/>","range_end":"<z>","start_revision":1}}`},
 
 	"Lease/LeaseGrant":      {limited, `{"ID":7,"TTL":600}`},
@@ -74,15 +74,15 @@ var attempts = map[string]struct {
 	"Election/Leader":   {readKeys, `{"name":"<seen>"}`},
 	"Election/Observe":  {readKeys, `{"name":"<seen>"}`},
 
-	"Maintenance/Status":     {enter, `{}`},
-	"Maintenance/Alarm":      {govern, `{"action":"DEACTIVATE","alarm":"NOSPACE"}`},
+	"Maintenance/Status":     {mayLogIn, `{}`},
+	"Maintenance/Alarm":      {administer, `{"action":"DEACTIVATE","alarm":"NOSPACE"}`},
 	"Maintenance/Hash":       {inspect, `{}`},
 	"Maintenance/HashKV":     {inspect, `{}`},
-	"Maintenance/Defragment": {govern, `{}`},
+	"Maintenance/Defragment": {administer, `{}`},
 	"Maintenance/MoveLeader": {inspect, `{}`}, // this one and others that are not served give advice
 	"Maintenance/Downgrade":  {inspect, `{}`},
 	"Maintenance/Snapshot":   {inspect, `{}`},
-	"Cluster/MemberList":     {enter, `{"linearizable":true}`},
+	"Cluster/MemberList":     {mayLogIn, `{"linearizable":true}`},
 	"Cluster/MemberAdd":      {inspect, `{}`},
 	"Cluster/MemberRemove":   {inspect, `{}`},
 	"Cluster/MemberUpdate":   {inspect, `{}`},
@@ -92,20 +92,20 @@ var attempts = map[string]struct {
 	"Health/Watch":           {nothing, `{}`},
 
 	"Auth/Authenticate":         {nothing, ``}, // not sent: the tests of logins try it
-	"Auth/AuthStatus":           {knock, `{}`},
-	"Auth/AuthEnable":           {govern, `{}`},
-	"Auth/AuthDisable":          {govern, `{}`},
-	"Auth/UserAdd":              {govern, `{"name":"new","options":{"no_password":true}}`},
-	"Auth/UserChangePassword":   {govern, `{"name":"victim"}`},
-	"Auth/UserDelete":           {govern, `{"name":"victim"}`},
-	"Auth/UserGrantRole":        {govern, `{"user":"victim","role":"root"}`},
-	"Auth/UserRevokeRole":       {govern, `{"name":"victim","role":"victim"}`},
+	"Auth/AuthStatus":           {mayReach, `{}`},
+	"Auth/AuthEnable":           {administer, `{}`},
+	"Auth/AuthDisable":          {administer, `{}`},
+	"Auth/UserAdd":              {administer, `{"name":"new","options":{"no_password":true}}`},
+	"Auth/UserChangePassword":   {administer, `{"name":"victim"}`},
+	"Auth/UserDelete":           {administer, `{"name":"victim"}`},
+	"Auth/UserGrantRole":        {administer, `{"user":"victim","role":"root"}`},
+	"Auth/UserRevokeRole":       {administer, `{"name":"victim","role":"victim"}`},
 	"Auth/UserGet":              {inspect, `{"name":"victim"}`},
 	"Auth/UserList":             {inspect, `{}`},
-	"Auth/RoleAdd":              {govern, `{"name":"new"}`},
-	"Auth/RoleDelete":           {govern, `{"role":"victim"}`},
-	"Auth/RoleGrantPermission":  {govern, `{"name":"victim","perm":{"key":"<secret/7>"}}`},
-	"Auth/RoleRevokePermission": {govern, `{"role":"victim","key":"<victim/>","range_end":"<victim0>"}`},
+	"Auth/RoleAdd":              {administer, `{"name":"new"}`},
+	"Auth/RoleDelete":           {administer, `{"role":"victim"}`},
+	"Auth/RoleGrantPermission":  {administer, `{"name":"victim","perm":{"key":"<secret/7>"}}`},
+	"Auth/RoleRevokePermission": {administer, `{"role":"victim","key":"<victim/>","range_end":"<victim0>"}`},
 	"Auth/RoleGet":              {inspect, `{"role":"victim"}`},
 	"Auth/RoleList":             {inspect, `{}`},
 }
@@ -115,26 +115,26 @@ var (
 	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace`)
 )
 
-// door is a way to a node: a port, and the TLS of its client, or nil.
-type door struct {
+// endpoint is a port of a node, with the TLS configuration of its client, or nil.
+type endpoint struct {
 	cluster *etcdtest.Cluster
 	addr    string
 	tls     *tls.Config
 }
 
 // anotherPort serves a node's keyspaces on one more port.
-func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) door {
-	s := sure(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
+func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) endpoint {
+	s := mustValue(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
 	t.Cleanup(func() {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = s.Close(ended)
 	})
-	return door{cluster: c, addr: s.Addr()}
+	return endpoint{cluster: c, addr: s.Addr()}
 }
 
 // dial connects under a host name, or by address if host is empty.
-func (d door) dial(t *testing.T, host string) *grpc.ClientConn {
+func (d endpoint) dial(t *testing.T, host string) *grpc.ClientConn {
 	security := insecure.NewCredentials()
 	if d.tls != nil {
 		security = credentials.NewTLS(d.tls)
@@ -143,22 +143,22 @@ func (d door) dial(t *testing.T, host string) *grpc.ClientConn {
 	if host != "" {
 		options = append(options, grpc.WithAuthority(host))
 	}
-	conn := sure(grpc.NewClient("passthrough:///"+d.addr, options...))
+	conn := mustValue(grpc.NewClient("passthrough:///"+d.addr, options...))
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
 
-// visitor is one kind of caller that aims at one keyspace by its host name.
-type visitor struct {
+// testCaller is one kind of caller that selects one keyspace by its host name.
+type testCaller struct {
 	name            string
-	door            door
+	endpoint        endpoint
 	keyspace, token string
-	may             power
+	may             permissions
 }
 
 // overGRPC returns a function that makes a call, and returns its first message or its error as text.
-func (v visitor) overGRPC(t *testing.T) func(etcd.Method, string) string {
-	conn := v.door.dial(t, v.keyspace+"."+etcdtest.Domain)
+func (v testCaller) overGRPC(t *testing.T) func(etcd.Method, string) string {
+	conn := v.endpoint.dial(t, v.keyspace+"."+etcdtest.Domain)
 	return func(m etcd.Method, body string) string {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -170,7 +170,7 @@ func (v visitor) overGRPC(t *testing.T) func(etcd.Method, string) string {
 			request = m.Request.ProtoReflect().New().Interface()
 		}
 		wantError(t, protojson.Unmarshal([]byte(body), request), nil)
-		stream := sure(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, m.Name))
+		stream := mustValue(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, m.Name))
 		_ = stream.SendMsg(request) // RecvMsg has the error
 		if err := stream.RecvMsg(response); err != nil {
 			return err.Error()
@@ -180,54 +180,54 @@ func (v visitor) overGRPC(t *testing.T) func(etcd.Method, string) string {
 }
 
 // overJSON is overGRPC for the gateway. It returns "" for a method that has no path there.
-func (v visitor) overJSON(t *testing.T) func(etcd.Method, string) string {
-	transport, scheme := &http.Transport{TLSClientConfig: v.door.tls.Clone(), ForceAttemptHTTP2: false}, "http"
+func (v testCaller) overJSON(t *testing.T) func(etcd.Method, string) string {
+	transport, scheme := &http.Transport{TLSClientConfig: v.endpoint.tls.Clone(), ForceAttemptHTTP2: false}, "http"
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return v.door.cluster.DialTCP(ctx, v.door.addr)
+		return v.endpoint.cluster.DialTCP(ctx, v.endpoint.addr)
 	}
 	t.Cleanup(transport.CloseIdleConnections)
-	if v.door.tls != nil {
+	if v.endpoint.tls != nil {
 		scheme = "https"
 	}
 	return func(m etcd.Method, body string) string {
-		r := sure(http.NewRequest(http.MethodPost, fmt.Sprintf("%s://%s.%s%s", scheme, v.keyspace, etcdtest.Domain, m.Path), strings.NewReader(body)))
+		r := mustValue(http.NewRequest(http.MethodPost, fmt.Sprintf("%s://%s.%s%s", scheme, v.keyspace, etcdtest.Domain, m.Path), strings.NewReader(body)))
 		r.Header.Set("Authorization", v.token)
-		response := sure(transport.RoundTrip(r))
+		response := mustValue(transport.RoundTrip(r))
 		defer response.Body.Close()
 		line, _ := bufio.NewReader(response.Body).ReadString('\n')
 		return line
 	}
 }
 
-// plantSecret gives a keyspace what the attempts aim at.
-func plantSecret(t *testing.T, owner *grpc.ClientConn) {
-	comesTo(t, nil, func() error {
+// seedSecret gives a keyspace what the attempts target.
+func seedSecret(t *testing.T, owner *grpc.ClientConn) {
+	eventuallyEquals(t, nil, func() error {
 		return errOf(pb.NewLeaseClient(owner).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 600}))
 	})
-	sure(pb.NewKVClient(owner).Put(t.Context(), &pb.PutRequest{Key: []byte("secret/7"), Value: []byte("SECRET"), Lease: 7}))
+	mustValue(pb.NewKVClient(owner).Put(t.Context(), &pb.PutRequest{Key: []byte("secret/7"), Value: []byte("SECRET"), Lease: 7}))
 	wantError(t, tryPut(t.Context(), owner, "seen/1", "SECRET"), nil)
 }
 
 // stateOf returns text that differs after any change of keys, leases, users or roles.
 func stateOf(t *testing.T, owner *grpc.ClientConn) string {
 	ctx := t.Context()
-	hash := sure(pb.NewMaintenanceClient(owner).Hash(ctx, &pb.HashRequest{}))
-	auth := sure(pb.NewAuthClient(owner).AuthStatus(ctx, &pb.AuthStatusRequest{}))
-	leases := sure(pb.NewLeaseClient(owner).LeaseLeases(ctx, &pb.LeaseLeasesRequest{}))
+	hash := mustValue(pb.NewMaintenanceClient(owner).Hash(ctx, &pb.HashRequest{}))
+	auth := mustValue(pb.NewAuthClient(owner).AuthStatus(ctx, &pb.AuthStatusRequest{}))
+	leases := mustValue(pb.NewLeaseClient(owner).LeaseLeases(ctx, &pb.LeaseLeasesRequest{}))
 	return fmt.Sprint(hash.Hash, hash.Header.Revision, auth.Enabled, auth.AuthRevision, len(leases.Leases))
 }
 
-// everyVisitor returns the rows of the tables in docs/reference/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open" is
-// marked as open, and "off" is neither. "on" and "off" trust the same authority.
-func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []visitor {
+// everyCaller returns the rows of the tables in docs/reference/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open"
+// is marked as open, and "off" is neither. "on" and "off" trust the same CA.
+func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []testCaller {
 	n := c.Node(node)
-	ours := func(rights pki.Rights) door { return door{c, n.Addr, c.ClientTLS(rights)} }
-	foreign := func(name string) door { return door{c, n.Addr, c.ForeignTLS(ca, name)} }
-	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), door{c, n.Addr, c.AnonymousTLS()}
+	ours := func(rights pki.Rights) endpoint { return endpoint{c, n.Addr, c.ClientTLS(rights)} }
+	foreign := func(name string) endpoint { return endpoint{c, n.Addr, c.ForeignTLS(ca, name)} }
+	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), endpoint{c, n.Addr, c.AnonymousTLS()}
 	reader := ours(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "on", ReadOnly: true})
 	loopback, unsafe := anotherPort(t, c, n, etcd.Config{Plain: true}), anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
 	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
-	all := []visitor{
+	all := []testCaller{
 		{"administrator", admin, "on", "", everything},
 		{"administrator as app", admin, "on", app, limited},
 		{"tenant", tenant, "on", "", everything},
@@ -235,29 +235,29 @@ func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *e
 		{"tenant with another's token", tenant, "other", other, nothing},
 		{"reader", reader, "on", "", readOnly},
 		{"reader as root", reader, "on", root, readOnly},
-		{"reader as app", reader, "on", app, knock | enter},
+		{"reader as app", reader, "on", app, mayReach | mayLogIn},
 		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly},
 		{"metrics as root", ours(pki.Rights{Scope: pki.ScopeMetrics}), "on", root, nothing},
 		{"certificate of root", foreign("root"), "on", "", everything},
 		{"certificate of app", foreign("app"), "on", "", limited},
 		{"certificate of root as app", foreign("root"), "on", app, limited},
-		{"certificate without a name", foreign(""), "on", "", knock},
+		{"certificate without a name", foreign(""), "on", "", mayReach},
 		{"certificate of app with Auth off", foreign("app"), "off", "", everything},
 		{"untrusted certificate of root", foreign("root"), "other", "", nothing},
 		{"untrusted certificate with a token", foreign("root"), "other", other, nothing},
-		{"loopback", loopback, "on", "", knock},
+		{"loopback", loopback, "on", "", mayReach},
 		{"loopback with Auth off", loopback, "off", "", everything},
 	}
-	for name, d := range map[string]door{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
+	for name, d := range map[string]endpoint{"loopback": loopback, "TLS": anonymous, "plain text": unsafe} {
 		all = append(all,
-			visitor{name + " as root", d, "on", root, everything},
-			visitor{name + " as app", d, "on", app, limited}, visitor{name + " with another's token", d, "on", other, nothing},
-			visitor{name + " with a token that lacks its proof", d, "on", root[:strings.LastIndex(root, ".")+1], nothing},
-			visitor{name + " at an open keyspace", d, "open", "", everything})
+			testCaller{name + " as root", d, "on", root, everything},
+			testCaller{name + " as app", d, "on", app, limited}, testCaller{name + " with another's token", d, "on", other, nothing},
+			testCaller{name + " with a token that lacks its proof", d, "on", root[:strings.LastIndex(root, ".")+1], nothing},
+			testCaller{name + " at an open keyspace", d, "open", "", everything})
 		if d != loopback {
-			all = append(all, visitor{name, d, "on", "", nothing},
-				visitor{name + " at a closed keyspace", d, "off", "", nothing}, visitor{name + " at no keyspace", d, "none", "", nothing},
-				visitor{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
+			all = append(all, testCaller{name, d, "on", "", nothing},
+				testCaller{name + " at a closed keyspace", d, "off", "", nothing}, testCaller{name + " at no keyspace", d, "none", "", nothing},
+				testCaller{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
 		}
 	}
 	return all
@@ -272,7 +272,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		for _, name := range []string{"default", "on", "other", "open", "off"} {
 			c.Create(name)
 			owners[name] = c.Dial(1, name)
-			plantSecret(t, owners[name])
+			seedSecret(t, owners[name])
 		}
 		c.Trust("on", ca)
 		c.Trust("off", ca)
@@ -281,7 +281,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		enableAuth(t, c, "other")
 		for _, login := range []string{"root@on", "app@on", "root@other", "anybody@off"} {
 			user, keyspace, _ := strings.Cut(login, "@")
-			tokens[login] = sure(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
+			tokens[login] = mustValue(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
 		}
 		states := func() (all string) {
 			for _, name := range []string{"default", "on", "other", "open", "off"} {
@@ -291,10 +291,10 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		}
 		// gRPC goes through the node that has no replica of "on", and JSON through the one that has.
 		var tries []func(allowed bool)
-		for _, v := range everyVisitor(t, c, 3-c.Leader("on"), ca, tokens) {
+		for _, v := range everyCaller(t, c, 3-c.Leader("on"), ca, tokens) {
 			tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))
 		}
-		for _, v := range everyVisitor(t, c, c.Leader("on"), ca, tokens) {
+		for _, v := range everyCaller(t, c, c.Leader("on"), ca, tokens) {
 			tries = append(tries, v.tryAll(t, "JSON", v.overJSON(t)))
 		}
 		before := states()
@@ -315,7 +315,7 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 }
 
 // tryAll returns a function that makes either all calls that v may make, or all others.
-func (v visitor) tryAll(t *testing.T, transport string, call func(etcd.Method, string) string) func(allowed bool) {
+func (v testCaller) tryAll(t *testing.T, transport string, call func(etcd.Method, string) string) func(allowed bool) {
 	return func(allowed bool) {
 		for _, m := range etcd.Methods() {
 			name := path.Ext(path.Dir(m.Name))[1:] + "/" + path.Base(m.Name)

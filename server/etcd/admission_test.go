@@ -21,19 +21,19 @@ type fromMachine struct {
 
 func (c fromMachine) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, c.last)} }
 
-func TestFloodOfStrangersPushesOutItsOwn(t *testing.T) {
-	for name, memory := range map[string]int64{"the room is full": 1 << 30, "memory is short": 16 * connMemory} {
+func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
+	for name, memory := range map[string]int64{"the pool is full": 1 << 30, "memory is short": 16 * connMemory} {
 		cfg, all := Config{Passwords: true}, budget.New(memory)
 		if err := cfg.complete(); err != nil {
 			t.Fatal(err)
 		}
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
-		accounts := map[flotilla.GroupID]*budget.Account{0: all.Account(), strangersGroup: all.Account()}
-		l.maxStrangers, l.memory = 32, func(id flotilla.GroupID) *budget.Account { return accounts[id] }
+		accounts := map[flotilla.GroupID]*budget.Account{0: all.Account(), anonymousGroup: all.Account()}
+		l.maxAnonymous, l.memory = 32, func(id flotilla.GroupID) *budget.Account { return accounts[id] }
 		connect := func(machine byte, kind credentialKind) *conn {
 			near, _ := net.Pipe()
 			c := &conn{raw: fromMachine{near, machine}, credential: credential{kind: kind}}
-			c.life, c.cut = context.WithCancel(t.Context())
+			c.ctx, c.cut = context.WithCancel(t.Context())
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			if err := l.admit(c); err != nil {
@@ -46,27 +46,27 @@ func TestFloodOfStrangersPushesOutItsOwn(t *testing.T) {
 			connect(2, noCertificate)
 		}
 		connect(3, ownCertificate)
-		if n := len(l.connections()); login.life.Err() != nil || n > l.maxStrangers+1 {
-			t.Errorf("%s: %d connections, and the one of another machine: %v", name, n, login.life.Err())
+		if n := len(l.connections()); login.ctx.Err() != nil || n > l.maxAnonymous+1 {
+			t.Errorf("%s: %d connections, and the one of another machine: %v", name, n, login.ctx.Err())
 		}
 	}
 }
 
-func TestACrowdOfStrangersLeavesItselfTimeToLogIn(t *testing.T) {
+func TestManyAnonymousClientsHaveTimeToLogIn(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const room = 10
-		crowd, other := netip.MustParsePrefix("127.0.0.1/32"), netip.MustParsePrefix("127.0.0.2/32")
-		l := &listener{maxStrangers: room}
-		if delay := l.strangerDelay(crowd); delay != 0 {
-			t.Errorf("a connection waits %v for an empty room", delay)
+		const poolSize = 10
+		clients, other := netip.MustParsePrefix("127.0.0.1/32"), netip.MustParsePrefix("127.0.0.2/32")
+		l := &listener{maxAnonymous: poolSize}
+		if delay := l.evictionDelay(clients); delay != 0 {
+			t.Errorf("a connection waits %v for an empty pool", delay)
 		}
-		l.strangers = slices.Repeat([]stranger{{from: crowd}}, room)
-		for i := range time.Duration(2 * room) {
-			if got, want := l.strangerDelay(crowd), min((i+1)*strangerTurn/room, strangerTurn); got != want {
+		l.anonymous = slices.Repeat([]anonymousConn{{from: clients}}, poolSize)
+		for i := range time.Duration(2 * poolSize) {
+			if got, want := l.evictionDelay(clients), min((i+1)*anonymousTurnover/poolSize, anonymousTurnover); got != want {
 				t.Errorf("connection %d waits %v, want %v", int(i), got, want)
 			}
 		}
-		if delay := l.strangerDelay(other); delay != 0 {
+		if delay := l.evictionDelay(other); delay != 0 {
 			t.Errorf("another machine waits %v", delay)
 		}
 	})

@@ -16,22 +16,22 @@ func TestAllocationsPerRequest(t *testing.T) {
 	ctx, c := t.Context(), newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{Complete: true}), 1)
 	c.grant(1, 60)
 	put, get := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 256)}, &pb.RangeRequest{Key: []byte("k")}
-	stream, renewal := sure(c.LeaseKeepAlive(ctx)), &pb.LeaseKeepAliveRequest{ID: 1}
+	stream, renewal := mustValue(c.LeaseKeepAlive(ctx)), &pb.LeaseKeepAliveRequest{ID: 1}
 	for _, request := range []struct {
 		name string
 		most float64
 		make func()
 	}{
-		{"put", 180, func() { sure(c.Put(ctx, put)) }},
-		{"range", 181, func() { sure(c.Range(ctx, get)) }},
-		{"keep-alive", 78, func() { sure(0, stream.Send(renewal)); sure(stream.Recv()) }},
+		{"put", 180, func() { mustValue(c.Put(ctx, put)) }},
+		{"range", 181, func() { mustValue(c.Range(ctx, get)) }},
+		{"keep-alive", 78, func() { mustValue(0, stream.Send(renewal)); mustValue(stream.Recv()) }},
 	} {
-		least := testing.AllocsPerRun(200, request.make)
-		for try := 0; try < 50 && least > request.most; try++ { // on a starved machine, the node's own work adds to a round
-			least = min(least, testing.AllocsPerRun(20, request.make))
+		minimum := testing.AllocsPerRun(200, request.make)
+		for try := 0; try < 50 && minimum > request.most; try++ { // on a starved machine, the node's own work adds to a round
+			minimum = min(minimum, testing.AllocsPerRun(20, request.make))
 		}
-		if t.Logf("%s: %.0f", request.name, least); least > request.most {
-			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, least, request.most)
+		if t.Logf("%s: %.0f", request.name, minimum); minimum > request.most {
+			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, minimum, request.most)
 		}
 	}
 }

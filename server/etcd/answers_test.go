@@ -39,7 +39,7 @@ func TestAReaderMayNestTransactionsThatOnlyRead(t *testing.T) {
 		reader := pb.NewKVClient(c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}))))
 		inner := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}}}
 		outer := &pb.TxnRequest{Success: nested(inner)}
-		wantError(t, equal(sure(reader.Txn(ctx, outer)).Responses[0].GetResponseTxn().Responses[0].GetResponseRange().Count, 1), nil)
+		wantError(t, equal(mustValue(reader.Txn(ctx, outer)).Responses[0].GetResponseTxn().Responses[0].GetResponseRange().Count, 1), nil)
 		inner.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}}
 		wantError(t, errOf(reader.Txn(ctx, outer)), rpctypes.ErrGRPCPermissionDenied)
 	})
@@ -50,13 +50,13 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 		ctx, c := t.Context(), simulateWithPasswords(t)
 		enableAuth(t, c, "default")
 		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
-		aged := sure(logIn(ctx, conn, "root", passwordOf("root")))
+		aged := mustValue(logIn(ctx, conn, "root", passwordOf("root")))
 		time.Sleep(8 * time.Minute)
 		for token, want := range map[string]error{aged: rpctypes.ErrGRPCInvalidAuthToken, "ofEtcd.3": rpctypes.ErrGRPCInvalidAuthToken, "": rpctypes.ErrGRPCUserEmpty} {
-			stream := sure(pb.NewWatchClient(conn).Watch(withToken(ctx, token)))
+			stream := mustValue(pb.NewWatchClient(conn).Watch(withToken(ctx, token)))
 			for range 2 {
 				wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}), nil)
-				if r := sure(stream.Recv()); !r.Created || !r.Canceled || r.WatchId != -1 || r.CancelReason != want.Error() || r.Header.Revision != 0 {
+				if r := mustValue(stream.Recv()); !r.Created || !r.Canceled || r.WatchId != -1 || r.CancelReason != want.Error() || r.Header.Revision != 0 {
 					t.Fatalf("with the token %.12q: %v", token, r)
 				}
 			}
@@ -71,13 +71,13 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 }
 
 // jetcd opens a stream for each watch, and all of them come back at once with the same ended token.
-func TestRefusedWatchesLeaveRoomForTheLogin(t *testing.T) {
+func TestRefusedWatchesLeaveCapacityForTheLogin(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), simulateWithPasswords(t)
 		enableAuth(t, c, "default")
 		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
 		for range 70 {
-			stream := sure(pb.NewWatchClient(conn).Watch(withToken(ctx, "ofEtcd.3")))
+			stream := mustValue(pb.NewWatchClient(conn).Watch(withToken(ctx, "ofEtcd.3")))
 			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}) // Recv has the error
 			if _, err := stream.Recv(); err != nil {
 				wantCode(t, err, codes.Unavailable, "log in")
@@ -97,9 +97,9 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		conn, web, connections := c.Dial(1, "default", etcdtest.WithTLS(both)), c.HTTPClient(both), 0
 		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{TLSHandshakeStart: func() { connections++ }})
 		ask := func(method, path, contentType, body string) *bufio.Reader {
-			request := sure(http.NewRequestWithContext(traced, method, c.URL(1)+path, strings.NewReader(body)))
+			request := mustValue(http.NewRequestWithContext(traced, method, c.URL(1)+path, strings.NewReader(body)))
 			request.Header.Set("Content-Type", contentType)
-			r := sure(web.Do(request))
+			r := mustValue(web.Do(request))
 			t.Cleanup(func() { _ = r.Body.Close() })
 			wantError(t, equal(r.Proto+" "+r.Status, "HTTP/2.0 200 OK"), nil)
 			return bufio.NewReader(r.Body)
@@ -111,15 +111,15 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		wantCode(t, conn.Invoke(ctx, "/no/such", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented, "unknown method")
 
 		watch, events := watchFrom(ctx, conn, 0), ask("POST", "/v3/watch", "", `{"create_request":{"key":"aw=="}}`)
-		sure(events.ReadString('\n'))
+		mustValue(events.ReadString('\n'))
 		time.Sleep(2 * time.Minute) // longer than the timeouts for reading and writing
-		sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("value")}, grpc.UseCompressor("gzip")))
-		wantError(t, equal(len(sure(watch.Recv()).Events), 1), nil)
+		mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("value")}, grpc.UseCompressor("gzip")))
+		wantError(t, equal(len(mustValue(watch.Recv()).Events), 1), nil)
 		for want, got := range map[string][]byte{
-			`"events"`: sure(events.ReadBytes('\n')),
-			`"true"`:   sure(io.ReadAll(ask("GET", "/health", "", ""))),
-			`"kvs"`:    sure(io.ReadAll(ask("POST", "/v3/kv/range", "", `{"key":"aw=="}`))),
-			"value":    sure(io.ReadAll(ask("POST", pb.KV_Range_FullMethodName, "application/grpc", "\x00\x00\x00\x00\x03\x0a\x01k"))),
+			`"events"`: mustValue(events.ReadBytes('\n')),
+			`"true"`:   mustValue(io.ReadAll(ask("GET", "/health", "", ""))),
+			`"kvs"`:    mustValue(io.ReadAll(ask("POST", "/v3/kv/range", "", `{"key":"aw=="}`))),
+			"value":    mustValue(io.ReadAll(ask("POST", pb.KV_Range_FullMethodName, "application/grpc", "\x00\x00\x00\x00\x03\x0a\x01k"))),
 		} {
 			if !bytes.Contains(got, []byte(want)) {
 				t.Errorf("%q lacks %s", got, want)
@@ -128,7 +128,7 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		wantError(t, equal(connections, 1), nil)
 
 		enableAuth(t, c, "default", "app")
-		asApp := withToken(ctx, sure(logIn(ctx, conn, "app", passwordOf("app"))))
+		asApp := withToken(ctx, mustValue(logIn(ctx, conn, "app", passwordOf("app"))))
 		wantError(t, tryPut(asApp, conn, "k", "v"), rpctypes.ErrGRPCPermissionDenied)
 		wantError(t, c.Node(1).Server.Close(ctx), nil)
 		wantError(t, errOf(watch.Recv()), rpctypes.ErrGRPCStopped)

@@ -43,7 +43,7 @@ func (c *conn) caller() audit.Caller {
 	return audit.CallerOf(port, c.raw.RemoteAddr().String(), c.leaf, c.credential.kind == ownCertificate)
 }
 
-// auditRefusal logs that a connection is turned away or cut.
+// auditRefusal logs that a connection is rejected or cut.
 func (c *conn) auditRefusal(why error) {
 	if log := c.listener.cfg.Audit; log != nil {
 		log.Write(audit.Event{Kind: audit.Refusal, Action: "connect", Keyspace: c.rights.Keyspace, Caller: c.caller(), Outcome: audit.Refused, Error: why.Error()})

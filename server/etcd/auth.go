@@ -19,7 +19,7 @@ import (
 
 // authAPI is etcd's Auth service.
 var authAPI = []method{
-	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate, ofNode: true, secret: true},
+	{name: pb.Auth_Authenticate_FullMethodName, paths: []string{"/v3/auth/authenticate"}, unary: (*call).authenticate, nodeLevel: true, secret: true},
 	{name: pb.Auth_AuthStatus_FullMethodName, paths: []string{"/v3/auth/status"}, unary: (*call).authStatus},
 	authCommand("AuthEnable", "enable", mvccwire.AuthEnable, nil),
 	authCommand("AuthDisable", "disable", mvccwire.AuthDisable, nil),

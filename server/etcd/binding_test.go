@@ -47,8 +47,8 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 // wantLanding checks where a new client lands. An empty host is the node's address, and an empty keyspace is a refusal.
 func (c namedKeyspaces) wantLanding(conf *tls.Config, host, login, keyspace string) {
 	c.t.Helper()
-	var got reach
-	l := grpcLine(c.t, door{c.Cluster, c.Node(1).Addr, conf}, host)
+	var got access
+	l := grpcConn(c.t, endpoint{c.Cluster, c.Node(1).Addr, conf}, host)
 	err := l.logIn(login)
 	if err == nil {
 		got, err = l.explore()
@@ -61,7 +61,7 @@ func (c namedKeyspaces) wantLanding(conf *tls.Config, host, login, keyspace stri
 func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c, ca := t.Context(), startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
-		spellOut(t, c.Cluster, 1, "staging.test")
+		addHostNames(t, c.Cluster, 1, "staging.test")
 		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
 		c.Trust("prod", ca)
 		c.Trust("staging", ca)
@@ -79,9 +79,9 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 			c.wantLanding(all, "staging.test", "", "")
 			c.wantLanding(foreign, "service.etcd.test", "", "prod")
 		}
-		r := sure(httpRequest(c.Cluster, "GET /metrics", ""))
+		r := mustValue(httpRequest(c.Cluster, "GET /metrics", ""))
 		r.SetBasicAuth("app@staging", "any")
-		response := sure(c.HTTPClient(foreign.Clone()).Do(r))
+		response := mustValue(c.HTTPClient(foreign.Clone()).Do(r))
 		wantError(t, response.Body.Close(), nil)
 		wantError(t, equal(response.StatusCode, http.StatusForbidden), nil)
 
@@ -94,7 +94,7 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 		c.Create("staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
 		c.wantLanding(all, "staging.test", "", "")
-		wantError(t, equal(len(sure(c.admin.Revocations(ctx))), 0), nil)
+		wantError(t, equal(len(mustValue(c.admin.Revocations(ctx))), 0), nil)
 	})
 }
 
@@ -118,7 +118,7 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 		c.wantLanding(ambiguous, "", "", "")
 
 		// A client that syncs its endpoints must not be given the address, which leads to a.
-		members := sure(pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test")).MemberList(t.Context(), &pb.MemberListRequest{})).Members
+		members := mustValue(pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test")).MemberList(t.Context(), &pb.MemberListRequest{})).Members
 		c.wantLanding(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
 
 		c.Distrust("default")
@@ -177,11 +177,11 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 		link.severed.Store(true)
 		time.Sleep(5 * time.Second) // for elections
 		admin := c.Node(1).Host.Admin()
-		sure(admin.CreateKeyspace(ctx, "staging"))
+		mustValue(admin.CreateKeyspace(ctx, "staging"))
 		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
 		link.severed.Store(false)
 		client := c.Dial(3, "staging", etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
-		comesTo(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
 		wantValue(t, c.Dial(1, "default"), "k", "")
 	})
 }
@@ -234,7 +234,7 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 		g, _ := view.FindGroup(id)
 		survivors := g.Members.Voters[:2]
 		write := func(host string) error {
-			spellOut(t, c, survivors[0], "balancer.test", "new.test")
+			addHostNames(t, c, survivors[0], "balancer.test", "new.test")
 			conf := c.ForeignTLS(ca, "app")
 			conf.ServerName = host
 			return tryPut(t.Context(), c.Dial(survivors[0], "default", etcdtest.WithTLS(conf), grpc.WithAuthority(host)), "k", "v")

@@ -27,19 +27,19 @@ import (
 // nameKey holds the name of its keyspace, and the user app may read it.
 const nameKey = "app/name"
 
-// reach is where a client lands, and what it may do there. The zero value is a refusal.
-type reach struct {
+// access is where a client lands, and what it may do there. The zero value is a refusal.
+type access struct {
 	keyspace         string
 	writes, readsAll bool
 }
 
 // within reports whether r has nothing that limit lacks.
-func (r reach) within(limit reach) bool {
-	return r == reach{} || r.keyspace == limit.keyspace && (!r.writes || limit.writes) && (!r.readsAll || limit.readsAll)
+func (r access) within(limit access) bool {
+	return r == access{} || r.keyspace == limit.keyspace && (!r.writes || limit.writes) && (!r.readsAll || limit.readsAll)
 }
 
-// line is a client's connection over one protocol, with the token of its last login.
-type line struct {
+// clientConn is a client's connection over one protocol, with the token of its last login.
+type clientConn struct {
 	call  func(m etcd.Method, token string, request, response proto.Message) error
 	close func()
 	token string
@@ -52,19 +52,19 @@ var (
 
 	protocols = [...]struct {
 		name    string
-		connect func(t *testing.T, d door, host string) *line
-	}{{"gRPC", grpcLine}, {"JSON", jsonLine}, {"WebSocket", webSocketLine}}
+		connect func(t *testing.T, d endpoint, host string) *clientConn
+	}{{"gRPC", grpcConn}, {"JSON", jsonConn}, {"WebSocket", webSocketConn}}
 )
 
-func grpcLine(t *testing.T, d door, host string) *line {
+func grpcConn(t *testing.T, d endpoint, host string) *clientConn {
 	conn := d.dial(t, host)
-	return &line{close: func() { _ = conn.Close() }, call: func(m etcd.Method, token string, request, response proto.Message) error {
+	return &clientConn{close: func() { _ = conn.Close() }, call: func(m etcd.Method, token string, request, response proto.Message) error {
 		return conn.Invoke(withToken(t.Context(), token), m.Name, request, response)
 	}}
 }
 
-// dialHTTP1 returns a dialer that does the TLS itself, if the door has any.
-func (d door) dialHTTP1(host string) func(context.Context, string, string) (net.Conn, error) {
+// dialHTTP1 returns a dialer that does the TLS itself, if the endpoint has any.
+func (d endpoint) dialHTTP1(host string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := d.cluster.DialTCP(ctx, d.addr)
 		if err != nil || d.tls == nil {
@@ -85,11 +85,11 @@ func readJSON(text []byte, err error, response proto.Message) error {
 	return err
 }
 
-func jsonLine(t *testing.T, d door, host string) *line {
+func jsonConn(t *testing.T, d endpoint, host string) *clientConn {
 	transport := &http.Transport{DialContext: d.dialHTTP1(host)}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &line{close: transport.CloseIdleConnections, call: func(m etcd.Method, token string, request, response proto.Message) error {
-		r := sure(http.NewRequest(http.MethodPost, "http://"+cmp.Or(host, d.addr)+m.Path, bytes.NewReader(sure(protojson.Marshal(request)))))
+	return &clientConn{close: transport.CloseIdleConnections, call: func(m etcd.Method, token string, request, response proto.Message) error {
+		r := mustValue(http.NewRequest(http.MethodPost, "http://"+cmp.Or(host, d.addr)+m.Path, bytes.NewReader(mustValue(protojson.Marshal(request)))))
 		r.Header.Set("Authorization", token)
 		answer, err := transport.RoundTrip(r)
 		if err != nil {
@@ -101,23 +101,23 @@ func jsonLine(t *testing.T, d door, host string) *line {
 	}}
 }
 
-// webSocketLine makes a new connection for each call.
-func webSocketLine(_ *testing.T, d door, host string) *line {
+// webSocketConn makes a new connection for each call.
+func webSocketConn(_ *testing.T, d endpoint, host string) *clientConn {
 	dialer := websocket.Dialer{NetDialContext: d.dialHTTP1(host)}
-	return &line{close: func() {}, call: func(m etcd.Method, token string, request, response proto.Message) error {
+	return &clientConn{close: func() {}, call: func(m etcd.Method, token string, request, response proto.Message) error {
 		conn, _, err := dialer.Dial("ws://"+cmp.Or(host, d.addr)+m.Path, http.Header{"Authorization": {token}})
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		_ = conn.WriteJSON(json.RawMessage(sure(protojson.Marshal(request)))) // ReadMessage has the error
+		_ = conn.WriteJSON(json.RawMessage(mustValue(protojson.Marshal(request)))) // ReadMessage has the error
 		_, text, err := conn.ReadMessage()
 		return readJSON(text, err, response)
 	}}
 }
 
-// logIn gets a token for a name that stands for the user app. Like etcd's clients, it goes on without one if Auth is off.
-func (l *line) logIn(name string) error {
+// logIn gets a token for a name that stands for the user app. Like etcd's clients, it continues without one if Auth is off.
+func (l *clientConn) logIn(name string) error {
 	if name == "" {
 		return nil
 	}
@@ -129,8 +129,8 @@ func (l *line) logIn(name string) error {
 	return err
 }
 
-// explore finds out where the line leads, and returns the refusals that it has met.
-func (l *line) explore() (r reach, _ error) {
+// explore finds out where the connection leads, and returns the refusals that it has met.
+func (l *clientConn) explore() (r access, _ error) {
 	var name pb.RangeResponse
 	read := l.call(rangeMethod, l.token, &pb.RangeRequest{Key: []byte(nameKey)}, &name)
 	if read != nil {
@@ -138,5 +138,5 @@ func (l *line) explore() (r reach, _ error) {
 	}
 	write := l.call(putMethod, l.token, &pb.PutRequest{Key: []byte("app/k")}, &pb.PutResponse{})
 	readAll := l.call(rangeMethod, l.token, &pb.RangeRequest{Key: []byte("secret")}, &pb.RangeResponse{})
-	return reach{string(name.Kvs[0].Value), write == nil, readAll == nil}, errors.Join(write, readAll)
+	return access{string(name.Kvs[0].Value), write == nil, readAll == nil}, errors.Join(write, readAll)
 }

@@ -65,19 +65,19 @@ type modelClient struct {
 	revoked, nameRevoked bool
 
 	tls   *tls.Config
-	lines [len(protocols)]*line
+	lines [len(protocols)]*clientConn
 }
 
-// due is the model's rule: the first table of docs/reference/access.md.
-func (c *modelClient) due(k modelKeyspace) reach {
+// expected is the model's rule: the first table of docs/reference/access.md.
+func (c *modelClient) expected(k modelKeyspace) access {
 	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
-	stranger := c.credential == ofNobody || c.credential == ofPlainText
+	anonymous := c.credential == ofNobody || c.credential == ofPlainText
 	switch {
 	case !k.exists, k.suspended, c.revoked, c.nameRevoked, c.credential == ofTrustedCA && !k.trusts[c.ca],
-		!k.auth && stranger && !k.open, k.auth && c.login == "" && (stranger || c.credential == ofLoopback || c.credential == ofProxy):
-		return reach{}
+		!k.auth && anonymous && !k.open, k.auth && c.login == "" && (anonymous || c.credential == ofLoopback || c.credential == ofProxy):
+		return access{}
 	}
-	return reach{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !k.auth || ours && c.login == ""}
+	return access{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !k.auth || ours && c.login == ""}
 }
 
 // tenancy is a cluster of two nodes and its model. Each keyspace has a replica at only one of them.
@@ -87,7 +87,7 @@ type tenancy struct {
 	cluster *etcdtest.Cluster
 	cas     [2]*etcdtest.Authority
 	// plain are the ports without TLS. They are at node 1, and only node 2 restarts.
-	plain        map[credentialOf]door
+	plain        map[credentialOf]endpoint
 	plainServers map[credentialOf]*etcd.Server
 
 	keyspaces map[string]*modelKeyspace
@@ -104,7 +104,7 @@ func (u unfinalized) Context() context.Context {
 }
 
 func newTenancy(t *testing.T, seed uint64) *tenancy {
-	w := &tenancy{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[credentialOf]door{}}
+	w := &tenancy{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[credentialOf]endpoint{}}
 	w.cluster = etcdtest.Simulate([]testing.TB{t, unfinalized{t}}[seed%2], etcdtest.Options{
 		Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
 	})
@@ -112,15 +112,15 @@ func newTenancy(t *testing.T, seed uint64) *tenancy {
 	w.prepare(2)
 	w.plainServers = map[credentialOf]*etcd.Server{}
 	for credential, cfg := range map[credentialOf]etcd.Config{ofLoopback: {Plain: true}, ofPlainText: {UnsafePlain: true}} {
-		s := sure(etcd.Serve(w.cluster.Listen(), w.cluster.Node(1).Keyspaces, cfg))
+		s := mustValue(etcd.Serve(w.cluster.Listen(), w.cluster.Node(1).Keyspaces, cfg))
 		s.SkipDecoyHashes()
 		t.Cleanup(func() { _ = s.Close(t.Context()) })
-		w.plain[credential] = door{cluster: w.cluster, addr: s.Addr()}
+		w.plain[credential] = endpoint{cluster: w.cluster, addr: s.Addr()}
 		w.plainServers[credential] = s
 	}
 	for _, name := range tenantNames {
 		w.cluster.Create(name)
-		w.made(name, modelKeyspace{})
+		w.noteCreated(name, modelKeyspace{})
 	}
 	for ca := range w.cas { // the faults of interest need a shared CA, so both begin that way
 		w.cas[ca] = etcdtest.NewAuthority(t, "etcd-ca")
@@ -133,15 +133,15 @@ func newTenancy(t *testing.T, seed uint64) *tenancy {
 	return w
 }
 
-// spellOut gives a node a certificate that lists further hosts.
-func spellOut(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
+// addHostNames gives a node a certificate that lists further hosts.
+func addHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
 	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
-	bundle := sure(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
-	wantError(t, c.Node(id).Host.TLS().Swap(sure(bundle.Credentials())), nil)
+	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
+	wantError(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())), nil)
 }
 
 func (w *tenancy) prepare(id flotilla.NodeID) {
-	spellOut(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
+	addHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
 	w.cluster.Node(id).Server.SkipDecoyHashes()
 }
 
@@ -158,18 +158,18 @@ func (w *tenancy) must(err error) {
 // settle waits until both nodes know of every change.
 func (w *tenancy) settle() {
 	for id := range flotilla.NodeID(2) {
-		comesTo(w.t, nil, func() error { return errOf(w.cluster.Node(id + 1).Host.Admin().Revocations(w.t.Context())) })
+		eventuallyEquals(w.t, nil, func() error { return errOf(w.cluster.Node(id + 1).Host.Admin().Revocations(w.t.Context())) })
 	}
 	time.Sleep(10 * time.Millisecond)
 }
 
-// made notes a new keyspace, and marks it with its name and its quota.
-func (w *tenancy) made(name string, k modelKeyspace) {
+// noteCreated notes a new keyspace, and marks it with its name and its quota.
+func (w *tenancy) noteCreated(name string, k modelKeyspace) {
 	k.exists, w.keyspaces[name] = true, &k
 	w.settle()
 	owner := w.cluster.Dial(1, name)
 	defer owner.Close()
-	comesTo(w.t, nil, func() error { return tryPut(w.t.Context(), owner, nameKey, name) })
+	eventuallyEquals(w.t, nil, func() error { return tryPut(w.t.Context(), owner, nameKey, name) })
 	w.must(w.cluster.Node(1).Host.Admin().SetKeyspaceQuota(w.t.Context(), name, quotaOf(name)))
 }
 
@@ -274,7 +274,7 @@ func (w *tenancy) do(step, name string) {
 	switch step {
 	case "create":
 		w.must(errOf(admin.CreateKeyspace(ctx, name)))
-		w.made(name, modelKeyspace{})
+		w.noteCreated(name, modelKeyspace{})
 	case "delete", "delete --revoke":
 		w.must(admin.DeleteKeyspace(ctx, name))
 		if *k = (modelKeyspace{}); step != "delete" {
@@ -289,7 +289,7 @@ func (w *tenancy) do(step, name string) {
 			w.must(errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)))
 		}
 		k.hasUsers, k.auth = w.keyspaces[from].hasUsers, w.keyspaces[from].auth
-		w.made(name, *k)
+		w.noteCreated(name, *k)
 	case "trust", "move":
 		w.trust(name, ca, step == "move")
 	case "distrust":
@@ -304,7 +304,7 @@ func (w *tenancy) do(step, name string) {
 	case "revoke one":
 		c := oneOf(w, slices.DeleteFunc(slices.Clone(w.clients), func(c *modelClient) bool { return c.tls == nil || c.credential == ofNobody })...)
 		c.revoked = true
-		w.must(admin.RevokeCertificate(ctx, sure(x509.ParseCertificate(c.tls.Certificates[0].Certificate[0]))))
+		w.must(admin.RevokeCertificate(ctx, mustValue(x509.ParseCertificate(c.tls.Certificates[0].Certificate[0]))))
 	case "revoke all", "unrevoke":
 		w.revokeName(name, step == "revoke all")
 	case "auth on", "auth off":
@@ -379,15 +379,15 @@ func (w *tenancy) switchAuth(name string) {
 func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
 	w.settle()
 	for _, c := range w.clients {
-		want := c.due(*w.keyspaces[c.keyspace])
+		want := c.expected(*w.keyspaces[c.keyspace])
 		for i, protocol := range protocols {
-			fail := func(connection string, got reach, err error) {
+			fail := func(connection string, got access, err error) {
 				w.must(fmt.Errorf("a client of %s with %s, host %q and login %q, on %s connection of %s: got %+v, want %+v (%v)",
 					c.keyspace, c.credential, c.host, c.login, connection, protocol.name, got, want, err))
 			}
 			if old := c.lines[i]; old != nil {
 				got, err := old.explore()
-				if got == want && (c.login == "" || want != reach{}) { // a client with a password logs in again when it is refused
+				if got == want && (c.login == "" || want != access{}) { // a client with a password logs in again when it is refused
 					continue
 				} else if got != want && (!got.within(want) || !mayInterrupt(c)) {
 					fail("its old", got, err)
@@ -396,9 +396,9 @@ func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
 			}
 			d, isPlain := w.plain[c.credential]
 			if !isPlain { // the same seed takes the same steps, however often a client connects
-				d = door{w.cluster, w.cluster.Node(flotilla.NodeID(1 + (i+len(w.history))%2)).Addr, c.tls}
+				d = endpoint{w.cluster, w.cluster.Node(flotilla.NodeID(1 + (i+len(w.history))%2)).Addr, c.tls}
 			}
-			var got reach
+			var got access
 			l := protocol.connect(w.t, d, c.host)
 			err := l.logIn(c.login)
 			if c.lines[i] = nil; err == nil {

@@ -28,9 +28,9 @@ func (w *tenancy) nodeInTurn() *etcdtest.Node {
 func (w *tenancy) checkMetrics(c *modelClient) {
 	d, isPlain := w.plain[c.credential]
 	if !isPlain {
-		d = door{w.cluster, w.nodeInTurn().Addr, c.tls}
+		d = endpoint{w.cluster, w.nodeInTurn().Addr, c.tls}
 	}
-	r := sure(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.addr)+"/metrics", nil))
+	r := mustValue(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.addr)+"/metrics", nil))
 	if c.login != "" {
 		r.SetBasicAuth(c.login, passwordOf("app"))
 	}
@@ -39,13 +39,13 @@ func (w *tenancy) checkMetrics(c *modelClient) {
 	answer, err := transport.RoundTrip(r)
 	if err == nil {
 		defer answer.Body.Close()
-		text = string(sure(io.ReadAll(answer.Body)))
+		text = string(mustValue(io.ReadAll(answer.Body)))
 	}
 	k := *w.keyspaces[c.keyspace]
 	k.auth = k.auth && (c.credential == ofNobody || c.credential == ofPlainText) // as in etcd, the others need no login here
 	for _, name := range tenantNames {
 		shown := strings.Contains(text, fmt.Sprintln("etcd_server_quota_backend_bytes", float64(quotaOf(name))))
-		if shown != (name == c.due(k).keyspace) {
+		if shown != (name == c.expected(k).keyspace) {
 			w.must(fmt.Errorf("a client of %s with %s, host %q and login %q gets the metrics of %s: %t (%v, %.200q)",
 				c.keyspace, c.credential, c.host, c.login, name, shown, err, text))
 		}
@@ -60,23 +60,23 @@ func (w *tenancy) checkBrowser(c *modelClient) {
 		asClient := func(r *http.Request) {
 			r.Header.Set("Keyspace-Token", token)
 			if c.tls != nil && c.credential != ofNobody {
-				r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{sure(x509.ParseCertificate(c.tls.Certificates[0].Certificate[0]))}}
+				r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{mustValue(x509.ParseCertificate(c.tls.Certificates[0].Certificate[0]))}}
 			}
 		}
-		visitor := *c
+		browser := *c
 		if name != c.keyspace { // it has a password only for its own keyspace
-			visitor.keyspace, visitor.login = name, ""
+			browser.keyspace, browser.login = name, ""
 		} else if c.login != "" {
 			token = browse(s, name+"/login", fmt.Sprintf(`{"name":%q,"password":%q}`, c.login, passwordOf("app")), asClient).Token
 		}
-		var got, want reach
+		var got, want access
 		if name == c.keyspace || !c.credential.namesKeyspace() {
-			want = visitor.due(*w.keyspaces[name])
+			want = browser.expected(*w.keyspaces[name])
 			want.writes = false
 		}
 		page := browse(s, name+"/history?key="+nameKey, "", asClient)
 		if len(page.Keys) > 0 {
-			got = reach{keyspace: string(page.Keys[0].Value), readsAll: browse(s, name+"/keys", "", asClient).Message == ""}
+			got = access{keyspace: string(page.Keys[0].Value), readsAll: browse(s, name+"/keys", "", asClient).Message == ""}
 		}
 		if got != want {
 			w.must(fmt.Errorf("a client of %s with %s and login %q browses %s: got %+v, want %+v (%s)",

@@ -62,7 +62,7 @@ type browsed struct {
 }
 
 // Browse serves the status page's read-only browser of keys. It is meant for server.Config.Browse, and routes by the path values
-// "keyspace" and "what". Its caller may read exactly what it could read at the etcd port; see visit.
+// "keyspace" and "what". Its caller may read exactly what it could read at the etcd port; see admitHTTPCaller.
 func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	answer, err := s.browse(r)
 	if err == nil {
@@ -92,8 +92,8 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	defer s.running.Done()
 	ctx, cancel := context.WithTimeout(r.Context(), 2*s.cfg.requestTimeout())
 	defer cancel()
-	defer context.AfterFunc(s.life, cancel)()
-	v, err := s.visit(ctx, r, r.PathValue("keyspace"))
+	defer context.AfterFunc(s.ctx, cancel)()
+	v, err := s.admitHTTPCaller(ctx, r, r.PathValue("keyspace"))
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 }
 
 // login exchanges a name and a password for a token.
-func (v *visitor) login(body io.Reader) (any, error) {
+func (v *httpCaller) login(body io.Reader) (any, error) {
 	var given struct{ Name, Password string }
 	if err := json.NewDecoder(io.LimitReader(body, maxUnassignedBytes)).Decode(&given); err != nil {
 		return nil, malformed(err)
@@ -134,9 +134,9 @@ func (v *visitor) login(body io.Reader) (any, error) {
 	return map[string]string{"token": answer.Token}, err
 }
 
-// diagnosis returns the diagnosis with its keys, if the visitor may read every key. It makes no call of etcd's API, because an open
+// diagnosis returns the diagnosis with its keys, if the HTTP caller may read every key. It makes no call of etcd's API, because an open
 // page would then keep the keyspace awake and be one of its busiest clients.
-func (v *visitor) diagnosis() (_ any, err error) {
+func (v *httpCaller) diagnosis() (_ any, err error) {
 	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token}
 	if c.keyspace, err = c.choose(); err == nil && c.keyspace.name != v.keyspace {
 		err = errTwoKeyspaces
@@ -153,7 +153,7 @@ func (v *visitor) diagnosis() (_ any, err error) {
 }
 
 // keys returns a page of the keys with a prefix, without their values.
-func (v *visitor) keys(query url.Values, revision int64) (browsed, error) {
+func (v *httpCaller) keys(query url.Values, revision int64) (browsed, error) {
 	prefix := []byte(query.Get("prefix"))
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
@@ -172,7 +172,7 @@ func (v *visitor) keys(query url.Values, revision int64) (browsed, error) {
 }
 
 // history returns the versions of a key from a revision back to the key's creation, newest first.
-func (v *visitor) history(key []byte, revision int64) (browsed, error) {
+func (v *httpCaller) history(key []byte, revision int64) (browsed, error) {
 	page := browsed{Keys: []browsedKey{}, Older: revision}
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
@@ -194,7 +194,7 @@ func (v *visitor) history(key []byte, revision int64) (browsed, error) {
 }
 
 // askRange reads linearizably. A standby refuses that, and shows its copy instead.
-func (v *visitor) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
+func (v *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := v.ask(pb.KV_Range_FullMethodName, request, answer)
 	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)); request.Serializable {
 		return v.ask(pb.KV_Range_FullMethodName, request, answer)

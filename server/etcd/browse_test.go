@@ -48,7 +48,7 @@ func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (an
 	mux, w := http.NewServeMux(), httptest.NewRecorder()
 	mux.HandleFunc("/{keyspace}/{what}", s.Browse)
 	mux.ServeHTTP(w, r)
-	sure(0, json.Unmarshal(w.Body.Bytes(), &answer))
+	mustValue(0, json.Unmarshal(w.Body.Bytes(), &answer))
 	return answer
 }
 
@@ -61,7 +61,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		}
 		enableAuth(t, c, "locked", "ann")
 		serve := func(cfg etcd.Config) *etcd.Server {
-			s := sure(etcd.Serve(c.Listen(), c.Node(1).Keyspaces, cfg))
+			s := mustValue(etcd.Serve(c.Listen(), c.Node(1).Keyspaces, cfg))
 			t.Cleanup(func() { _ = s.Close(t.Context()) })
 			return s
 		}
@@ -69,13 +69,13 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		type edit = func(*http.Request)
 		showing := func(cert tls.Certificate) edit {
 			return func(r *http.Request) {
-				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{sure(x509.ParseCertificate(cert.Certificate[0]))}}
+				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{mustValue(x509.ParseCertificate(cert.Certificate[0]))}}
 			}
 		}
 		holding := func(rights pki.Rights) edit { return showing(c.ClientTLS(rights).Certificates[0]) }
 		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
 		local, remote := func(*http.Request) {}, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
-		forged := showing(sure(sure(sure(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
+		forged := showing(mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
 		ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
 		for i, row := range []struct {
 			port    *etcd.Server
@@ -150,7 +150,7 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 		}
 		wantError(t, equal(versions(0), "11 10 9 8 7 6 5 4 3 2 3 false"), nil)
 		wantError(t, equal(versions(3), "1 0 0 false"), nil)
-		sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 12}))
+		mustValue(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 12}))
 		wantError(t, equal(versions(0), "11 10 0 true"), nil)
 	})
 }
@@ -158,7 +158,7 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
-		log := sure(audit.Open(dir, audit.Options{}))
+		log := mustValue(audit.Open(dir, audit.Options{}))
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
 		s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
 		c.Create("a")
@@ -185,7 +185,7 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 			`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
 			`"refusal","action":"connect","port":"http".*"role":"all","serial".*was revoked`,
 		}
-		text := string(sure(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
+		text := string(mustValue(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
 		if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || strings.Contains(text, "secret") {
 			t.Errorf("the audit log has:\n%s", text)
 		}

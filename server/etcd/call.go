@@ -26,22 +26,22 @@ const (
 	unassignedTimeout  = 10 * time.Second
 )
 
-// aRequest names the work for a call in the report of a panic.
-const aRequest = "a request"
+// panicLabelRequest names the work for a call in the report of a panic.
+const panicLabelRequest = "a request"
 
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
 type transport interface {
 	// recv reads a message once admit has agreed.
 	recv(admit admitFunc) ([]byte, error)
-	// send calls gone, unless that is nil, when the message is written or lost. It may do so more than once.
-	send(message encoded, gone func()) error
+	// send calls released, unless that is nil, when the message is written or lost. It may do so more than once.
+	send(message encoded, released func()) error
 }
 
 // call is one request or stream of a client, over gRPC or JSON. The transport makes it, and serve admits it and runs its handler.
 type call struct {
 	// What the transport knows when the call arrives.
 
-	// ctx ends when the client leaves. If the method lasts, it also ends with the keyspace, the server and a required leader.
+	// ctx ends when the client leaves. If the method is long-lived, it also ends with the keyspace, the server and a required leader.
 	ctx       context.Context
 	server    *Server
 	conn      *conn
@@ -72,7 +72,7 @@ type call struct {
 
 	// How the method is served.
 
-	// abort ends a method that lasts with an error, even while its send or recv is blocked.
+	// abort ends a long-lived method with an error, even while its send or recv is blocked.
 	abort context.CancelCauseFunc
 	// needsSlot says that the call's writes wait for a slot; see proposeInSlot.
 	needsSlot bool
@@ -102,9 +102,9 @@ type call struct {
 	refusedBy atomic.Pointer[activity.Limit]
 }
 
-// under returns a copy of c with another context, for requests that the server makes on behalf of the same client.
+// withContext returns a copy of c with another context, for requests that the server makes on behalf of the same client.
 // The caller must call its dropAnswer.
-func (c *call) under(ctx context.Context) *call {
+func (c *call) withContext(ctx context.Context) *call {
 	return &call{
 		ctx: ctx, server: c.server, conn: c.conn, hostHeader: c.hostHeader, needsLeader: c.needsLeader,
 		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, needsSlot: c.needsSlot, memory: c.memory,
@@ -151,7 +151,7 @@ func (c *call) serve(m *method) (err error) {
 	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
 	defer func() { c.auditEnd(m, err) }()
 	defer func() { err = statusOf(err) }()
-	defer c.server.guard.Recover(guard.NoGroup, aRequest, &err)
+	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 	c.stopwatch.Start()
 	if !m.resumes() {
 		c.conn.callsBegun.Add(1)
@@ -160,7 +160,7 @@ func (c *call) serve(m *method) (err error) {
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
-	if !m.ofNode {
+	if !m.nodeLevel {
 		if c.keyspace, err = c.choose(); err != nil && !(m.beforeLogin && asksForLogin(err)) {
 			return statusOf(err)
 		}
@@ -173,7 +173,7 @@ func (c *call) serve(m *method) (err error) {
 		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
 		if c.conn.rights == (pki.Rights{}) {
 			most, refusal := int32(maxUnassignedCalls), rpctypes.ErrGRPCRequestTooManyRequests
-			if c.loginError != nil && m.lasts() { // refused watches must leave room for the login that they ask for
+			if c.loginError != nil && m.isLongLived() { // refused watches must leave capacity for the login that they ask for
 				most, refusal = most/2, errWatchNeedsLogin
 			}
 			if !c.server.unassigned.takeFor(c.conn, most) {
@@ -186,9 +186,9 @@ func (c *call) serve(m *method) (err error) {
 		return statusOf(err)
 	}
 	c.needsSlot = m.needsSlot
-	if m.lasts() {
-		if err = c.serveLasting(m); guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
-			_ = syncutil.Sleep(c.conn.life, c.server.cfg.ElectionTimeout/2)
+	if m.isLongLived() {
+		if err = c.serveLongLived(m); guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
+			_ = syncutil.Sleep(c.conn.ctx, c.server.cfg.ElectionTimeout/2)
 		}
 		return statusOf(err)
 	}
@@ -196,7 +196,7 @@ func (c *call) serve(m *method) (err error) {
 		return c.tooMany(activity.Requests)
 	}
 	defer c.requests().add(-1)
-	return statusOf(c.server.guard.Do(c.keyspace.id, aRequest, func() error { return c.run(m) }))
+	return statusOf(c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error { return c.run(m) }))
 }
 
 // run calls the handler of m.
@@ -233,25 +233,25 @@ func (c *call) run(m *method) error {
 	return c.deliver(response, c.unread())
 }
 
-// serveLasting runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
-func (c *call) serveLasting(m *method) error {
+// serveLongLived runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
+func (c *call) serveLongLived(m *method) error {
 	k := c.keyspace
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	defer cancel(nil)
 	c.ctx, c.abort = ctx, cancel
-	life := k.life
+	lifetime := k.ctx
 	if c.needsLeader {
 		if err := c.server.checkLeader(ctx, k); err != nil {
 			return err
 		}
-		life = c.server.whileLed(k)
+		lifetime = c.server.whileLed(k)
 		defer k.led.leave()
 	}
-	defer context.AfterFunc(life, func() { cancel(context.Cause(life)) })()
+	defer context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })()
 	if k.group != nil {
-		defer c.server.endIfShutOut(k, cancel)()
+		defer c.server.endIfDenied(k, cancel)()
 	}
-	if m.waitsForNews() {
+	if m.waitsForCommits() {
 		defer c.endIfStranded(m, cancel)()
 	}
 	if !c.streams().take(1) {
@@ -260,7 +260,7 @@ func (c *call) serveLasting(m *method) error {
 	done := make(chan error, 1)
 	c.server.running.Go(func() {
 		defer c.streams().add(-1)
-		done <- c.server.guard.Do(c.keyspace.id, aRequest, func() error { return c.run(m) })
+		done <- c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() error { return c.run(m) })
 	})
 	select {
 	case err := <-done:

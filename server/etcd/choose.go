@@ -20,12 +20,12 @@ import (
 // This file answers the two questions of every call: which keyspace, and as whom. docs/reference/access.md has the answers as tables.
 // What the caller may then do is for the keyspace to say, where it applies or answers the request.
 //
-// A stranger is a caller without a certificate who is not on a plain loopback port. Strangers get the same refusal whether a
+// An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the same refusal whether a
 // keyspace is missing or closed to them.
 
-// unprovenLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As in etcd, the keyspace ignores such
+// unverifiedLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As in etcd, the keyspace ignores such
 // a token while Auth is off. While Auth is on, it tells the client to log in again.
-var unprovenLogin = mvccwire.Caller{Login: 1}
+var unverifiedLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
 func (c *call) choose() (*keyspace, error) {
@@ -33,26 +33,26 @@ func (c *call) choose() (*keyspace, error) {
 	t, isToken := shown.token, shown.ours
 	k, err := c.keyspaceFor(t.keyspace)
 	switch {
-	case isMismatch(err) && (isToken || c.conn.isStranger()), isToken && err == nil && t.clusterID != k.clusterID:
+	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
 		return nil, c.loginNeeded()
 	case err != nil:
 		return nil, err
 	}
 	c.wanted = k.name
-	proven := false
+	verified := false
 	if t.proof != "" {
-		if proven, err = c.checkToken(k, t, shown.digest); err != nil {
+		if verified, err = c.checkToken(k, t, shown.digest); err != nil {
 			return nil, err
 		}
 	}
 	switch {
-	case proven:
+	case verified:
 		c.conn.noteLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k): // not left to the keyspace, whose replicas of version 0.2 would not refuse
 		return nil, c.loginNeeded()
 	case c.token != "":
-		c.caller = &unprovenLogin
+		c.caller = &unverifiedLogin
 	case c.conn.credential.kind == ownCertificate && c.conn.rights.Scope != pki.ScopeProxy:
 		c.caller = nil
 	default:
@@ -77,7 +77,7 @@ func asksForLogin(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCUserEmpty)
 }
 
-func (c *conn) isStranger() bool { return c.credential.kind == noCertificate }
+func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 
 // loginTarget is where a login leads.
 type loginTarget struct {
@@ -89,7 +89,7 @@ type loginTarget struct {
 	contradicts bool
 }
 
-// chooseForLogin returns where a login with this name leads. A stranger who names a wrong keyspace is led to c.keyspace, which
+// chooseForLogin returns where a login with this name leads. An anonymous caller who names a wrong keyspace is led to c.keyspace, which
 // stands for none, and there fails like a wrong password.
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
@@ -101,7 +101,7 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 		to.keyspace, err = c.keyspaceFor("")
 		to.short, to.contradicts = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
-	if c.conn.isStranger() && isMismatch(err) {
+	if c.conn.isAnonymous() && isMismatch(err) {
 		to.keyspace, err = c.keyspace, nil
 	}
 	return to, err
@@ -129,7 +129,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	}
 	view := c.server.host.View()
 	if s.foreign {
-		v := conn.verdictAt(view)
+		v := conn.trustResultAt(view)
 		s.trustedBy, s.home = v.groups, v.home
 	}
 	chosen, err := selectKeyspace(view, s)
@@ -145,7 +145,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 
 // admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
 func (c *call) admittedTo(k *keyspace) bool {
-	return !c.conn.isStranger() || c.conn.entersOpen(k.id, c.ctx.Done())
+	return !c.conn.isAnonymous() || c.conn.entersOpen(k.id, c.ctx.Done())
 }
 
 // known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
@@ -161,9 +161,9 @@ func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
 
-// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is missing. A tenant is told to try
-// again, since its keyspace may be new. But a health check must go on to the node, and a stranger must not learn which names exist.
-func (c *call) acceptsStaleNames() bool { return c.diagnoses || c.conn.isStranger() }
+// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is missing. A tenant is told to try again,
+// since its keyspace may be new. But a health check must go on to the node, and an anonymous caller must not learn which names exist.
+func (c *call) acceptsStaleNames() bool { return c.diagnoses || c.conn.isAnonymous() }
 
 // lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
 func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {

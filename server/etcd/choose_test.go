@@ -35,8 +35,8 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 			c.Create(name)
 			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
 		}
-		hosts := []string{sure(url.Parse(c.URL(1))).Hostname(), "etcd.test", "*.etcd.test", "balancer.test", "a.test"}
-		wantError(t, c.Node(1).Host.TLS().Swap(sure(sure(c.CA.IssueNode("test", 1, hosts, time.Hour)).Credentials())), nil)
+		hosts := []string{mustValue(url.Parse(c.URL(1))).Hostname(), "etcd.test", "*.etcd.test", "balancer.test", "a.test"}
+		wantError(t, c.Node(1).Host.TLS().Swap(mustValue(mustValue(c.CA.IssueNode("test", 1, hosts, time.Hour)).Credentials())), nil)
 		for _, x := range []struct {
 			rights     pki.Rights
 			host, want string
@@ -51,10 +51,10 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 		} {
 			for range 2 { // the second time as a client that has synced its endpoints
 				conn := dialAs(c, c.ClientTLS(x.rights), x.host)
-				if got := sure(pb.NewKVClient(conn).Range(ctx, everyKey())).Kvs[0].Value; string(got) != x.want {
+				if got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())).Kvs[0].Value; string(got) != x.want {
 					t.Errorf("%v reaches %s", x, got)
 				}
-				members := sure(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
+				members := mustValue(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
 				x.host = strings.TrimPrefix(members[0].ClientURLs[0], "https://")
 			}
 		}
@@ -83,8 +83,8 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 			`maintenance/alarm {"action":"ACTIVATE","alarm":"NOSPACE"}`: 403,
 		} {
 			path, body, _ := strings.Cut(request, " ")
-			response := sure(client.Do(sure(httpRequest(c, "POST /v3/"+path, body))))
-			if text := sure(io.ReadAll(response.Body)); response.Body.Close() != nil || response.StatusCode != want {
+			response := mustValue(client.Do(mustValue(httpRequest(c, "POST /v3/"+path, body))))
+			if text := mustValue(io.ReadAll(response.Body)); response.Body.Close() != nil || response.StatusCode != want {
 				t.Errorf("%s: %s %s", request, response.Status, text)
 			}
 		}
@@ -95,10 +95,10 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		var stream pb.Lease_LeaseKeepAliveClient
-		comesTo(t, nil, func() (err error) {
+		eventuallyEquals(t, nil, func() (err error) {
 			config := c.ClientTLS(pki.AllRights())
-			brief, err := sure(c.CA.IssueClient("test", 20*time.Second)).Credentials()
-			time.Sleep(16 * time.Second) // an earlier connection would be cut to look for a renewal
+			brief, err := mustValue(c.CA.IssueClient("test", 20*time.Second)).Credentials()
+			time.Sleep(16 * time.Second) // an earlier connection would be cut to check for a renewal
 			if err == nil {
 				config.Certificates[0] = brief.Certificate
 				stream, err = idleStream(t.Context(), dialAs(c, config, etcdtest.Domain))

@@ -24,7 +24,7 @@ const (
 	labelledExpiries = 100
 )
 
-// noteCertificate describes the certificate of a connection that has just been judged.
+// noteCertificate describes the certificate of a connection that has just been verified.
 func (l *listener) noteCertificate(c *conn) {
 	if c.leaf == nil {
 		return
@@ -45,8 +45,8 @@ func (l *listener) noteCertificate(c *conn) {
 	c.certificate = use
 }
 
-// certificateUse returns c.certificate with the keyspace that c has used last, or else with that of its place.
-func (c *conn) certificateUse(p place) diagnose.Use {
+// certificateUse returns c.certificate with the keyspace that c has used last, or else with that in whose limits it counts.
+func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
 	if k := c.chosen.Load(); k != nil {
@@ -55,8 +55,8 @@ func (c *conn) certificateUse(p place) diagnose.Use {
 	return use
 }
 
-// noteClosed remembers the certificate of a connection that has left its place. Nobody needs to renew one that was revoked.
-func (l *listener) noteClosed(c *conn, p place) {
+// noteClosed remembers the certificate of a connection that no longer counts in the limits. Nobody needs to renew one that was revoked.
+func (l *listener) noteClosed(c *conn, p limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
 		l.certificates.Closed(c.certificateUse(p))
 	}

@@ -20,7 +20,7 @@ import (
 
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.
-	recordsGroup = strangersGroup - 1
+	recordsGroup = anonymousGroup - 1
 	// recordsPart limits them to this part of what one keyspace may hold, which is about half of the budget.
 	recordsPart = 8
 	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from
@@ -36,12 +36,12 @@ const (
 func (s *Server) recordClients() {
 	account := s.node.Tenant(recordsGroup).Memory
 	memory := account.Reservation()
-	context.AfterFunc(s.life, memory.Close)
+	context.AfterFunc(s.ctx, memory.Close)
 	s.recorder = diagnose.NewRecorder(diagnose.Config{
 		Memory: memory, MaxBytes: account.MaxReservation() / recordsPart, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
 	})
 	diagnose.Serve(s.host, s.reportClients)
-	s.running.Go(func() { s.guard.Keep(s.life, "expiring the records of clients", func() { s.recorder.Run(s.life) }) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) }) })
 }
 
 // reportClients returns this node's part of the report on a keyspace.
@@ -87,7 +87,7 @@ func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 }
 
 // describe fills in who has made the call.
-func (t *tally) describe(r *diagnose.Request) {
+func (t *countingTransport) describe(r *diagnose.Request) {
 	c := t.call
 	r.Peer = c.server.peerOf(c.conn, "flotilla status page") // the other transports have named their agent already
 	r.Login = t.login
@@ -95,7 +95,7 @@ func (t *tally) describe(r *diagnose.Request) {
 
 // recordMessage counts a message that has arrived on a call that blocks by design. Such a call may last for days, so its client
 // cannot wait for the end to be counted.
-func (t *tally) recordMessage(size int) {
+func (t *countingTransport) recordMessage(size int) {
 	counts := diagnose.Counts{Other: 1, ReceivedBytes: int64(size)}
 	if t.method.kind == watchKind {
 		counts.Other, counts.Watches = 0, 1
@@ -104,7 +104,7 @@ func (t *tally) recordMessage(size int) {
 }
 
 // recordProgress counts a part of such a call, with the bytes that it has sent since the last part.
-func (t *tally) recordProgress(counts diagnose.Counts) {
+func (t *countingTransport) recordProgress(counts diagnose.Counts) {
 	if counts.SentBytes = t.sent.Swap(0); counts != (diagnose.Counts{}) {
 		r := diagnose.Request{Counts: counts, Ended: time.Now()}
 		t.describe(&r)
@@ -113,7 +113,7 @@ func (t *tally) recordProgress(counts diagnose.Counts) {
 }
 
 // recordEnd counts a call that has ended with the gRPC status err, and records it if it was slow.
-func (t *tally) recordEnd(timing *diagnose.Timing, err error) {
+func (t *countingTransport) recordEnd(timing *diagnose.Timing, err error) {
 	c, took := t.call, timing.Total()
 	r := diagnose.Request{Ended: c.stopwatch.Began().Add(took)}
 	t.describe(&r)
@@ -137,7 +137,7 @@ func (t *tally) recordEnd(timing *diagnose.Timing, err error) {
 }
 
 // threshold returns the duration from which the call is slow.
-func (t *tally) threshold() time.Duration {
+func (t *countingTransport) threshold() time.Duration {
 	if t.method.secret {
 		return t.call.server.cfg.SlowRequest + hashGrace
 	}
@@ -148,7 +148,7 @@ func (t *tally) threshold() time.Duration {
 func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
 	r.Detach()
 	d.then(func() {
-		defer s.guard.Recover(k.id, aRequest, nil)
+		defer s.guard.Recover(k.id, panicLabelRequest, nil)
 		now := time.Now()
 		timing[diagnose.Sending] += now.Sub(r.Ended)
 		if r.Ended = now; timing.Total() >= s.cfg.SlowRequest {

@@ -40,7 +40,7 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		both := []flotilla.NodeID{1, 2}
 		for _, node := range both {
 			for _, p := range protocols {
-				l := p.connect(t, door{c, c.Node(node).Addr, c.AnonymousTLS()}, "")
+				l := p.connect(t, endpoint{c, c.Node(node).Addr, c.AnonymousTLS()}, "")
 				wantError(t, l.logIn("app"), nil)
 				wantError(t, l.call(rangeMethod, l.token, &pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")}, &pb.RangeResponse{}), nil)
 			}
@@ -86,9 +86,9 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 		first := client("first")
 		go func() { wantError(t, tryPut(ctx, first, "a", "v"), nil) }()
 		<-held
-		hasty, cancel := context.WithTimeout(ctx, etcd.DefaultSlowRequest/2)
+		shortDeadline, cancel := context.WithTimeout(ctx, etcd.DefaultSlowRequest/2)
 		defer cancel()
-		_ = tryPut(hasty, client("hasty"), "b", "v") // its error is in the report
+		_ = tryPut(shortDeadline, client("hasty"), "b", "v") // its error is in the report
 		time.Sleep(time.Second)
 		resume()
 
@@ -113,7 +113,7 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 	})
 }
 
-func TestTheOperatorHearsOfAnIdleClientsCertificate(t *testing.T) {
+func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
@@ -135,7 +135,7 @@ func TestTheOperatorHearsOfAnIdleClientsCertificate(t *testing.T) {
 		}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(c.Node(1).Server.Collector())
-		if got := sure(registry.Gather()); len(got) != 3 || got[0].Metric[0].Label[0].GetValue() != "default" || got[1].Metric[0].Gauge.GetValue() != 1 {
+		if got := mustValue(registry.Gather()); len(got) != 3 || got[0].Metric[0].Label[0].GetValue() != "default" || got[1].Metric[0].Gauge.GetValue() != 1 {
 			t.Errorf("metrics %v", got)
 		}
 		wantError(t, old.Close(), nil)

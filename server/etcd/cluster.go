@@ -32,9 +32,9 @@ func (c *call) memberList(message []byte) (encoded, error) {
 	return encode(&pb.MemberListResponse{Header: c.header(0), Members: c.members()})
 }
 
-// membersBeforeLogin tells a stranger where to dial, and nothing of any keyspace. Patroni asks before it logs in.
+// membersBeforeLogin tells an anonymous caller where to dial, and nothing of any keyspace. Patroni asks before it logs in.
 func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error) {
-	if request.Linearizable || !c.conn.isStranger() {
+	if request.Linearizable || !c.conn.isAnonymous() {
 		return nil, c.loginNeeded()
 	}
 	var err error

@@ -59,7 +59,7 @@ func TestCompactionFollowsKeyspaceThenClusterThenFlags(t *testing.T) {
 	})
 }
 
-func TestCompactionOutlastsCrashes(t *testing.T) {
+func TestCompactionSurvivesCrashes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		wantError(t, c.Node(1).Host.Admin().Set(t.Context(), "compaction", "20s"), nil)

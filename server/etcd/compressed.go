@@ -7,14 +7,14 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
-	_ "google.golang.org/grpc/encoding/gzip" // etcd takes it too
+	_ "google.golang.org/grpc/encoding/gzip" // etcd accepts it too
 	"google.golang.org/grpc/status"
 )
 
 // inflaterMemory is the state of a gzip reader, rounded up.
 const inflaterMemory = 64 << 10
 
-// inflate returns the message that a client has sent compressed. Its size shows only by reading, so memory is taken step by step.
+// inflate returns the message that a client has sent compressed. Its size is known only after reading, so memory is taken step by step.
 func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
 	compressor := encoding.GetCompressor(name)
 	if compressor == nil {

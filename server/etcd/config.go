@@ -44,17 +44,17 @@ type Config struct {
 	// ProgressInterval is the time between notifications to an idle watch that asks for them, by default DefaultProgressInterval.
 	// As in etcd, it is at least 100 ms.
 	ProgressInterval time.Duration
-	// Wrote, if set, is told the outcome of each proposal, as server.Server.Wrote wants it. It must not block.
+	// Wrote, if set, is called with the outcome of each proposal, as server.Server.Wrote wants it. It must not block.
 	Wrote func(began time.Time, err error)
-	// Read, if set, is told how long each read of keys took, and Refused the limit that has refused something of a keyspace.
+	// Read, if set, is called with the duration of each read of keys, and Refused with the limit that has refused something of a keyspace.
 	// The methods of server.Server with these names fit. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
-	// Logger is told of slow requests, of refused connections, and of clients whose access is set up wrongly. If it is nil, nothing is logged.
+	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly. If it is nil, nothing is logged.
 	Logger *slog.Logger
-	// Audit, if set, is told of logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
+	// Audit, if set, records logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
 	Audit *audit.Log
-	// CutOffAfter is how long the node serves without news of the cluster, as in server.Config.
+	// CutOffAfter is how long the node serves without contact with the cluster, as in server.Config.
 	CutOffAfter time.Duration
 	// SlowRequest is the duration from which a request is recorded and logged as slow, by default DefaultSlowRequest.
 	SlowRequest time.Duration
@@ -139,7 +139,7 @@ func (c *Config) complete() error {
 }
 
 // fitFiles lowers the limits on connections for a process that may open that many files. Connections get three eighths of them,
-// handshakes one, and strangers a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
+// handshakes one, and anonymous connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
 	if most := max(files/8*3, 2); l.Connections > most {
 		l.Connections, l.KeyspaceConnections = most, min(l.KeyspaceConnections, most/2)

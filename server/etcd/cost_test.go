@@ -34,10 +34,10 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 		})
 		c := newLeaseClient(t, cluster, 1)
 		c.grant(1, 60)
-		stream := sure(c.LeaseKeepAlive(t.Context()))
+		stream := mustValue(c.LeaseKeepAlive(t.Context()))
 		for range renewals {
 			wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
-			sure(stream.Recv())
+			mustValue(stream.Recv())
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -72,15 +72,15 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 	})))
 	get := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 	for range reads {
-		sure(kv.Range(ctx, get))
+		mustValue(kv.Range(ctx, get))
 	}
 	// An acknowledgement that follows an answer in the same write is not held, and so causes one more ping.
 	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
 		t.Errorf("%d small answers caused %d pings", reads, pings)
 	}
-	sure(kv.Put(ctx, &pb.PutRequest{Key: get.Key, Value: make([]byte, 1<<20)}))
+	mustValue(kv.Put(ctx, &pb.PutRequest{Key: get.Key, Value: make([]byte, 1<<20)}))
 	for i := 0; seen.widenings.Load() == 0; i++ {
-		if sure(kv.Range(ctx, get)); i == reads {
+		if mustValue(kv.Range(ctx, get)); i == reads {
 			t.Fatal("large answers do not make the client widen its windows")
 		}
 	}

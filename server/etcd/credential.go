@@ -17,13 +17,13 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// credentialKind is what a connection has shown. The zero value opens nothing.
+// credentialKind is what a connection has presented. The zero value opens nothing.
 type credentialKind uint8
 
 const (
 	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It has no rights.
 	noCertificate credentialKind = iota
-	// foreignCertificate is a certificate of an authority that a keyspace trusts. It has no rights; see conn.trustedBy.
+	// foreignCertificate is a certificate of an CA that a keyspace trusts. It has no rights; see conn.trustedBy.
 	foreignCertificate
 	// ownCertificate is a certificate of this cluster. conn.rights are those that it names.
 	ownCertificate
@@ -31,7 +31,7 @@ const (
 	plainLoopback
 )
 
-// credential is what a connection has shown. It never changes.
+// credential is what a connection has presented. It never changes.
 type credential struct {
 	kind credentialKind
 	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain begins with the holder's certificate.
@@ -39,10 +39,10 @@ type credential struct {
 	chain      []*x509.Certificate
 }
 
-// maxChain bounds the certificates that a client may show, because each costs checks of signatures.
+// maxChain bounds the certificates that a client may present, because each costs checks of signatures.
 const maxChain = 8
 
-// Why a caller is turned away. No text tells which keyspaces exist.
+// Why a caller is rejected. No text tells which keyspaces exist.
 var (
 	errNoCertificate = errors.New("no client certificate was shown, and this port needs one: " +
 		"use one of `flotilla cert client` or of an authority that the keyspace trusts, or have the operator set --etcd-passwords")
@@ -65,12 +65,12 @@ func (l *listener) handshake(ctx context.Context, c *conn) error {
 	}
 	state := secure.ConnectionState()
 	c.Conn, c.serverName = secure, state.ServerName
-	l.judge(ctx, c, state.PeerCertificates)
+	l.authorize(ctx, c, state.PeerCertificates)
 	return nil
 }
 
-// judge decides whether a client that identify has seen may come in, and until when.
-func (l *listener) judge(ctx context.Context, c *conn, chain []*x509.Certificate) {
+// authorize decides whether a client that identify has seen may connect, and until when.
+func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certificate) {
 	switch {
 	case c.refusal != nil:
 	case len(chain) == 0 && !l.cfg.Passwords:
@@ -86,14 +86,14 @@ func (l *listener) judge(ctx context.Context, c *conn, chain []*x509.Certificate
 	l.noteCertificate(c)
 }
 
-// configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify judge the client.
+// configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify verify the client.
 func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, error) {
 	conf, err := l.tls.GetConfigForClient(hello)
 	if err != nil {
 		return nil, err
 	}
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
-	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell strangers who the tenants are.
+	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
 	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
 	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection
 	shown, keyspace := l.keyspaceCerts.choose(hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]))
@@ -107,10 +107,10 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	return conf, nil
 }
 
-// identify sets the credential of a client that shows a certificate. An error fails the handshake.
+// identify sets the credential of a client that presents a certificate. An error fails the handshake.
 //
 // Only verifyOwn grants rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
-// authority has issued with a flotilla name is never foreign, so trust in that authority or its parent widens no role.
+// CA has issued with a flotilla name is never foreign, so trust in that CA or its parent widens no role.
 func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
 	chain := state.PeerCertificates
 	if c.leaf = chain[0]; len(chain) > maxChain {
@@ -130,7 +130,7 @@ func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verif
 	}
 	c.credential = credential{kind: foreignCertificate, commonName: chain[0].Subject.CommonName, chain: chain}
 	if self, _ := pki.NameOf(node); name.Cluster == self.Cluster && len(c.trustedBy(c.listener.view())) == 0 {
-		// While the cluster's authority is rotated, other nodes may accept it. Clients go on to those only after a failed handshake.
+		// While the cluster's CA is rotated, other nodes may accept it. Clients go on to those only after a failed handshake.
 		c.refusal = err
 		return err
 	}

@@ -22,7 +22,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// showing returns a client that shows cert, whatever the server asks for.
+// showing returns a client that presents cert, whatever the server asks for.
 func showing(c *etcdtest.Cluster, cert tls.Certificate) *tls.Config {
 	conf := c.AnonymousTLS()
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
@@ -30,11 +30,11 @@ func showing(c *etcdtest.Cluster, cert tls.Certificate) *tls.Config {
 }
 
 func named(uri string) func(*x509.Certificate) {
-	return func(c *x509.Certificate) { c.URIs = []*url.URL{sure(url.Parse(uri))} }
+	return func(c *x509.Certificate) { c.URIs = []*url.URL{mustValue(url.Parse(uri))} }
 }
 
 // This runs on real sockets, because the alert of a failed handshake must reach the client before TCP closes.
-func TestTLS12NeedsSoundCiphers(t *testing.T) {
+func TestTLS12NeedsStrongCiphers(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true, TLS: true})
 	put := func(version, suite uint16) error {
@@ -47,7 +47,7 @@ func TestTLS12NeedsSoundCiphers(t *testing.T) {
 	wantCode(t, put(tls.VersionTLS11, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA), codes.Unavailable, "protocol version")
 }
 
-func TestClientThatIsTurnedAwayLearnsWhy(t *testing.T) {
+func TestRejectedClientLearnsWhy(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
 		c.Trust("default", ca)
@@ -58,7 +58,7 @@ func TestClientThatIsTurnedAwayLearnsWhy(t *testing.T) {
 		for range 8 {
 			long.Certificate = append(long.Certificate, ca.Certificate.Raw)
 		}
-		ended, dir := sure(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
+		ended, dir := mustValue(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
 		wantError(t, ended.WriteDir(dir), nil)
 		for why, conf := range map[string]*tls.Config{
 			"no client certificate was shown": c.AnonymousTLS(),
@@ -68,20 +68,20 @@ func TestClientThatIsTurnedAwayLearnsWhy(t *testing.T) {
 			"expired on":                      c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }),
 			"not valid before":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Hour) }),
 			"lacks clientAuth":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
-			"flotilla://test/client":          showing(c, sure(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
-			"another cluster":                 showing(c, sure(sure(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
+			"flotilla://test/client":          showing(c, mustValue(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
+			"another cluster":                 showing(c, mustValue(mustValue(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
 		} {
 			wantCode(t, tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v"), codes.Unauthenticated, why)
 			client := c.HTTPClient(conf)
 			for _, route := range []string{"POST /v3/kv/range", "GET /version"} {
-				response := sure(client.Do(sure(httpRequest(c, route, "{}"))))
-				if text := string(sure(io.ReadAll(response.Body))); response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
+				response := mustValue(client.Do(mustValue(httpRequest(c, route, "{}"))))
+				if text := string(mustValue(io.ReadAll(response.Body))); response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
 					t.Errorf("%s: %s %s, want %q", route, response.Status, text, why)
 				}
 			}
 		}
-		// Another node may know this authority already, so the client must not take this one for a working connection.
-		rotated := sure(sure(sure(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
+		// Another node may know this CA already, so the client must not take this one for a working connection.
+		rotated := mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
 		wantCode(t, tryPut(t.Context(), dialAs(c, showing(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
 	})
 }
@@ -114,7 +114,7 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 			}
 		}
 		if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own authority") {
-			t.Errorf("trust in the cluster's authority: %v", err)
+			t.Errorf("trust in the cluster's CA: %v", err)
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
 		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "shared")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		stream := func(keyspace string, conf *tls.Config) pb.Lease_LeaseKeepAliveClient {
-			return sure(idleStream(ctx, c.Dial(1, keyspace, etcdtest.WithTLS(conf))))
+			return mustValue(idleStream(ctx, c.Dial(1, keyspace, etcdtest.WithTLS(conf))))
 		}
 		goesOn := func(s pb.Lease_LeaseKeepAliveClient) error {
 			_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
@@ -132,7 +132,7 @@ func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
 		}
 		wantCut := func(s pb.Lease_LeaseKeepAliveClient) {
 			t.Helper()
-			comesTo(t, io.EOF, func() error {
+			eventuallyEquals(t, io.EOF, func() error {
 				if goesOn(s) != nil {
 					return io.EOF
 				}
@@ -156,7 +156,7 @@ func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
 		for _, name := range []string{"a", "gone", "default"} {
 			for _, conf := range []*tls.Config{c.AnonymousTLS(), c.ForeignTLS(ca, "app")} {
 				conn := c.Dial(1, name, etcdtest.WithTLS(conf))
-				if tryPut(ctx, conn, "k", "v") == nil && sure(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
+				if tryPut(ctx, conn, "k", "v") == nil && mustValue(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
 					t.Errorf("%s was written with %d certificates", name, len(conf.Certificates))
 				}
 			}
@@ -171,13 +171,13 @@ func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
 			ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) { x.DNSNames = hosts }))
 		}
 		issue("balancer.example")
-		own := sure(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
+		own := mustValue(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Certificate = own }})
 		public := c.ClientTLS(pki.AllRights())
 		public.RootCAs = x509.NewCertPool()
 		public.RootCAs.AddCert(ca.Certificate)
 		wantError(t, tryPut(ctx, dialAs(c, public, "balancer.example"), "k", "v"), nil)
-		for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} { // clients that know only the cluster's authority go on
+		for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} { // clients that know only the cluster's CA continue
 			wantError(t, tryPut(ctx, dialAs(c, c.ClientTLS(pki.AllRights()), host), "k", "v"), nil)
 		}
 		issue("*.new.example")
@@ -189,34 +189,34 @@ func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
 }
 
 // This runs on real sockets, because it is about which TCP connections are closed.
-func TestStrangersKeepNoTenantOut(t *testing.T) {
+func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 	t.Parallel()
-	const room = 4
+	const poolSize = 4
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) {
 		c.UnsafePlain, c.Limits.Connections, c.Limits.KeyspaceConnections = true, 3, 2
 	}})
-	c.Node(1).Server.RoomForStrangers(room)
+	c.Node(1).Server.SetAnonymousCapacity(poolSize)
 	c.Create("a")
 	if tryPut(ctx, c.Dial(1, "a"), "k", "v") == nil {
 		t.Fatal("a caller in plain text has reached a keyspace that is not open")
 	}
 	c.SetOpen("a", true)
-	tenant := sure(idleStream(ctx, c.Dial(1, "a")))
-	ended := make(chan struct{}, 3*room)
-	for range 3 * room {
-		stranger := sure(net.Dial("tcp", c.Node(1).Addr))
-		defer stranger.Close()
-		sure(io.WriteString(stranger, "GET /version HTTP/1.1\r\nHost: a\r\n\r\n"))
+	tenant := mustValue(idleStream(ctx, c.Dial(1, "a")))
+	ended := make(chan struct{}, 3*poolSize)
+	for range 3 * poolSize {
+		anonymous := mustValue(net.Dial("tcp", c.Node(1).Addr))
+		defer anonymous.Close()
+		mustValue(io.WriteString(anonymous, "GET /version HTTP/1.1\r\nHost: a\r\n\r\n"))
 		go func() {
-			_, _ = io.Copy(io.Discard, stranger)
+			_, _ = io.Copy(io.Discard, anonymous)
 			ended <- struct{}{}
 		}()
 	}
-	for range 2 * room {
+	for range 2 * poolSize {
 		select {
 		case <-ended:
 		case <-time.After(time.Minute):
-			t.Fatal("more strangers stay than there is room for")
+			t.Fatal("more anonymous connections stay than the pool holds")
 		}
 	}
 	_ = tenant.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error

@@ -10,14 +10,14 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// unreadTransport is a client that reads a message only when the test calls gone.
+// unreadTransport is a client that reads a message only when the test calls released.
 type unreadTransport struct {
 	transport
-	gone func()
+	released func()
 }
 
-func (t *unreadTransport) send(_ encoded, gone func()) error {
-	t.gone = gone
+func (t *unreadTransport) send(_ encoded, released func()) error {
+	t.released = released
 	return nil
 }
 
@@ -35,9 +35,9 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
-			life, cut := context.WithTimeout(t.Context(), time.Hour)
+			ctx, cut := context.WithTimeout(t.Context(), time.Hour)
 			defer cut()
-			call := &call{conn: &conn{life: life, cut: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
+			call := &call{conn: &conn{ctx: ctx, cut: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
 			call.keyspace.tenant.Memory.Reservation().Count(size) // so that it holds more than the other in any case
 			answer := call.keyspace.tenant.Memory.Reservation()
 			answer.Count(size)
@@ -45,11 +45,11 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.read {
-				client.gone()
+				client.released()
 			}
 			time.Sleep(c.otherWaits)
 			other := all.Account()
-			if other.Reservation().Take(life, other.MaxReservation()) == nil || time.Since(began) != c.cutAt {
+			if other.Reservation().Take(ctx, other.MaxReservation()) == nil || time.Since(began) != c.cutAt {
 				t.Errorf("%s: the connection ended after %v, want %v", c.name, time.Since(began), c.cutAt)
 			}
 		})

@@ -12,7 +12,7 @@
 //     caller, and applies the limits.
 //  2. The handler is call.kvPut (kv.go). Its call.serveOp checks the request with mvcc.Check, and call.write (write.go) adds the
 //     caller and waits for a slot.
-//  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have room, and calls flotilla.Group.Propose. A node that does
+//  3. Node.Propose (server/keyspaces/propose.go) checks that the disks have space, and calls flotilla.Group.Propose. A node that does
 //     not lead the keyspace forwards the command to the leader.
 //  4. The leader's worker appends it to the Raft log (worker.propose in raft/multiraft/turn.go), and each replica's node syncs it
 //     (logWriter.commit in raft/multiraft/logwriter.go). It is committed once a majority of the voters has it on disk
@@ -47,8 +47,8 @@
 //
 // # Who decides that a request waits for memory
 //
-// Each keyspace has an account in the node's memory budget. Hold.fits (internal/tenant/budget/budget.go) decides whether it gets more
-// memory now, and Hold.Take (hold.go) is where a request waits if not; a large one also waits behind earlier ones of its
+// Each keyspace has an account in the node's memory budget. Reservation.fits (internal/tenant/budget/budget.go) decides whether it gets
+// more memory now, and Reservation.Take (hold.go) is where a request waits if not; a large one also waits behind earlier ones of its
 // keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
@@ -68,19 +68,19 @@
 //	server.go         Server: Serve and Close
 //	config.go         Config, Limits and their defaults
 //	listener.go       accepting connections, and handing each to gRPC or HTTP
-//	admission.go      the limits on connections; the room for those that belong to nobody yet
+//	admission.go      the limits on connections; the pool of anonymous connections
 //	certificate.go    which certificate a client is shown
 //	keyspacecerts.go  the server certificates of single keyspaces
-//	credential.go     the TLS handshake, and what a client's certificate is worth
+//	credential.go     the TLS handshake, and which rights a client's certificate gives
 //	open.go           which connections rely on a keyspace being open
-//	trust.go          which keyspaces accept a certificate of a foreign authority
-//	refuser.go        telling a client why its connection is refused
-//	suspend.go        revoked certificates, suspended keyspaces, and a node without news of either
+//	trust.go          which keyspaces accept a certificate of a foreign CA
+//	reject.go         telling a client why its connection is refused
+//	suspend.go        revoked certificates, suspended keyspaces, and a node that gets no updates of either
 //
 // Transports:
 //
 //	grpc.go           gRPC, without decoding its messages
-//	linkpings.go      sparing quiet clients the ping that follows every answer
+//	linkpings.go      saving quiet clients the ping that follows every answer
 //	compressed.go     requests that arrive compressed
 //	http.go           the routes of HTTP
 //	http2.go          the limits of a connection of HTTP/2 that the HTTP server has
@@ -108,7 +108,7 @@
 //	stranded.go       sending clients away from a node that has fallen behind the cluster
 //	header.go         the header of a response
 //	errors.go         our errors as etcd's status codes
-//	overload.go       wording passing failures so that clients try again
+//	overload.go       reporting transient failures so that clients try again
 //
 // Limits:
 //
@@ -153,6 +153,6 @@
 //	clientcerts.go    client certificates that expire soon: the finding and the metrics
 //	renewal.go        having a client reconnect, to see whether its certificate was renewed
 //	browse.go         the status page's browser of keys
-//	visitor.go        who its caller would be at the etcd port
+//	httpcaller.go     mapping its HTTP caller to a client of the etcd port
 //	audit.go          the lines of the audit log
 package etcd

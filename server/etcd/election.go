@@ -34,7 +34,7 @@ func (c *call) proclaim(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.transact(cl.stands(), putOp(cl.key, value, cl.lease))
+	done, err := c.transact(cl.stillExists(), putOp(cl.key, value, cl.lease))
 	if err == nil && !done.succeeded {
 		return nil, errNotElected
 	}
@@ -46,7 +46,7 @@ func (c *call) resign(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.transact(cl.stands(), deleteOp(cl.key))
+	done, err := c.transact(cl.stillExists(), deleteOp(cl.key))
 	return c.bareResponse(done.revision), err
 }
 
@@ -82,7 +82,7 @@ func (c *call) observe() error {
 func (c *call) observeOne(name []byte) error {
 	claims := oldestClaim(name)
 	seen, err := c.transact(nil, rangeOp(claims))
-	if err == nil && c.conn.isStranger() { // as for a watch, so that the stream ends if it relies on the keyspace being open
+	if err == nil && c.conn.isAnonymous() { // as for a watch, so that the stream ends if it relies on the keyspace being open
 		_, err = c.permit(mvccwire.NeedRead, claims.Key, claims.RangeEnd)
 	}
 	if err != nil {

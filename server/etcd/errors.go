@@ -39,7 +39,7 @@ func statusOf(err error) error {
 	return status.Error(codes.Internal, "flotilla: "+err.Error())
 }
 
-// readError brings out a refusal of memory, here or at the replica's node. A read has no outcome that could be unknown.
+// readError surfaces a refusal of memory, here or at the replica's node. A read has no outcome that could be unknown.
 func readError(err error) error {
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		return refusal
@@ -67,7 +67,7 @@ func statusOfHost(e *flotilla.Error) error {
 		return rpctypes.ErrGRPCRequestTooLarge
 	case flotilla.CodeUnknownGroup:
 		return status.Error(codes.NotFound, "flotilla: the keyspace was deleted")
-	case flotilla.CodeStorage, flotilla.CodeQuarantined: // the detail names files, which are no tenant's business
+	case flotilla.CodeStorage, flotilla.CodeQuarantined: // the detail names files, which a tenant must not see
 		return rpctypes.ErrGRPCUnhealthy
 	case flotilla.CodeBadRequest:
 		code = codes.InvalidArgument

@@ -71,11 +71,11 @@ func Methods() (all []Method) {
 	return all
 }
 
-// RoomForStrangers sets how many connections may wait to be let in.
-func (s *Server) RoomForStrangers(n int) {
+// SetAnonymousCapacity sets how many connections may wait to be let in.
+func (s *Server) SetAnonymousCapacity(n int) {
 	s.listener.mu.Lock()
 	defer s.listener.mu.Unlock()
-	s.listener.maxStrangers = n
+	s.listener.maxAnonymous = n
 }
 
 // AgeTokens has the server recheck every token at its next use.

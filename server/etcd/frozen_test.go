@@ -38,14 +38,14 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		if slices.Contains(placed.Voters, forwarder) {
 			t.Fatalf("the learner of group 0 is among the keyspace's voters %v", placed.Voters)
 		}
-		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(late, "a"), "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(late, "a"), "k", "v") })
 		missed, host, leaked := c.Node(late).Host.Epoch(), c.Node(informed).Host, c.ClientTLS(pki.AllRights())
 		c.Kill(late)
 		c.Kill(forwarder)
 		for _, to := range []flotilla.NodeID{placed.Voters[2], informed} {
-			comesTo(t, nil, func() error { return host.Admin().TransferLeader(ctx, 0, to) })
+			eventuallyEquals(t, nil, func() error { return host.Admin().TransferLeader(ctx, 0, to) })
 		}
-		comesTo(t, nil, func() error { return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf) })
+		eventuallyEquals(t, nil, func() error { return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf) })
 		for id := range flotilla.NodeID(7) {
 			if c.Node(id) != nil {
 				c.Kill(id)
@@ -64,10 +64,10 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			wantCode(t, tryPut(ctx, c.Dial(id, "a", etcdtest.WithTLS(leaked)), "k", "v"), codes.Unauthenticated, "was revoked")
 		}
 		conn := c.Dial(forwarder, "a")
-		sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
-		renewals, watch := sure(idleStream(ctx, conn)), sure(pb.NewWatchClient(conn).Watch(ctx))
+		mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
+		renewals, watch := mustValue(idleStream(ctx, conn)), mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
-		sure(watch.Recv())
+		mustValue(watch.Recv())
 
 		// The last leader may have announced an epoch that nobody has applied.
 		c.Node(forwarder).Server.AskForEpoch(func() error { return &epoch.BehindError{Applied: host.Epoch(), Observed: host.Epoch() + 1} })
@@ -75,16 +75,16 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		wantError(t, renews(renewals), nil)
 		for _, id := range survivors {
 			wantError(t, tryPut(ctx, c.Dial(id, "a"), "k", "v"), nil)
-			events := sure(watch.Recv()).Events
-			health := sure(healthpb.NewHealthClient(c.Dial(id, "a")).Check(ctx, &healthpb.HealthCheckRequest{}))
-			probe := sure(c.HTTPClient(c.AnonymousTLS()).Get(c.URL(id) + "/readyz"))
+			events := mustValue(watch.Recv()).Events
+			health := mustValue(healthpb.NewHealthClient(c.Dial(id, "a")).Check(ctx, &healthpb.HealthCheckRequest{}))
+			probe := mustValue(c.HTTPClient(c.AnonymousTLS()).Get(c.URL(id) + "/readyz"))
 			wantError(t, probe.Body.Close(), nil)
 			if frozen := c.Node(id).Host.Health().Frozen; len(events) != 1 || health.Status != healthpb.HealthCheckResponse_SERVING || probe.StatusCode != http.StatusOK || !frozen {
 				t.Errorf("node %d: events %v, health %v, /readyz %s, frozen %v", id, events, health, probe.Status, frozen)
 			}
 		}
 
-		// The bound stays for a node that is alone. When group 0 is back, its log goes on from the snapshot.
+		// The bound stays for a node that is alone. When group 0 is back, its log continues from the snapshot.
 		c.Node(forwarder).Server.AskForEpoch(func() error { return nil })
 		c.Kill(informed)
 		c.Kill(late)
@@ -93,8 +93,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		for _, id := range placed.Voters {
 			c.Restart(id)
 		}
-		comesTo(t, nil, func() error { return c.Node(late).Host.Admin().SetKeyspaceOpen(ctx, "a", true) })
-		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(forwarder, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v") })
+		eventuallyEquals(t, nil, func() error { return c.Node(late).Host.Admin().SetKeyspaceOpen(ctx, "a", true) })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(forwarder, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v") })
 	})
 }
 
@@ -107,7 +107,7 @@ func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
 		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(id)
 		put := func() error { return tryPut(ctx, c.Dial(placed.Voters[0], "a"), "k", "v") }
 		for _, voter := range placed.Voters {
-			comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(voter, "a"), "k", "v") })
+			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(voter, "a"), "k", "v") })
 		}
 		for i := range flotilla.NodeID(5) {
 			c.Kill(i + 1)
@@ -117,6 +117,6 @@ func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
 		wantError(t, c.Node(placed.Voters[0]).Host.WaitReady(ctx), nil)
 		wantCode(t, put(), codes.Unavailable, "no news of the cluster since its start")
 		c.Restart(placed.Voters[2])
-		comesTo(t, nil, put)
+		eventuallyEquals(t, nil, put)
 	})
 }

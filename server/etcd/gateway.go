@@ -174,12 +174,12 @@ func (t *jsonTransport) read() (text json.RawMessage, err error) {
 	return text, err
 }
 
-func (t *jsonTransport) send(message encoded, gone func()) error {
-	if gone != nil {
-		defer gone()
+func (t *jsonTransport) send(message encoded, released func()) error {
+	if released != nil {
+		defer released()
 	}
 	out := jsonOutput{t: t}
-	defer func() { out.hold.Close() }()
+	defer func() { out.reservation.Close() }()
 	if t.method.stream != nil {
 		out.text = []byte(`{"result":`)
 	}
@@ -195,9 +195,9 @@ func (t *jsonTransport) send(message encoded, gone func()) error {
 // jsonOutput gathers the text of one message, and passes it on in pieces of about jsonPiece. Some clients of streams parse chunk
 // by chunk, so a stream's message stays in one piece as long as there is memory for it.
 type jsonOutput struct {
-	t    *jsonTransport
-	text []byte
-	hold *budget.Reservation
+	t           *jsonTransport
+	text        []byte
+	reservation *budget.Reservation
 }
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
@@ -212,21 +212,21 @@ func (o *jsonOutput) grow(size int) bool {
 	if o.t.method.stream == nil || size > maxJSONChunk {
 		return false
 	}
-	if o.hold == nil {
-		o.hold = o.t.call.keyspace.tenant.Memory.Reservation()
+	if o.reservation == nil {
+		o.reservation = o.t.call.keyspace.tenant.Memory.Reservation()
 	}
-	if o.hold.TryTake(int64(size)) != nil {
+	if o.reservation.TryTake(int64(size)) != nil {
 		return false
 	}
 	o.text = slices.Grow(o.text, size-len(o.text))
-	o.hold.Shrink(int64(size))
+	o.reservation.Shrink(int64(size))
 	return true
 }
 
 // finish ends blocked reads and writes, and tells the client of err.
 func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
-	unread := t.method.lasts() && !t.arriving.ended.Load()
+	unread := t.method.isLongLived() && !t.arriving.ended.Load()
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
 	}
@@ -249,7 +249,7 @@ func (t *jsonTransport) finish(err error) {
 }
 
 // closeAfterReply ends the connection with the response, even if its header has left. "Connection: close" would have to be sent
-// in advance with every stream, and Python's client then lets go of the socket, so that nobody can shut it down to leave a watch.
+// in advance with every stream, and Python's client then releases the socket, so that nobody can shut it down to leave a watch.
 // net/http offers this only to a reader that passes its limit.
 func closeAfterReply(w http.ResponseWriter) {
 	_, _ = io.Copy(io.Discard, http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0))

@@ -22,9 +22,9 @@ func httpRequest(c *etcdtest.Cluster, route, body string) (*http.Request, error)
 
 func wantHTTP(t *testing.T, c *etcdtest.Cluster, r *http.Request, code int, text string) {
 	t.Helper()
-	response := sure(c.HTTPClient(nil).Do(r))
+	response := mustValue(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
-	if body := string(sure(io.ReadAll(response.Body))); response.StatusCode != code || !strings.Contains(body, text) {
+	if body := string(mustValue(io.ReadAll(response.Body))); response.StatusCode != code || !strings.Contains(body, text) {
 		t.Errorf("%s: got %s %.300s, want %d with %s", r.URL.Path, response.Status, body, code, text)
 	}
 }
@@ -68,10 +68,10 @@ func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
 			{"GET /readyz", "", 503, "[-]data_corruption failed: alarm activated: CORRUPT"},
 			{"GET /readyz?exclude=data_corruption", "", 200, "ok"},
 		} {
-			wantHTTP(t, c, sure(httpRequest(c, x.route, x.body)), x.code, x.text)
+			wantHTTP(t, c, mustValue(httpRequest(c, x.route, x.body)), x.code, x.text)
 		}
 		for _, origin := range []string{"http://elsewhere.test", "http://default.rebound.test", "null"} {
-			r := sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
+			r := mustValue(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
 			r.Host = "default.rebound.test"
 			r.Header.Set("Origin", origin)
 			wantHTTP(t, c, r, 403, "web pages")
@@ -86,37 +86,37 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	conn := c.Dial(1, "default")
 	later, requests := io.Pipe()
 	body := io.MultiReader(strings.NewReader(`{"create_request":{"key":"YQ=="}}`), later)
-	response := sure(c.HTTPClient(nil).Post(c.URL(1)+"/v3/watch", "application/json", body))
+	response := mustValue(c.HTTPClient(nil).Post(c.URL(1)+"/v3/watch", "application/json", body))
 	lines := bufio.NewReader(response.Body)
 	expect := func(text string) {
 		t.Helper()
-		if line := sure(lines.ReadString('\n')); !strings.HasPrefix(line, `{"result":`) || !strings.Contains(line, text) {
+		if line := mustValue(lines.ReadString('\n')); !strings.HasPrefix(line, `{"result":`) || !strings.Contains(line, text) {
 			t.Fatalf("got %s, want %s", line, text)
 		}
 	}
 	expect(`"created":true`)
-	sure(io.WriteString(requests, `{"create_request":{"key":"aw=="}}`))
+	mustValue(io.WriteString(requests, `{"create_request":{"key":"aw=="}}`))
 	expect(`"watch_id":"1"`)
 	wantError(t, requests.Close(), nil)
 	wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
 	expect(`"value":"dg=="`)
 	wantError(t, errOf(idleStream(t.Context(), conn)), errBusy)
 	wantError(t, response.Body.Close(), nil)
-	comesTo(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
+	eventuallyEquals(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
 }
 
 // This runs on real sockets, because TCP treats a connection that is closed with unread bytes differently.
 func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
-	conn := sure(net.Dial("tcp", c.Node(1).Addr))
+	conn := mustValue(net.Dial("tcp", c.Node(1).Addr))
 	defer conn.Close()
 	answers := bufio.NewReader(conn)
 	keepAlive := func(body string, missing int, want string) {
 		t.Helper()
-		sure(fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+missing, body))
-		response := sure(http.ReadResponse(answers, nil))
-		if text := string(sure(io.ReadAll(response.Body))); !strings.Contains(text, want) || response.Close && missing == 0 {
+		mustValue(fmt.Fprintf(conn, "POST /v3/lease/keepalive HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", len(body)+missing, body))
+		response := mustValue(http.ReadResponse(answers, nil))
+		if text := string(mustValue(io.ReadAll(response.Body))); !strings.Contains(text, want) || response.Close && missing == 0 {
 			t.Fatalf("got %s, want %s; the answer closes the connection: %v", text, want, response.Close)
 		}
 	}

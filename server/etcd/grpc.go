@@ -27,18 +27,18 @@ const (
 	// streamWorkers keep their grown stacks between requests. If all are busy, a request gets a new goroutine.
 	// More do not help: each is then used less often, so the collector shrinks their stacks between requests.
 	streamWorkers = 128
-	// Fixed windows spare the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
+	// Fixed windows avoid the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
 	// readBuffer stays with a connection, and one kube-apiserver has two hundred. Larger frames are read past it, and TLS has a
 	// buffer of its own.
 	readBuffer = 4 << 10
-	// maxHeaderBytes leaves room for tokens and tracing.
+	// maxHeaderBytes leaves space for tokens and tracing.
 	maxHeaderBytes = 16 << 10
-	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself ping every minPingPause.
-	pingAfter    = time.Minute
-	pingTimeout  = 20 * time.Second
-	minPingPause = time.Second
+	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself ping every minPingInterval.
+	pingAfter       = time.Minute
+	pingTimeout     = 20 * time.Second
+	minPingInterval = time.Second
 	// minPooled is a capacity from which gRPC tells a buffer's pool that it has been freed.
 	minPooled = 2 << 10
 )
@@ -48,10 +48,10 @@ func (s *Server) newGRPC() *grpc.Server {
 	return grpc.NewServer(
 		grpc.UnknownServiceHandler(s.serveGRPC), grpc.ForceServerCodecV2(passThrough{}), grpc.ReadBufferSize(readBuffer),
 		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow),
-		grpc.MaxRecvMsgSize(s.cfg.messageBytes()), grpc.MaxHeaderListSize(maxHeaderBytes), grpc.ConnectionTimeout(greetingTimeout),
+		grpc.MaxRecvMsgSize(s.cfg.messageBytes()), grpc.MaxHeaderListSize(maxHeaderBytes), grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)), // one more, to be refused instead of queued
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingPause, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPingInterval, PermitWithoutStream: true}),
 	)
 }
 
@@ -63,7 +63,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		return unknownMethod(name)
 	}
-	if !m.lasts() { // long streams occupy gRPC's workers, so a request often starts on a new, small stack
+	if !m.isLongLived() { // long streams occupy gRPC's workers, so a request often starts on a new, small stack
 		stack.Grow16KiB()
 	}
 	from, _ := peer.FromContext(ctx)
@@ -81,7 +81,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
-	return statusOf(s.guard.Do(guard.NoGroup, aRequest, func() error { return c.serve(m) }))
+	return statusOf(s.guard.Do(guard.NoGroup, panicLabelRequest, func() error { return c.serve(m) }))
 }
 
 func unknownMethod(name string) error {
@@ -112,7 +112,7 @@ type grpcReceiver struct {
 }
 
 // messageReader is the stream below a grpc.ServerStream. RecvMsg tells the size of a message only once all of it is in memory.
-// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead watches over them.
+// gRPC does not promise these methods, so TestARequestIsCountedBeforeItIsRead guards them.
 type messageReader interface {
 	RecvCompress() string
 	ReadMessageHeader(header []byte) error
@@ -148,12 +148,12 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 	defer data.Free()
 	compressed := t.header[0] != 0
 	switch {
-	case err != nil || t.method.converses:
+	case err != nil || t.method.clientStreams:
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
-	// etcd answers a unary call without waiting for the end, so the window stays paid for. To learn of the end takes a goroutine,
+	// etcd answers a unary call without waiting for the end, so the window stays reserved. To learn of the end takes a goroutine,
 	// which is worth its time only when memory is in demand, or the call may wait for long.
-	case t.method.waits || !t.window.hold.Account().Uncontended():
+	case t.method.waits || !t.window.reservation.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
 	if err == nil && compressed {
@@ -164,14 +164,14 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 
 // awaitMessage reads the header of the next message.
 func (t *grpcReceiver) awaitMessage(r messageReader) error {
-	if !t.method.converses { // the message is about to come
+	if !t.method.clientStreams { // the message is about to come
 		return r.ReadMessageHeader(t.header[:])
 	}
 	t.window.drained()
 	if err := r.ReadMessageHeader(t.header[:]); err != nil {
 		return err
 	}
-	return t.window.filling(t.ctx)
+	return t.window.reserveAgain(t.ctx)
 }
 
 // awaitEnd reads the end of the client's stream, which usually follows its only message at once. gRPC takes no more bytes then.
@@ -193,31 +193,31 @@ func readFailure(err error) error {
 	return err
 }
 
-func (t *grpcTransport) send(message encoded, gone func()) error {
+func (t *grpcTransport) send(message encoded, released func()) error {
 	parts := make(mem.BufferSlice, 0, len(message))
 	for _, part := range message {
 		if len(part) > 0 {
 			parts = append(parts, mem.SliceBuffer(part))
 		}
 	}
-	if last := len(parts) - 1; gone != nil && last >= 0 { // the parts are written in order
-		parts[last] = t.track(parts[last].ReadOnlyData(), gone)
+	if last := len(parts) - 1; released != nil && last >= 0 { // the parts are written in order
+		parts[last] = t.track(parts[last].ReadOnlyData(), released)
 	}
 	err := t.stream.SendMsg(parts)
-	if gone != nil && (err != nil || len(parts) == 0) {
-		gone()
+	if released != nil && (err != nil || len(parts) == 0) {
+		released()
 	}
 	return err
 }
 
-// track calls gone when gRPC lets go of part: SendMsg only queues it.
+// track calls released when gRPC releases part: SendMsg only queues it.
 // If a connection or stream breaks, gRPC may drop a buffer without freeing it.
-func (t *grpcTransport) track(part []byte, gone func()) mem.Buffer {
+func (t *grpcTransport) track(part []byte, released func()) mem.Buffer {
 	if cap(part) < minPooled {
 		part = append(make([]byte, 0, minPooled), part...)
 	}
-	stop := context.AfterFunc(t.conn.life, gone)
-	pool := &onFree{freed: func() { stop(); gone() }}
+	stop := context.AfterFunc(t.conn.ctx, released)
+	pool := &onFree{freed: func() { stop(); released() }}
 	runtime.AddCleanup(pool, func(freed func()) { freed() }, pool.freed)
 	return mem.NewBuffer(&part, pool)
 }

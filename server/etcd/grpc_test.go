@@ -19,7 +19,7 @@ func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
+		stream := mustValue(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
 		wantError(t, stream.SendMsg(everyKey()), nil)
 		wantError(t, stream.RecvMsg(new(pb.RangeResponse)), nil)
 	})
@@ -30,10 +30,10 @@ func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		conn, value := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))), strings.Repeat("v", 1<<20)
 		wantError(t, tryPut(ctx, conn, "k", value), nil)
-		if got := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
+		if got := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
 			t.Errorf("read %d bytes", len(got.Kvs[0].Value))
 		}
-		sure(idleStream(ctx, conn))
+		mustValue(idleStream(ctx, conn))
 		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat(value, 3)), codes.ResourceExhausted, "after decompression")
 
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory

@@ -52,12 +52,12 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	defer t.window.close()
 	c.transport, c.window = t, &t.window
 	w.Header().Set("Content-Type", grpcContentType)
-	if m.lasts() {
+	if m.isLongLived() {
 		_ = t.control.SetReadDeadline(time.Time{})
-		defer c.conn.lasting.Add(-1)
-		if c.conn.lasting.Add(1) >= maxHTTP2Streams {
-			// A gRPC library would now queue all further calls for good. net/http turns this header into a GOAWAY, after which
-			// the open streams go on, and new calls take a new connection.
+		defer c.conn.longLived.Add(-1)
+		if c.conn.longLived.Add(1) >= maxHTTP2Streams {
+			// A gRPC library would now queue all further calls permanently. net/http turns this header into a GOAWAY, after which
+			// the open streams continue, and new calls take a new connection.
 			w.Header().Set("Connection", "close")
 			_ = t.write() // the call notices a broken stream
 		}
@@ -98,9 +98,9 @@ type grpcOverHTTP struct {
 
 func (t *grpcOverHTTP) recv(admit admitFunc) ([]byte, error) { return t.recvFrom(t.body, admit) }
 
-func (t *grpcOverHTTP) send(message encoded, gone func()) error {
-	if gone != nil {
-		defer gone()
+func (t *grpcOverHTTP) send(message encoded, released func()) error {
+	if released != nil {
+		defer released()
 	}
 	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(message.size())) // the zero means not compressed
 	return t.write(append(encoded{header}, message...)...)

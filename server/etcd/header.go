@@ -12,7 +12,7 @@ import (
 )
 
 // Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a header must name the real term:
-// that of the replica here, or of the one that answered for it. The keyspace's monotonic handle knows both.
+// that of the local replica, or of the one that answered for it. The keyspace's monotonic handle knows both.
 
 func (c *call) header(revision int64) *pb.ResponseHeader {
 	return &pb.ResponseHeader{

@@ -22,13 +22,13 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 		// moveLeader raises the term, and returns it once both replicas know it.
 		moveLeader := func() uint64 {
 			to := placed.Voters[0] + placed.Voters[1] - c.Leader("default")
-			comesTo(t, nil, func() error { return c.Node(to).Host.Group(group).TransferLeader(ctx, to) })
-			comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(to, "default"), "other", "") })
+			eventuallyEquals(t, nil, func() error { return c.Node(to).Host.Group(group).TransferLeader(ctx, to) })
+			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(to, "default"), "other", "") })
 			return uint64(c.Node(to).Host.Group(group).Term())
 		}
 		for _, node := range []flotilla.NodeID{placed.Voters[0], 1 + 2 + 3 - placed.Voters[0] - placed.Voters[1]} {
 			conn := c.Dial(node, "default")
-			kv, watch := pb.NewKVClient(conn), sure(pb.NewWatchClient(conn).Watch(ctx))
+			kv, watch := pb.NewKVClient(conn), mustValue(pb.NewWatchClient(conn).Watch(ctx))
 			for _, x := range []struct {
 				name string
 				ask  func() *pb.ResponseHeader
@@ -36,13 +36,13 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 				{"new watch", func() *pb.ResponseHeader {
 					create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}
 					wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: create}), nil)
-					return sure(watch.Recv()).Header
+					return mustValue(watch.Recv()).Header
 				}},
-				{"event", func() *pb.ResponseHeader { return sure(watch.Recv()).Header }},
-				{"put", func() *pb.ResponseHeader { return sure(kv.Put(ctx, &pb.PutRequest{Key: key})).Header }},
-				{"range", func() *pb.ResponseHeader { return sure(kv.Range(ctx, &pb.RangeRequest{Key: key})).Header }},
+				{"event", func() *pb.ResponseHeader { return mustValue(watch.Recv()).Header }},
+				{"put", func() *pb.ResponseHeader { return mustValue(kv.Put(ctx, &pb.PutRequest{Key: key})).Header }},
+				{"range", func() *pb.ResponseHeader { return mustValue(kv.Range(ctx, &pb.RangeRequest{Key: key})).Header }},
 				{"members", func() *pb.ResponseHeader {
-					return sure(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})).Header
+					return mustValue(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})).Header
 				}},
 			} {
 				if want, got := moveLeader(), x.ask().RaftTerm; got < want || want < 2 {
@@ -57,15 +57,15 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		conn := c.Dial(c.Leader("default")%3+1, "default")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		for i := range 40 {
 			key := fmt.Append(nil, "key", i)
-			written := sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key})).Header.Revision
+			written := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key})).Header.Revision
 			if i%2 == 0 {
 				if got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Revision: written, Serializable: true}); got.GetCount() != 1 {
 					t.Fatalf("a read at revision %d: %v, %v", written, got, err)
 				}
-			} else if got := sure(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})).Header.Revision; got < written {
+			} else if got := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})).Header.Revision; got < written {
 				t.Fatalf("Status names revision %d after a put at %d", got, written)
 			}
 		}
@@ -75,7 +75,7 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 func TestEveryMemberHasAClientURL(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.EtcdAddr = "" }})
-		wantHTTP(t, c, sure(httpRequest(c, "POST /v3/cluster/member/list", "")), 200, `"clientURLs":["`+c.URL(1)+`"]}]}`)
+		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/cluster/member/list", "")), 200, `"clientURLs":["`+c.URL(1)+`"]}]}`)
 	})
 }
 
@@ -88,26 +88,26 @@ func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 			follower = follower%3 + 1
 		}
 		writer, read := c.Dial(follower, "default"), &pb.RangeRequest{Key: []byte("k"), Serializable: true}
-		comesTo(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
+		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
 		held, resume := holdMachine(c.Node(follower), id)
 		defer resume()
 		wantError(t, tryPut(ctx, writer, "other", ""), nil)
 		<-held
-		written := sure(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision // does not wait for the follower
-		if got := sure(pb.NewKVClient(writer).Range(ctx, read)); got.Count != 1 {
+		written := mustValue(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision // does not wait for the follower
+		if got := mustValue(pb.NewKVClient(writer).Range(ctx, read)); got.Count != 1 {
 			t.Errorf("a read after the put at %d: %v", written, got)
 		}
 
 		c.Kill(leader)
 		c.Kill(1 + 2 + 3 - leader - follower)
-		comesTo(t, nil, func() error { r, _ := c.Node(follower).Host.Replica(id); return equal(r.Leader, 0) })
-		if got := sure(pb.NewKVClient(c.Dial(follower, "default")).Range(ctx, read)); got.Count != 0 {
+		eventuallyEquals(t, nil, func() error { r, _ := c.Node(follower).Host.Replica(id); return equal(r.Leader, 0) })
+		if got := mustValue(pb.NewKVClient(c.Dial(follower, "default")).Range(ctx, read)); got.Count != 0 {
 			t.Errorf("another connection reads %v", got)
 		}
-		sure(pb.NewMaintenanceClient(writer).Status(ctx, &pb.StatusRequest{}))
-		watch := sure(pb.NewWatchClient(writer).Watch(ctx))
+		mustValue(pb.NewMaintenanceClient(writer).Status(ctx, &pb.StatusRequest{}))
+		watch := mustValue(pb.NewWatchClient(writer).Watch(ctx))
 		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: read.Key}}}), nil)
-		if got := sure(watch.Recv()).Header.Revision; got != written {
+		if got := mustValue(watch.Recv()).Header.Revision; got != written {
 			t.Errorf("a new watch begins after revision %d, want %d", got, written)
 		}
 		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)

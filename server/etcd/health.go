@@ -99,7 +99,7 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 		}
 		return alarms, err
 	}
-	scope, unknown := c.conn.rights.Scope, c.conn.isStranger() && asksForLogin(err)
+	scope, unknown := c.conn.rights.Scope, c.conn.isAnonymous() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))
 	if unknown || scope == pki.ScopeMetrics || scope == pki.ScopeCluster && noDefault {
 		if err = nil; !s.host.Serving() || unknown && !stale && !s.reachesMajority(r.Context()) {
@@ -123,7 +123,7 @@ func (s *Server) reachesMajority(ctx context.Context) bool {
 }
 
 // logWorks goes by group 0, which has a replica on every node and shares the log with all others. After a start without a leader
-// that replica may go on replaying, because nobody commits the end of its log.
+// that replica may continue replaying, because nobody commits the end of its log.
 func (s *Server) logWorks() bool {
 	c := s.host.Group(wire.MetadataGroup).Condition()
 	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil

@@ -16,11 +16,11 @@ func TestHealthWithoutALoginNeedsAMajority(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		balancer := c.HTTPClient(c.AnonymousTLS())
 		code := func(path string) int {
-			answer := sure(balancer.Get(c.URL(1) + path))
+			answer := mustValue(balancer.Get(c.URL(1) + path))
 			defer answer.Body.Close()
 			return answer.StatusCode
 		}
-		comesTo(t, nil, func() error {
+		eventuallyEquals(t, nil, func() error {
 			if code("/health") != http.StatusOK {
 				return errors.New("not healthy")
 			}

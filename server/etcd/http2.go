@@ -25,7 +25,7 @@ func http2Limits() *http.HTTP2Config {
 
 // limitUnread bounds what a client of HTTP/2 can leave in the server outside its calls. net/http sends a short reply, such as a
 // refusal, after the handler has returned, and keeps the request and its body until the client takes that reply. So the reply is
-// sent here, where it counts as a call without a keyspace. If there is no room for that, the stream is reset.
+// sent here, where it counts as a call without a keyspace. If that limit is reached, the stream is reset.
 func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
@@ -50,7 +50,7 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 			defer s.unassigned.releaseFor(c)
 			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(unassignedTimeout))
 		}
-		_ = reply.FlushError() // there is nobody to tell of a failure
+		_ = reply.FlushError() // there is nobody to report a failure to
 	}
 }
 

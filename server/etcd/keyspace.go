@@ -15,15 +15,15 @@ import (
 
 // keyspace is what the server keeps of one keyspace. If its name is deleted and created again, that is another keyspace.
 type keyspace struct {
-	// Which keyspace it is. These never change. group is nil in the stand-in that noKeyspace returns.
+	// Which keyspace it is. These never change. group is nil in the placeholder that noKeyspace returns.
 
 	name      string
 	id        flotilla.GroupID
 	group     *flotilla.Group
 	clusterID uint64
-	// life ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
-	life context.Context
-	end  context.CancelCauseFunc
+	// ctx ends when the keyspace is deleted or the server closes. The cause is a gRPC status.
+	ctx context.Context
+	end context.CancelCauseFunc
 
 	// What all its clients at this node share, so that more connections gain them nothing. Each is safe for concurrent use.
 
@@ -41,12 +41,12 @@ type keyspace struct {
 
 	// Under Server.mu.
 
-	// informed ends, by a call of strand, when the node is found stranded. It is then nil until the next stream.
-	informed context.Context
-	strand   context.CancelFunc
-	// welcome ends, by a call of dismiss, when its clients are shut out. It is then nil until the next stream.
-	welcome context.Context
-	dismiss context.CancelCauseFunc
+	// strandedCtx is cancelled by cancelStranded when the node is found stranded. It is then nil until the next stream.
+	strandedCtx    context.Context
+	cancelStranded context.CancelFunc
+	// accessCtx is cancelled by cancelAccess when its clients are denied access. It is then nil until the next stream.
+	accessCtx    context.Context
+	cancelAccess context.CancelCauseFunc
 }
 
 // keyspaceOf returns the keyspace that the catalog has under this name and id.
@@ -64,9 +64,9 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	if k == nil {
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: link.ClusterID(view, id), usage: s.keyspaceUsage()}
 		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
-		k.tokens.room, k.tokens.learnedRoom = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
+		k.tokens.verifiedQuota, k.tokens.learnedQuota = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
-		k.life, k.end = context.WithCancelCause(s.life)
+		k.ctx, k.end = context.WithCancelCause(s.ctx)
 		s.keyspaces[id] = k
 	}
 	return k, nil
@@ -79,16 +79,16 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 	if s.roles[role] == nil {
 		var account flotilla.GroupID
 		if role == (pki.Rights{}) {
-			account = strangersGroup
+			account = anonymousGroup
 		}
-		s.roles[role] = &keyspace{life: s.life, tenant: s.node.Tenant(account), usage: s.keyspaceUsage()}
+		s.roles[role] = &keyspace{ctx: s.ctx, tenant: s.node.Tenant(account), usage: s.keyspaceUsage()}
 	}
 	return s.roles[role]
 }
 
 // followDeletions ends each keyspace when it is deleted, or a restore takes its name.
 func (s *Server) followDeletions(was *catalog.View) {
-	for view := range s.host.Topology(s.life) {
+	for view := range s.host.Topology(s.ctx) {
 		for g := range view.ChangedSince(was) {
 			_ = s.guard.Do(g.ID, "ending its clients", func() error {
 				s.mu.Lock()

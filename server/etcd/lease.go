@@ -29,7 +29,7 @@ const (
 	renewingMemory = 8 << 10
 )
 
-// minTTL is the shortest lease in seconds. As in etcd, it outlasts one and a half election timeouts.
+// minTTL is the shortest lease in seconds. As in etcd, it is longer than one and a half election timeouts.
 func (c *Config) minTTL() int64 { return int64(math.Ceil(1.5 * c.ElectionTimeout.Seconds())) }
 
 func newLeaseID() int64 { return 1 + rand.Int64N(math.MaxInt64) }
@@ -87,11 +87,11 @@ type renewal struct {
 	lease    int64
 	response encoded
 	err      error
-	// room is set while the renewal counts as a request of the keyspace; see roomToRenew.
-	room *budget.Reservation
+	// space is set while the renewal counts as a request of the keyspace; see countAsRequest.
+	counted *budget.Reservation
 	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine that answers it.
 	done chan struct{}
-	// answered is nil if the renewal's memory is paid for. Otherwise it is closed once the response is sent.
+	// answered is nil if the renewal's memory is reserved. Otherwise it is closed once the response is sent.
 	answered chan struct{}
 }
 
@@ -101,7 +101,7 @@ type keepAlives struct {
 	renewals chan *renewal
 	// unanswered counts those in renewals, and the one that is being answered.
 	unanswered atomic.Int32
-	// queued has the memory of those that are paid for.
+	// queued has the memory of those whose memory is reserved.
 	queued *budget.Reservation
 }
 
@@ -112,7 +112,7 @@ func (c *call) leaseKeepAlive() error {
 	var ended error
 	c.server.running.Go(func() {
 		defer close(k.renewals)
-		defer c.server.guard.Recover(c.keyspace.id, aRequest, &ended)
+		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &ended)
 		for ended == nil {
 			ended = k.beginNext()
 		}
@@ -151,7 +151,7 @@ func (k *keepAlives) beginNext() error {
 		r.answered = make(chan struct{})
 	}
 	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to grow its stack.
-	if k.unanswered.Add(1) == 1 && k.roomToRenew(r) {
+	if k.unanswered.Add(1) == 1 && k.countAsRequest(r) {
 		k.renewals <- r // it is empty
 		return nil
 	}
@@ -161,16 +161,16 @@ func (k *keepAlives) beginNext() error {
 	case <-k.ctx.Done():
 		return context.Cause(k.ctx)
 	}
-	if k.roomToRenew(r) {
+	if k.countAsRequest(r) {
 		k.server.running.Go(func() {
-			if err := k.server.guard.Do(k.keyspace.id, aRequest, func() error { k.carryOut(r); return nil }); err != nil {
+			if err := k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error { k.execute(r); return nil }); err != nil {
 				k.abort(err)
 			}
 		})
 		return nil
 	}
-	// Without room the stream slows down, because a refusal could cost the lease.
-	if k.carryOut(r); r.answered != nil {
+	// Without free memory the stream slows down, because a refusal could cost the lease.
+	if k.execute(r); r.answered != nil {
 		select {
 		case <-r.answered:
 		case <-k.ctx.Done():
@@ -180,35 +180,35 @@ func (k *keepAlives) beginNext() error {
 	return nil
 }
 
-// roomToRenew counts r as a request if the keyspace has room for that, and reports whether it has. Only then may the stream's next
+// countAsRequest counts r as a request if the keyspace's limit allows that, and reports whether it does. Only then may the stream's next
 // keep-alive be read meanwhile. Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
-func (k *keepAlives) roomToRenew(r *renewal) bool {
+func (k *keepAlives) countAsRequest(r *renewal) bool {
 	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
 	if r.answered != nil || int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
 		memory.Close()
 		return false
 	}
-	r.room = memory
+	r.counted = memory
 	return true
 }
 
-func (k *keepAlives) carryOut(r *renewal) {
-	r.err = k.server.guard.Do(k.keyspace.id, aRequest, func() (err error) {
+func (k *keepAlives) execute(r *renewal) {
+	r.err = k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() (err error) {
 		r.response, err = k.reply(k.renew(r.lease))
 		return err
 	})
 	if r.done != nil {
 		close(r.done)
 	}
-	if r.room != nil {
+	if r.counted != nil {
 		k.keyspace.requests.add(-1)
-		r.room.Close()
+		r.counted.Close()
 	}
 }
 
 func (k *keepAlives) finish(r *renewal) error {
 	if r.done == nil {
-		k.carryOut(r)
+		k.execute(r)
 		return r.err
 	}
 	select {
@@ -222,7 +222,7 @@ func (k *keepAlives) finish(r *renewal) error {
 // renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be
 // replaced: the client's own deadline runs meanwhile. Each try gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
-	cfg, try := &c.server.cfg, c.under(c.ctx)
+	cfg, try := &c.server.cfg, c.withContext(c.ctx)
 	defer try.dropAnswer()
 	for began, timeout := time.Now(), cfg.ElectionTimeout; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(c.ctx, timeout)
@@ -233,14 +233,14 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			limit = cfg.leaderWait() - cfg.ElectionTimeout
 		}
-		if !mayPass(err) || time.Since(began) > limit || c.server.life.Err() != nil || syncutil.Sleep(c.ctx, maxRetryPause) != nil {
+		if !isTransient(err) || time.Since(began) > limit || c.server.ctx.Err() != nil || syncutil.Sleep(c.ctx, maxRetryBackoff) != nil {
 			return answer, err
 		}
 	}
 }
 
-// mayPass reports whether the same request may succeed at this node a moment after it has failed with err.
-func mayPass(err error) bool {
+// isTransient reports whether the same request may succeed at this node a moment after it has failed with err.
+func isTransient(err error) bool {
 	code := status.Code(err)
 	return code == codes.Unavailable || code == codes.DeadlineExceeded || isOverload(err)
 }

@@ -218,13 +218,13 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 func BenchmarkKeepAlivesOnOneStream(b *testing.B) {
 	c := etcdtest.Start(b, etcdtest.Options{Nodes: 3})
 	leases := pb.NewLeaseClient(c.Dial(c.Leader("default")%3+1, "default"))
-	id, stream := sure(leases.LeaseGrant(b.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID, sure(leases.LeaseKeepAlive(b.Context()))
+	id, stream := mustValue(leases.LeaseGrant(b.Context(), &pb.LeaseGrantRequest{TTL: 3600})).ID, mustValue(leases.LeaseKeepAlive(b.Context()))
 	go func() {
 		for stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) == nil {
 		}
 	}()
 	for b.Loop() {
-		sure(stream.Recv())
+		mustValue(stream.Recv())
 	}
 }
 
@@ -256,7 +256,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		})
 		leases := pb.NewLeaseClient(cluster.Dial(1, "moved"))
 		left := func() (ttl int64) {
-			insist(t, func() error {
+			retryUntilOK(t, func() error {
 				r, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1})
 				ttl = r.GetTTL()
 				return err
@@ -271,7 +271,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		stalled = false
 		cluster.Kill(2)
 		cluster.Restart(2)
-		insist(t, func() error {
+		retryUntilOK(t, func() error {
 			if left() >= 999 {
 				return errors.New("the time does not run")
 			}
@@ -297,7 +297,7 @@ func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
 			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
 		})
 		c.grant(1, 3600)
-		stream := sure(c.LeaseKeepAlive(t.Context()))
+		stream := mustValue(c.LeaseKeepAlive(t.Context()))
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 		if r, err := stream.Recv(); err != nil || r.TTL != 3600 {
 			t.Fatalf("the keep-alive ends with %v, %v", r, err)
@@ -309,11 +309,11 @@ func TestRefusedExpiryIsTriedAgain(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 500 * time.Millisecond }})
 		c, ctx, host := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Host
-		applied := func() flotilla.Index { return sure(host.Group(cluster.Create("default")).Position(ctx)).Applied }
+		applied := func() flotilla.Index { return mustValue(host.Group(cluster.Create("default")).Position(ctx)).Applied }
 		alarm := func(action pb.AlarmRequest_AlarmAction) {
-			sure(pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: 1, Alarm: pb.AlarmType_CORRUPT}))
+			mustValue(pb.NewMaintenanceClient(cluster.Dial(1, "default")).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: 1, Alarm: pb.AlarmType_CORRUPT}))
 		}
-		leases := func() int { return len(sure(c.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})).Leases) }
+		leases := func() int { return len(mustValue(c.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})).Leases) }
 		c.grant(7, 1)
 		alarm(pb.AlarmRequest_ACTIVATE)
 		before := applied()
@@ -326,9 +326,9 @@ func TestRefusedExpiryIsTriedAgain(t *testing.T) {
 
 func (c leaseClient) expectUnhealthy(reason string) {
 	c.t.Helper()
-	response := sure(c.web.Do(sure(http.NewRequestWithContext(c.t.Context(), http.MethodGet, c.url+"/health", nil))))
+	response := mustValue(c.web.Do(mustValue(http.NewRequestWithContext(c.t.Context(), http.MethodGet, c.url+"/health", nil))))
 	defer response.Body.Close()
-	if body := sure(io.ReadAll(response.Body)); !bytes.Contains(body, []byte(reason)) {
+	if body := mustValue(io.ReadAll(response.Body)); !bytes.Contains(body, []byte(reason)) {
 		c.t.Errorf("/health says %s, want %s", body, reason)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a follower still hears of them at once.
+// Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a follower still gets them at once.
 // The block profile covers the whole process, so this test must not run in parallel with others.
 func TestCostOfLonePuts(t *testing.T) {
 	const keyspaces, puts, maxWakeUps = 5, 100, 24

@@ -18,14 +18,14 @@ import (
 )
 
 // This file serves a keyspace that follows a source. Its machine refuses writes and linearizable reads with ErrFollowing, and only that
-// makes the server forward them. So the requests of other keyspaces take no detour, and a node that is wrong about a link does no harm.
+// makes the server forward them. So the requests of other keyspaces pay nothing for it, and a node that is wrong about a link does no harm.
 
 const (
-	// barrierWait is how long a watch waits for the source's revision. After a wait in vain, none asks for barrierRest.
-	barrierWait = 2 * time.Second
-	barrierRest = 5 * time.Second
-	// copyCheck is how often a watch stream looks whether its keyspace has diverged.
-	copyCheck = 5 * time.Second
+	// barrierTimeout is how long a watch waits for the source's revision. After a timeout, no watch asks the source for barrierBackoff.
+	barrierTimeout = 2 * time.Second
+	barrierBackoff = 5 * time.Second
+	// copyCheckInterval is how often a watch stream checks whether its keyspace has diverged.
+	copyCheckInterval = 5 * time.Second
 	// forwardCopies is how many more times a request is in memory when it is forwarded: decoded, encoded again, and as a query.
 	forwardCopies = 3
 )
@@ -36,7 +36,7 @@ type following struct {
 	forwarder atomic.Pointer[link.Forwarder]
 	// never says that the keyspace was seen without a source. It can only get one when it is made.
 	never atomic.Bool
-	// barrierFailed is when a watch last waited for the source in vain.
+	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
 }
 
@@ -167,8 +167,8 @@ func (c *call) watchWhileCopyServes() error {
 		return err
 	}
 	c.server.running.Go(func() {
-		if err := c.server.guard.Do(c.keyspace.id, aRequest, func() (err error) {
-			for err == nil && !c.keyspace.following.never.Load() && syncutil.Sleep(c.ctx, copyCheck) == nil {
+		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
+			for err == nil && !c.keyspace.following.never.Load() && syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
 				err = copyRefusal(c.knownLink())
 			}
 			return err
@@ -201,14 +201,14 @@ func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	return revision, err
 }
 
-// latestPosition returns where the keyspace stands, which with forwarding is where its source stands. If the source does not answer,
+// latestPosition returns the keyspace's position, which with forwarding is that of its source. If the source does not answer,
 // a watch begins where the copy is, as it does without a quorum: it may get older events, but it misses none.
 func (w *watchCall) latestPosition() watch.Position {
 	var revision int64
 	failed := &w.keyspace.following.barrierFailed
-	if last := failed.Load(); link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierRest) {
+	if last := failed.Load(); link.Refusal(w.knownLink()) == nil && (last == nil || time.Since(*last) > barrierBackoff) {
 		var err error
-		if revision, err = w.passBarrier(barrierWait); err != nil && w.ctx.Err() == nil {
+		if revision, err = w.passBarrier(barrierTimeout); err != nil && w.ctx.Err() == nil {
 			failed.Store(new(time.Now()))
 		}
 	}

@@ -13,7 +13,7 @@ const (
 	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The client widens its windows only
 	// if more than 42 KiB arrive during one ping, so a shorter measurement would tell it nothing.
 	ackAfterBytes = 16 << 10
-	// longLink: a link ping that comes this long after the last write is acknowledged at once. The client takes the wait for part of
+	// A link ping that comes longLink after the last write is acknowledged at once. The client takes the wait for part of
 	// the round trip, and widens no window until several more pings have corrected that. On a long link they take too long.
 	longLink = 10 * time.Millisecond
 )
@@ -64,7 +64,7 @@ type framePosition struct {
 	header      [frameHeaderBytes]byte // of the current frame
 	headerBytes int                    // how much of an incomplete header has passed
 	payloadLeft int
-	// inHeaders says that a block of headers goes on in the next frame. Nothing may come between them.
+	// inHeaders says that a block of headers continues in the next frame. Nothing may come between them.
 	inHeaders bool
 }
 

@@ -27,10 +27,10 @@ import (
 )
 
 const (
-	// greetingTimeout bounds the TLS handshake and the wait for a connection's first bytes.
-	greetingTimeout = 20 * time.Second
-	// maxGreetings bounds the connections in that state. The oldest makes room, so silent ones keep nobody out.
-	maxGreetings = 2048
+	// handshakeTimeout bounds the TLS handshake and the wait for a connection's first bytes.
+	handshakeTimeout = 20 * time.Second
+	// maxHandshakes bounds the connections in that state. The oldest is evicted, so silent ones keep nobody out.
+	maxHandshakes = 2048
 	// http2Start begins every HTTP/2 connection, and no HTTP/1 request.
 	http2Start = "PRI "
 )
@@ -38,15 +38,15 @@ const (
 // listener authenticates and counts the connections of a socket. It queues those of gRPC's clients for gRPC's server, and the rest
 // for the HTTP server.
 type listener struct {
-	life         context.Context
-	socket       net.Listener
-	cfg          *Config
-	tls          *tls.Config
-	grpc, http   *connQueue
-	warnings     rate.Sometimes
-	maxGreetings int
-	maxStrangers int
-	// refused has the connections that are turned away.
+	ctx           context.Context
+	socket        net.Listener
+	cfg           *Config
+	tls           *tls.Config
+	grpc, http    *connQueue
+	warnings      rate.Sometimes
+	maxHandshakes int
+	maxAnonymous  int
+	// refused has the connections that are rejected.
 	refused *connQueue
 	// keyspaceCerts are those of Config.CertificateDir.
 	keyspaceCerts keyspaceCertificates
@@ -62,57 +62,57 @@ type listener struct {
 	// certificates remembers those of closed connections that expire soon.
 	certificates diagnose.Certificates
 
-	// mu guards the places of all connections. Each is in greeting, admitted or strangers, and in only one of them.
+	// mu guards where all connections count. Each is in handshaking, admitted or anonymous, and in only one of them.
 	mu sync.Mutex
-	// greeting are the connections that are not yet admitted, oldest first.
-	greeting []net.Conn
-	admitted map[*conn]place
+	// handshaking has the connections that are not yet admitted, oldest first.
+	handshaking []net.Conn
+	admitted    map[*conn]limitScope
 	// restricted counts the admitted connections that share a limit, by their keyspace.
 	restricted map[string]int
-	// strangers are not among admitted. The oldest is first.
-	strangers []stranger
-	// nextPush is when the latest connection that strangerDelay has held up goes on.
-	nextPush time.Time
+	// anonymous has the anonymous connections, which are not among admitted. The oldest is first.
+	anonymous []anonymousConn
+	// nextEviction is when the latest connection that evictionDelay has delayed proceeds.
+	nextEviction time.Time
 }
 
-func newListener(life context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
+func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
 	addr, files := socket.Addr(), runtimeutil.OpenFiles()
 	return &listener{
-		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
+		ctx: ctx, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
 		tls:      source.EtcdConfig(),
-		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]place{}, restricted: map[string]int{},
-		maxGreetings: min(maxGreetings, max(files/8, 1)), maxStrangers: min(maxStrangers, max(files/16, 1)),
+		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]limitScope{}, restricted: map[string]int{},
+		maxHandshakes: min(maxHandshakes, max(files/8, 1)), maxAnonymous: min(maxAnonymous, max(files/16, 1)),
 		view: func() *catalog.View { return &catalog.View{} }, catchUps: rate.NewLimiter(20, 100),
 	}
 }
 
 // run accepts connections until the socket is closed.
 func (l *listener) run() {
-	var greeters sync.WaitGroup
-	defer greeters.Wait()
-	for l.life.Err() == nil {
+	var handshakers sync.WaitGroup
+	defer handshakers.Wait()
+	for l.ctx.Err() == nil {
 		raw, err := l.socket.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil { // as when the process is out of files
 			l.warn(l.socket.Addr(), err)
-			_ = syncutil.Sleep(l.life, 50*time.Millisecond)
+			_ = syncutil.Sleep(l.ctx, 50*time.Millisecond)
 			continue
 		}
 		raw = tcpsock.Wrap(raw)
 		l.mu.Lock()
-		if l.greeting = append(l.greeting, raw); len(l.greeting) > l.maxGreetings {
-			_ = l.greeting[0].Close()
-			l.greeting = slices.Delete(l.greeting, 0, 1)
+		if l.handshaking = append(l.handshaking, raw); len(l.handshaking) > l.maxHandshakes {
+			_ = l.handshaking[0].Close()
+			l.handshaking = slices.Delete(l.handshaking, 0, 1)
 		}
 		l.mu.Unlock()
-		greeters.Go(func() { l.route(raw) })
+		handshakers.Go(func() { l.route(raw) })
 	}
 }
 
 func (l *listener) warn(addr net.Addr, err error) {
-	if !errors.Is(err, io.EOF) && l.life.Err() == nil { // a load balancer's check connects and leaves
+	if !errors.Is(err, io.EOF) && l.ctx.Err() == nil { // a load balancer's check connects and leaves
 		l.warnings.Do(func() { l.cfg.Logger.Warn("etcd connection refused", "address", addr.String(), "error", err) })
 	}
 }
@@ -120,13 +120,13 @@ func (l *listener) warn(addr net.Addr, err error) {
 // route queues a new connection, or closes it.
 func (l *listener) route(raw net.Conn) {
 	c := &conn{Conn: raw, raw: raw, listener: l, unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
-	c.life, c.cut = context.WithCancel(context.Background())
-	err := l.greet(c)
-	if err == nil && c.isStranger() && c.onlyGRPC() {
-		_ = syncutil.Sleep(l.life, l.strangerDelay(originOf(raw))) // admit looks at l.life
+	c.ctx, c.cut = context.WithCancel(context.Background())
+	err := l.authenticateConn(c)
+	if err == nil && c.isAnonymous() && c.onlyGRPC() {
+		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw))) // admit checks l.ctx
 	}
 	l.mu.Lock()
-	l.greeting = slices.DeleteFunc(l.greeting, func(other net.Conn) bool { return other == raw })
+	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool { return other == raw })
 	if err == nil {
 		err = l.admit(c)
 	}
@@ -152,9 +152,9 @@ func (l *listener) route(raw net.Conn) {
 	}
 }
 
-// greet authenticates a connection and reads its first bytes.
-func (l *listener) greet(c *conn) error {
-	ctx, cancel := context.WithTimeout(l.life, greetingTimeout)
+// authenticateConn authenticates a connection and reads its first bytes.
+func (l *listener) authenticateConn(c *conn) error {
+	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.raw.Close() })()
 	switch {
@@ -169,7 +169,7 @@ func (l *listener) greet(c *conn) error {
 	_, err := io.ReadFull(c.Conn, c.unread)
 	if c.refusal != nil {
 		l.warn(c.raw.RemoteAddr(), cmp.Or(err, c.refusal))
-		c.expires = time.Now().Add(refusalTime)
+		c.expires = time.Now().Add(refusalTimeout)
 	}
 	return err
 }
@@ -179,21 +179,21 @@ type conn struct {
 	net.Conn
 	// raw is the connection below TLS.
 	raw net.Conn
-	// unread are the bytes that greet has taken, and that Read has yet to return.
+	// unread are the bytes that authenticateConn has taken, and that Read has yet to return.
 	unread   []byte
 	listener *listener
-	// life ends with the connection. Calling cut closes it, and frees its place in the limits.
-	life context.Context
-	cut  context.CancelFunc
+	// ctx ends with the connection. Calling cut closes it, and releases its count in the limits.
+	ctx context.Context
+	cut context.CancelFunc
 
-	// What the client has shown. greet sets these fields before any request is read, and they never change.
+	// What the client has presented. authenticateConn sets these fields before any request is read, and they never change.
 
 	credential credential
 	// leaf is the client's own certificate, or nil. It has not been verified if there is a refusal.
 	leaf *x509.Certificate
 	// rights allow nothing unless the credential is ownCertificate or plainLoopback.
 	rights pki.Rights
-	// refusal is why the client is turned away. Only the refuser sees such a connection.
+	// refusal is why the client is rejected. Only the rejection server sees such a connection.
 	refusal    error
 	serverName string
 	// certifiedFor is the keyspace whose own server certificate the client was shown, or "".
@@ -209,15 +209,15 @@ type conn struct {
 
 	chosen atomic.Pointer[keyspace]
 	named  atomic.Pointer[hostChoice]
-	shown  atomic.Pointer[shownToken]
+	shown  atomic.Pointer[presentedToken]
 
 	// What all calls of the connection count together.
 
 	usage usage
 	// unassigned counts the calls under way that count for no keyspace.
 	unassigned atomic.Int32
-	// unreadReplies counts the replies that wait in limitUnread, and lasting the streams and locks in serveGRPCOverHTTP.
-	unreadReplies, lasting atomic.Int32
+	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and locks in serveGRPCOverHTTP.
+	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were cut.
 	callsBegun, callsEnded atomic.Uint32
 	// wrote says that a write was answered on this connection.
@@ -227,7 +227,7 @@ type conn struct {
 	// counted is the meter that has the connection among its own, if any.
 	counted atomic.Pointer[activity.Meter]
 
-	// Changed under listener.mu, together with the connection's place in the limits.
+	// Changed under listener.mu, together with the connection's count in the limits.
 
 	// account is where the connection's memory counts. settled says that it has moved to its keyspace.
 	account atomic.Pointer[budget.Account]
@@ -235,11 +235,11 @@ type conn struct {
 
 	// The keyspaces that have let the client in without a password. If one of them takes that back, the connection is cut.
 
-	// mu is held to replace verdict, and guards entered.
+	// mu is held to replace trustResult, and guards entered.
 	mu sync.Mutex
-	// verdict has those that trust its foreign certificate, and entered those that are open to all.
-	verdict atomic.Pointer[verdict]
-	entered []*openUse
+	// trustResult has those that trust its foreign certificate, and entered those that are open to all.
+	trustResult atomic.Pointer[trustResult]
+	entered     []*openUse
 }
 
 // onlyGRPC reports whether the client speaks HTTP/2 and has offered nothing else, as gRPC's libraries do. A client that has also

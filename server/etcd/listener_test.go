@@ -34,14 +34,14 @@ func pipeServer(t *testing.T) (dial func() net.Conn) {
 	}
 }
 
-func TestSilentConnectionsMakeRoom(t *testing.T) {
+func TestSilentConnectionsAreEvicted(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		dial, began := pipeServer(t), time.Now()
 		var conns []net.Conn
-		for range maxGreetings + 1 {
+		for range maxHandshakes + 1 {
 			conns = append(conns, dial())
 		}
-		for i, want := range []time.Duration{0, greetingTimeout} {
+		for i, want := range []time.Duration{0, handshakeTimeout} {
 			if _, err := conns[i].Read(make([]byte, 1)); !errors.Is(err, io.EOF) || time.Since(began) != want {
 				t.Errorf("connection %d: %v after %v, want its end after %v", i, err, time.Since(began), want)
 			}

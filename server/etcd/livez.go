@@ -18,7 +18,7 @@ type check struct {
 	run  func() error
 }
 
-// livez looks at the node alone, because no keyspace's trouble should get it restarted.
+// livez checks the node alone, because no keyspace's problem should get it restarted.
 func (s *Server) livez(w http.ResponseWriter, r *http.Request) {
 	alive := func() error {
 		if s.host.Health().Alive != nil {

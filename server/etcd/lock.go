@@ -23,17 +23,17 @@ var errClaimLost = status.Error(codes.Unknown, "mutex: session is expired")
 const claimTTL = 60
 
 // claim is a place in the queue for a lock or a leadership. As in package clientv3/concurrency, it is the key NAME/LEASE with
-// the lease in hexadecimal, and the oldest key holds.
+// the lease in hexadecimal, and the oldest key holds the lock.
 type claim struct {
 	name, key []byte
 	created   int64
 	lease     int64
-	// request tells the request that makes the claim from others with the same lease.
+	// request distinguishes the request that makes the claim from others with the same lease.
 	request uint64
 }
 
-// stands returns the condition that cl has not ended.
-func (cl claim) stands() []*pb.Compare {
+// stillExists returns the condition that cl has not ended.
+func (cl claim) stillExists() []*pb.Compare {
 	return []*pb.Compare{{Key: cl.key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created}}}
 }
 
@@ -102,13 +102,13 @@ func (c *call) acquire(r campaignRequest) (cl claim, revision int64, err error) 
 	return cl, revision, claimOutcome(err)
 }
 
-// detach returns a call for the writes of a claim, which must go on when the client has left. They outlast the start of the
+// detach returns a call for the writes of a claim, which must continue when the client has left. They continue past the start of the
 // server's Close by an election timeout.
 func (c *call) detach() (_ *call, release func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.life))
-	detached := c.under(ctx)
+	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
+	detached := c.withContext(ctx)
 	detached.needsLeader, detached.needsSlot = false, false
-	stop := context.AfterFunc(c.keyspace.life, func() {
+	stop := context.AfterFunc(c.keyspace.ctx, func() {
 		_ = syncutil.Sleep(ctx, c.server.cfg.ElectionTimeout)
 		cancel()
 	})
@@ -129,7 +129,7 @@ func (c *call) awaitOldest(cl claim) (int64, error) {
 	previous := oldestClaim(cl.name)
 	previous.SortOrder, previous.MaxCreateRevision = pb.RangeRequest_DESCEND, cl.created-1
 	for {
-		seen, err := c.transact(cl.stands(), rangeOp(previous))
+		seen, err := c.transact(cl.stillExists(), rangeOp(previous))
 		switch {
 		case err != nil:
 			return 0, err

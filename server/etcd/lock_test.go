@@ -78,13 +78,13 @@ func TestLockPassesInOrder(t *testing.T) {
 		if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
 			t.Fatalf("the lock's key is %q", r.Key)
 		}
-		impatient, leave := context.WithCancel(ctx)
-		c.lock(impatient, 5, 3)
+		abandoned, leave := context.WithCancel(ctx)
+		c.lock(abandoned, 5, 3)
 		lost := c.lock(ctx, 4, 4)
-		c.lock(impatient, 3, 5)
+		c.lock(abandoned, 3, 5)
 		last := c.lock(ctx, 2, 6)
 		repeated := c.lock(ctx, 3, 7) // it keeps its place although the first request is withdrawn
-		c.lock(impatient, 5, 8)       // it is withdrawn, because both requests are given up
+		c.lock(abandoned, 5, 8)       // it is withdrawn, because both requests are given up
 		leave()
 		c.expect("", c.begin(ctx, "lease/revoke", `{"ID": 4}`))
 		if c.awaitKeys(3); len(repeated)+len(last) > 0 {
@@ -107,9 +107,9 @@ func TestElectionIsObserved(t *testing.T) {
 		observed := c.begin(ctx, "election/observe", `{"name": "YQ=="}`)
 		leads := func(want string) {
 			t.Helper()
-			asked, heard := c.expect("", c.begin(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
-			if string(asked.KV.Value) != want || string(heard.KV.Value) != want {
-				t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, heard.KV.Value, want)
+			asked, seen := c.expect("", c.begin(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
+			if string(asked.KV.Value) != want || string(seen.KV.Value) != want {
+				t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, seen.KV.Value, want)
 			}
 		}
 		c.expect("election: no leader", c.begin(ctx, "election/leader", `{"name": "YQ=="}`))
@@ -140,20 +140,20 @@ func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	g := cluster.Create("default")
 	c.expect("", c.lock(ctx, 0xff, 2))
 	c.grant(3, 3600)
-	sure(c.Put(ctx, &pb.PutRequest{Key: []byte("a/3"), Lease: 3})) // the next try
+	mustValue(c.Put(ctx, &pb.PutRequest{Key: []byte("a/3"), Lease: 3})) // the next try
 	givenUp, leave := context.WithCancel(ctx)
 	defer leave()
 	c.lock(givenUp, 3, 4)
 	c.until("the late request to wait", func() (bool, error) { return node.Watches(g) == 1, nil })
-	feed := sure(node.Feed(ctx, g))
+	feed := mustValue(node.Feed(ctx, g))
 	defer feed.Release()
-	feed.Do(func(*watch.Hub) { // the late request hears of the cancellation first
+	feed.Do(func(*watch.Hub) { // the late request sees the cancellation first
 		c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
 		leave()
 		time.Sleep(200 * time.Millisecond)
 	})
 	time.Sleep(200 * time.Millisecond) // on a slow machine the test passes without showing anything
-	if sure(c.Range(ctx, everyKey())).Count != 1 {
+	if mustValue(c.Range(ctx, everyKey())).Count != 1 {
 		t.Fatal("the holder's key is gone, so the lock is free for a second holder")
 	}
 }

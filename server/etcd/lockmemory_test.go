@@ -21,13 +21,13 @@ func TestALargeClaimGivesItsMemoryBack(t *testing.T) {
 		id := c.Create("default")
 		for node := flotilla.NodeID(1); node <= 2; node++ {
 			conn := c.Dial(node, "default")
-			lease := sure(pb.NewLeaseClient(conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 600})).ID
+			lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 600})).ID
 			request := new(emptypb.Empty) // a CampaignRequest: name, lease and value
 			head := mvccwire.AppendBytes(nil, etcdfield.CampaignRequestName, []byte{byte(node)})
 			head = mvccwire.AppendInt(head, etcdfield.CampaignRequestLease, lease)
 			request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(head, etcdfield.CampaignRequestValue, bytes.Repeat([]byte("v"), 100<<10)))
 			wantError(t, conn.Invoke(t.Context(), "/v3electionpb.Election/Campaign", request, new(emptypb.Empty)), nil)
-			comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
+			eventuallyEquals(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
 		}
 	})
 }

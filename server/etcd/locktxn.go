@@ -75,7 +75,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	defer feed.Release()
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, claimQueueBytes, func() { syncutil.Notify(woken) })
-	defer queue.hold.Close()
+	defer queue.reservation.Close()
 	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })

@@ -45,7 +45,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		return nil, err
 	}
 	k := to.keyspace
-	q, err := c.server.passwords.join(queueName{k.id, c.conn.isStranger()})
+	q, err := c.server.passwords.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		switch {
 		case to.contradicts:
 			return nil, errTwoKeyspaces
-		case state.HasUsers && to.short == "": // the client goes on without a token, and needs none to find its keyspace
+		case state.HasUsers && to.short == "": // the client continues without a token, and needs none to find its keyspace
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
@@ -112,8 +112,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics of another.
 	misled := to.contradicts && c.conn.credential.kind == foreignCertificate
-	if !c.conn.isStranger() && !misled {
-		return k, c.server.shutOut(k)
+	if !c.conn.isAnonymous() && !misled {
+		return k, c.server.accessDenied(k)
 	}
 	q, err := c.server.passwords.join(queueName{k.id, true})
 	if err != nil {
@@ -161,15 +161,15 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 	return short, state, err
 }
 
-// checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time tells a stranger why.
+// checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time tells an anonymous caller why.
 func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
 	cost, err := bcrypt.Cost(user.Hash)
 	hash, usable := user.Hash, user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
 	switch {
 	case usable:
-	case user.NoPassword && !c.conn.isStranger():
+	case user.NoPassword && !c.conn.isAnonymous():
 		return mvccwire.ErrNoPasswordUser
-	case cost > maxCost && !c.conn.isStranger():
+	case cost > maxCost && !c.conn.isAnonymous():
 		return errCostlyHash
 	default:
 		hash = []byte(decoyHash)
@@ -177,11 +177,11 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	ctx, cancel := context.WithTimeout(c.ctx, loginTimeout)
 	defer cancel()
 	digest := sha256.Sum256([]byte(name))
-	matches, err := c.server.verify(ctx, passwordQuestion{k.id, c.conn.isStranger(), digest[:], hash, []byte(password)})
+	matches, err := c.server.verify(ctx, passwordQuestion{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
 	switch {
 	case err == nil && (!usable || !matches):
 		return rpctypes.ErrGRPCAuthFailed
-	case err != nil && c.server.life.Err() != nil:
+	case err != nil && c.server.ctx.Err() != nil:
 		return rpctypes.ErrGRPCStopped
 	case err != nil && ctx.Err() != nil:
 		return c.waitedTooLong()
@@ -191,7 +191,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 
 // checkToken reports whether a node has issued t for k, and t has not ended. It verifies the signature only when this node first
 // sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
-func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
+func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
 	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
 		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
@@ -200,7 +200,7 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool
 		}
 		return true, nil
 	}
-	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
+	q, err := s.signatures.join(queueName{k.id, c.conn.isAnonymous()})
 	if err != nil {
 		return false, err
 	}
@@ -209,12 +209,12 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool
 		return false, statusOf(err)
 	}
 	err = c.compute(q, func() {
-		proven = k.tokens.use(digest, time.Now()) || t.proves(s.host.TLS().Current(), s.host.View(), k.id)
+		verified = k.tokens.use(digest, time.Now()) || t.verify(s.host.TLS().Current(), s.host.View(), k.id)
 	})
-	if !proven {
+	if !verified {
 		return false, err
 	}
-	if time.Since(t.issued).Abs() > tokenLife {
+	if time.Since(t.issued).Abs() > tokenTTL {
 		if used, err := c.usedElsewhere(k, digest); !used || c.hasEnded(k, t) {
 			return false, err
 		}
@@ -224,12 +224,12 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool
 }
 
 // hasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with
-// such a token anyway. But without this check a former user could keep the token in use for ever, and with it take a share of the
+// such a token anyway. But without this check a former user could keep the token in use forever, and with it take a share of the
 // keyspace's connections and limits.
 func (c *call) hasEnded(k *keyspace, t token) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
-	as := c.under(ctx)
+	as := c.withContext(ctx)
 	defer as.dropAnswer()
 	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
 	_, err := as.permit(mvccwire.NeedUser, nil, nil)

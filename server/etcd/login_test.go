@@ -39,26 +39,26 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 // addUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's default cost, which takes about a
 // second under the race detector.
 func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
-	hash := sure(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
-	request := sure(proto.Marshal(&pb.AuthUserAddRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}))
-	result := sure(n.Host.Group(keyspace).ProposeWait(t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request))))
-	sure(mvccwire.ReadAnswer(result.Value))
+	hash := mustValue(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
+	request := mustValue(proto.Marshal(&pb.AuthUserAddRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}))
+	result := mustValue(n.Host.Group(keyspace).ProposeWait(t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request))))
+	mustValue(mvccwire.ReadAnswer(result.Value))
 }
 
 // enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
 func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
 	t.Helper()
 	ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, keyspace))
-	comesTo(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
+	eventuallyEquals(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
 	for _, user := range append(users, "root") {
-		sure(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
+		mustValue(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
 		addUser(t, c.Node(1), c.Create(keyspace), user)
-		sure(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
+		mustValue(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
 			Name: user, Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(user + "/"), RangeEnd: []byte(user + "0")},
 		}))
-		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
+		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: user, Role: user}))
 	}
-	sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+	mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 }
 
 func logIn(ctx context.Context, conn *grpc.ClientConn, name, password string) (string, error) {
@@ -85,14 +85,14 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
 		}
 		first, second := byAddress(1), byAddress(2)
-		token := sure(logIn(ctx, first, "root@a", passwordOf("root")))
+		token := mustValue(logIn(ctx, first, "root@a", passwordOf("root")))
 		as := withToken(ctx, token)
 		wantError(t, tryPut(as, second, "k", "in a"), nil)
-		if got := sure(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
+		if got := mustValue(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
 			t.Errorf("keyspace a has %q", got)
 		}
 		for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
-			members := sure(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
+			members := mustValue(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
 			if len(members) != 2 || members[1].ClientURLs[0] != c.URL(2) {
 				t.Errorf("the members are %v", members)
 			}
@@ -101,49 +101,49 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		sure(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
+		mustValue(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
 		wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		enableAuth(t, c, "a") // the same user, password and Auth revision as before
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		comesTo(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
+		eventuallyEquals(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
 	})
 }
 
 func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-		owner, stranger := c.Dial(1, "default"), door{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		owner, anonymous := c.Dial(1, "default"), endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
 		auth := pb.NewAuthClient(owner)
-		early := withToken(ctx, sure(logIn(ctx, owner, "app", "anything")))
+		early := withToken(ctx, mustValue(logIn(ctx, owner, "app", "anything")))
 		wantError(t, tryPut(early, owner, "k", "v"), nil)
 		enableAuth(t, c, "default", "app")
 		wantError(t, tryPut(early, owner, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 
-		old := withToken(ctx, sure(logIn(ctx, stranger, "app", passwordOf("app"))))
-		sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
-		wantError(t, tryPut(old, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
-		sure(logIn(ctx, stranger, "app", "new"))
-		wantError(t, setHash(ctx, owner, "app", sure(bcrypt.GenerateFromPassword([]byte("own"), bcrypt.MinCost))), nil)
-		app := withToken(ctx, sure(logIn(ctx, stranger, "app", "own")))
-		wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
+		old := withToken(ctx, mustValue(logIn(ctx, anonymous, "app", passwordOf("app"))))
+		mustValue(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
+		wantError(t, tryPut(old, anonymous, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, errOf(logIn(ctx, anonymous, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
+		mustValue(logIn(ctx, anonymous, "app", "new"))
+		wantError(t, setHash(ctx, owner, "app", mustValue(bcrypt.GenerateFromPassword([]byte("own"), bcrypt.MinCost))), nil)
+		app := withToken(ctx, mustValue(logIn(ctx, anonymous, "app", "own")))
+		wantError(t, tryPut(app, anonymous, "app/k", "v"), nil)
 		c.Node(1).Server.AgeTokens()
 		for token, want := range map[context.Context]bool{old: false, app: true} {
 			// The keyspace does not check this call, but names itself only to those who are let in.
-			if got := sure(pb.NewClusterClient(stranger).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
+			if got := mustValue(pb.NewClusterClient(anonymous).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
 				t.Errorf("after a recheck, let in is %v", got)
 			}
 		}
 
-		sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-		wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		wantError(t, errOf(logIn(ctx, stranger, "app", "own")), rpctypes.ErrGRPCAuthFailed)
+		mustValue(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+		wantError(t, tryPut(app, anonymous, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, errOf(logIn(ctx, anonymous, "app", "own")), rpctypes.ErrGRPCAuthFailed)
 		wantError(t, errOf(logIn(ctx, owner, "app", "own")), rpctypes.ErrGRPCAuthNotEnabled)
 		wantError(t, tryPut(withToken(ctx, "a token of the old etcd"), owner, "k", "v"), nil)
 	})
 }
 
-func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
+func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var link severable
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
@@ -155,11 +155,11 @@ func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
 			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 		}
 		owner := c.Dial(1, "default")
-		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
-		comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
+		eventuallyEquals(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
 		link.severed.Store(true)
 		enableAuth(t, c, "default", "app")
-		app, cancel := context.WithTimeout(withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
+		app, cancel := context.WithTimeout(withToken(ctx, mustValue(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
 		defer cancel()
 		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
 		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
@@ -174,31 +174,31 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 		ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
 		for _, name := range []string{"default", "a", "b", "c"} {
 			c.Create(name)
-			comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
+			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
 			wantError(t, tryPut(ctx, c.Dial(1, name), "u/name", name), nil)
 		}
 		c.Trust("a", ca)
 		c.Trust("b", ca)
 		enableAuth(t, c, "a", "u", "u@b")
-		sure(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
-		stranger, foreign, inC := door{c, addr, c.AnonymousTLS()}, door{c, addr, c.ForeignTLS(ca, "u")}, door{c, addr, c.ClientTLS(tenantOf("c"))}
+		mustValue(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
+		anonymous, foreign, inC := endpoint{c, addr, c.AnonymousTLS()}, endpoint{c, addr, c.ForeignTLS(ca, "u")}, endpoint{c, addr, c.ClientTLS(tenantOf("c"))}
 		const failed = "authentication failed, invalid user ID or password"
 		for _, x := range []struct {
-			door                    door
+			door                    endpoint
 			host, login, user, want string
 		}{
-			{stranger, "", "u@a", "u", "a"},
-			{stranger, "a.etcd.test", "u", "u", "a"},
-			{stranger, "a.etcd.test", "u@a", "u", "a"},
-			{stranger, "a.etcd.test", "u@b", "u@b", "a"},
-			{stranger, "service.etcd.test", "u@a", "u", "a"},
-			{stranger, "service.etcd.test", "u", "u", failed},
+			{anonymous, "", "u@a", "u", "a"},
+			{anonymous, "a.etcd.test", "u", "u", "a"},
+			{anonymous, "a.etcd.test", "u@a", "u", "a"},
+			{anonymous, "a.etcd.test", "u@b", "u@b", "a"},
+			{anonymous, "service.etcd.test", "u@a", "u", "a"},
+			{anonymous, "service.etcd.test", "u", "u", failed},
 			{foreign, "service.etcd.test", "u@b", "u", "b"},
-			{stranger, "", "u@b@a", "u@b", "a"},
-			{stranger, "", "u@b", "u", failed},
-			{stranger, "", "u@missing", "u", failed},
-			{stranger, "", "missing@a", "u", failed},
-			{stranger, "", "bare@a", "u", failed},
+			{anonymous, "", "u@b@a", "u@b", "a"},
+			{anonymous, "", "u@b", "u", failed},
+			{anonymous, "", "u@missing", "u", failed},
+			{anonymous, "", "missing@a", "u", failed},
+			{anonymous, "", "bare@a", "u", failed},
 			{foreign, "", "u@a", "u", "a"},
 			{foreign, "", "u@b", "u", "b"},
 			{foreign, "b.etcd.test", "u", "u", "b"},
@@ -226,7 +226,7 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		for _, name := range []string{"default", "a"} {
 			c.Create(name)
-			comesTo(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
+			eventuallyEquals(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
 		}
 		for host, want := range map[string]string{
 			"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
@@ -251,12 +251,12 @@ func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
 		})
 		conn := c.Dial(1, "default")
 		auth := pb.NewAuthClient(conn)
-		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
-		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
-		sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
+		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
+		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
+		mustValue(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
 		wantCode(t, setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))), codes.InvalidArgument, "cost above")
 		for _, path := range []string{"authenticate", "user/add", "user/changepw"} {
-			wantHTTP(t, c, sure(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
+			wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
 		}
 	})
 }
@@ -288,14 +288,14 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 			})
 		}
 	}
-	comesTo(t, nil, func() error {
+	eventuallyEquals(t, nil, func() error {
 		if checked.Load() < 2 {
 			return errors.New("the flood has not begun")
 		}
 		return nil
 	})
 	before, conn := checked.Load(), port.dial(t, "")
-	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root", passwordOf("root")))), conn, "k", "v"), nil)
+	wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root", passwordOf("root")))), conn, "k", "v"), nil)
 	if n := checked.Load() - before; n > connections*each/4 {
 		t.Errorf("a login and a put have waited for %d wrong passwords of another keyspace", n)
 	}

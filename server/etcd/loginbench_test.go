@@ -19,7 +19,7 @@ func BenchmarkAuth(b *testing.B) {
 		if auth == "on" {
 			enableAuth(b, c, auth, "app")
 			conn = c.Dial(leader, auth, etcdtest.WithTLS(c.AnonymousTLS()))
-			ctx = withToken(ctx, sure(logIn(ctx, conn, "app", passwordOf("app"))))
+			ctx = withToken(ctx, mustValue(logIn(ctx, conn, "app", passwordOf("app"))))
 		}
 		for _, op := range []string{"put", "range"} {
 			b.Run(op+"/"+auth, func(b *testing.B) {

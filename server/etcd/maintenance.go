@@ -15,7 +15,7 @@ import (
 // alarm serves etcd's Alarm.
 func (c *call) alarm(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpAlarm, request) }
 
-// hashed returns the handler that hashes this node's replica. It catches up first, so that the nodes of a resting keyspace agree.
+// hashed returns the handler that hashes this node's replica. It catches up first, so that the nodes of an idle keyspace agree.
 func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))

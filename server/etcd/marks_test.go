@@ -15,7 +15,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// With a mark, a user could have the replicas take another user's lock for given up.
+// With a mark, a user could have the replicas treat another user's lock as abandoned.
 func TestAClientCannotMarkAClaim(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
@@ -26,13 +26,13 @@ func TestAClientCannotMarkAClaim(t *testing.T) {
 			return c.Node(1).Keyspaces.Propose(ctx, g, command)
 		})
 		conn := c.Dial(1, "default")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "old") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "old") })
 		mark := mvccwire.ClaimMark{Request: 7, Key: []byte("another's lock")}
 		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: []byte("new")}}}
 		var request emptypb.Empty
-		request.ProtoReflect().SetUnknown(append(mark.Append(mark.Append(nil)), sure(proto.Marshal(&pb.TxnRequest{Success: []*pb.RequestOp{put}}))...))
+		request.ProtoReflect().SetUnknown(append(mark.Append(mark.Append(nil)), mustValue(proto.Marshal(&pb.TxnRequest{Success: []*pb.RequestOp{put}}))...))
 		wantError(t, conn.Invoke(ctx, pb.KV_Txn_FullMethodName, &request, &pb.TxnResponse{}, grpc.WaitForReady(true)), nil)
-		if got := sure(valueAt(ctx, conn, "k")); got != "new" {
+		if got := mustValue(valueAt(ctx, conn, "k")); got != "new" {
 			t.Errorf("the key is %q", got)
 		}
 	})

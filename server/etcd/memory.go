@@ -30,16 +30,16 @@ const (
 	queuedMemory = 256
 	// markBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
 	markBytes = 8 << 10
-	// crowdingAfter is how long a client may take to read a large answer before it must make way for other keyspaces.
+	// crowdingAfter is how long a client may take to read a large answer before it must free its memory for other keyspaces.
 	crowdingAfter = 30 * time.Second
 )
 
 // fixedCost returns what a call of m counts in the budget besides its messages.
 func (m *method) fixedCost() (budget.Purpose, int64) {
 	switch {
-	case !m.lasts():
+	case !m.isLongLived():
 		return budget.Call, requestMemory
-	case m.waitsForNews() && m.name != pb.Lease_LeaseKeepAlive_FullMethodName:
+	case m.waitsForCommits() && m.name != pb.Lease_LeaseKeepAlive_FullMethodName:
 		return budget.Waiting, streamMemory
 	}
 	return budget.Session, streamMemory
@@ -49,8 +49,8 @@ func (m *method) fixedCost() (budget.Purpose, int64) {
 // that will take.
 type admitFunc = func(size int, memory int64) error
 
-// awaitMemory takes memory for the client's current message from the keyspace's account. If the budget has no room, the request
-// waits here for half of a request's timeout, and is then refused. A small message is covered by what its call has paid.
+// awaitMemory takes memory for the client's current message from the keyspace's account. If the budget is exhausted, the request
+// waits here for half of a request's timeout, and is then refused. A small message is covered by its call's fixed cost.
 func (c *call) awaitMemory(memory int64) error {
 	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
@@ -86,81 +86,81 @@ func countParts(txn []byte, depth int) (n int64) {
 // holdingAnswer calls ask with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
 // memory until it sends the answer, gets another, or ends.
 func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
-	hold := c.keyspace.tenant.Memory.Reservation()
-	defer func() { hold.Close() }()
+	reservation := c.keyspace.tenant.Memory.Reservation()
+	defer func() { reservation.Close() }()
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
-	answer, err := ask(budget.With(ctx, hold))
+	answer, err := ask(budget.With(ctx, reservation))
 	if len(answer) >= minCounted {
-		hold = c.answer.Swap(hold)
+		reservation = c.answer.Swap(reservation)
 	}
 	return answer, err
 }
 
 // deliver sends an answer. It counts in the budget and in unread until it is written.
 func (c *call) deliver(message encoded, unread account) error {
-	size, hold := message.size(), c.answer.Swap(nil)
+	size, reservation := message.size(), c.answer.Swap(nil)
 	if size < minCounted {
-		hold.Close()
+		reservation.Close()
 		return c.transport.send(message, nil)
 	}
-	if hold == nil {
-		hold = c.keyspace.tenant.Memory.Reservation()
+	if reservation == nil {
+		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
-	hold.Count(max(int64(size)-hold.Size(), 0)) // the answer to a write
-	counted := min(size, unread.conn.limit/2)   // so that one long download stops nothing else
+	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the answer to a write
+	counted := min(size, unread.conn.limit/2)                 // so that one long download stops nothing else
 	unread.add(counted)
-	return c.sendHeld(message, hold, func() { unread.add(-counted) })
+	return c.sendHeld(message, reservation, func() { unread.add(-counted) })
 }
 
 // send sends a message of a stream, and blocks while the client is behind. Only one goroutine may send at a time.
 //
 // gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be counted. Tracking every message until
 // it is written would cost more than a small message does. But messages are written in order, so after every markBytes one message
-// is tracked, and holds the memory for itself and for those before it. If the budget has no room for that, send waits until the
+// is tracked, and holds the memory for itself and for those before it. If the budget is exhausted for that, send waits until the
 // message is written, so that the memory which its caller holds covers it meanwhile.
 func (c *call) send(message encoded) error {
 	if c.unmarked += message.size() + queuedMemory; c.unmarked < markBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
-	hold, bytes := c.keyspace.tenant.Memory.Reservation(), c.unmarked
-	if c.unmarked = 0; hold.TrySpare(int64(bytes)) {
-		return c.sendHeld(message, hold, func() {})
+	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.unmarked
+	if c.unmarked = 0; reservation.TrySpare(int64(bytes)) {
+		return c.sendHeld(message, reservation, func() {})
 	}
-	return c.sendAndWait(message, hold)
+	return c.sendAndWait(message, reservation)
 }
 
 // sendAndWait is sendHeld that returns when the message is written or lost.
-func (c *call) sendAndWait(message encoded, hold *budget.Reservation) error {
-	gone := make(chan struct{})
-	if err := c.sendHeld(message, hold, func() { close(gone) }); err != nil {
+func (c *call) sendAndWait(message encoded, reservation *budget.Reservation) error {
+	released := make(chan struct{})
+	if err := c.sendHeld(message, reservation, func() { close(released) }); err != nil {
 		return err
 	}
 	select {
-	case <-gone:
+	case <-released:
 		return nil
 	case <-c.ctx.Done():
 		return c.ctx.Err()
 	}
 }
 
-// sendHeld sends a message whose memory is in hold. When it is written or lost, it closes hold and calls gone.
-func (c *call) sendHeld(message encoded, hold *budget.Reservation, gone func()) error {
+// sendHeld sends a message whose memory is in reservation. When it is written or lost, it closes reservation and calls released.
+func (c *call) sendHeld(message encoded, reservation *budget.Reservation, released func()) error {
 	stop := func() {}
 	if message.size() > budget.Small {
 		stop = c.conn.cutIfCrowding(c.keyspace.tenant.Memory, crowdingAfter)
 	}
 	return c.transport.send(message, sync.OnceFunc(func() {
 		stop()
-		hold.Close()
-		gone()
+		reservation.Close()
+		released()
 	}))
 }
 
-// cutIfCrowding guards against a client that does not read a large answer, and so would keep its memory for ever. Once patience has
-// passed without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing
-// else takes an answer back from gRPC.
+// cutIfCrowding guards against a client that does not read a large answer, and so would keep its memory forever. Once timeout has passed
+// without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing else takes an
+// answer back from gRPC.
 func (c *conn) cutIfCrowding(memory *budget.Account, timeout time.Duration) (stop func()) {
-	ctx, stop := context.WithCancel(c.life)
+	ctx, stop := context.WithCancel(c.ctx)
 	go func() {
 		for next := time.NewTimer(timeout); ctx.Err() == nil; next.Reset(timeout / 30) {
 			select {

@@ -40,12 +40,12 @@ func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
 		for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
 			conn := c.Dial(node, "default", grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 			wantOverBudget(t, errOf(pb.NewKVClient(conn).Txn(ctx, lists(16))))
-			if got := sure(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
+			if got := mustValue(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
 				t.Fatalf("node %d: a value is cut", node)
 			}
 		}
 		for node := flotilla.NodeID(1); node <= 2; node++ {
-			comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
+			eventuallyEquals(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
 		}
 	})
 }
@@ -56,7 +56,7 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		fillMiB(t, conn, 2)
 		others := memory.Reservation()
-		comesTo(t, nil, func() error { return others.TryTake(memory.MaxReservation() - 1<<20) })
+		eventuallyEquals(t, nil, func() error { return others.TryTake(memory.MaxReservation() - 1<<20) })
 		listed := make(chan error, 1)
 		go func() { listed <- errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) }()
 		for range 20 {
@@ -78,7 +78,7 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		stream := sure(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
+		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
 		create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
 		for n := 0; ; n++ {
 			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
@@ -92,7 +92,7 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 			}
 		}
 		cancel()
-		comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+		eventuallyEquals(t, nil, func() error { return equal(memory.Used(), 0) })
 	})
 }
 
@@ -102,12 +102,12 @@ func TestARequestIsCountedBeforeItIsRead(t *testing.T) {
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		conn := sure(grpc.NewClient("passthrough:///"+c.Node(1).Addr, stallingAfter(ctx, c, 48<<10)...))
+		conn := mustValue(grpc.NewClient("passthrough:///"+c.Node(1).Addr, stallingAfter(ctx, c, 48<<10)...))
 		defer conn.Close()
 		go func() { _ = tryPut(ctx, conn, "k", strings.Repeat("v", 1<<20)) }()
-		comesTo(t, nil, func() error { return equal(memory.Used() >= 1<<20, true) })
+		eventuallyEquals(t, nil, func() error { return equal(memory.Used() >= 1<<20, true) })
 		cancel()
-		comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+		eventuallyEquals(t, nil, func() error { return equal(memory.Used(), 0) })
 	})
 }
 

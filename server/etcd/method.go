@@ -28,8 +28,8 @@ type method struct {
 	unary  func(c *call, request []byte) (encoded, error)
 	stream func(c *call) error
 
-	// converses marks a method whose client sends any number of messages. All others take one.
-	converses bool
+	// clientStreams marks a method whose client sends any number of messages. All others take one.
+	clientStreams bool
 	// writes refuses the method to read-only certificates.
 	writes bool
 	// needsSlot makes each write wait for a slot within the keyspace's fair share and Limits.KeyspaceWrites. Leases, locks and
@@ -37,8 +37,8 @@ type method struct {
 	needsSlot bool
 	// waits marks a unary method that may block for long. It is counted and ended like a stream.
 	waits bool
-	// ofNode marks a method that needs no keyspace, or finds its own.
-	ofNode bool
+	// nodeLevel marks a method that needs no keyspace, or finds its own.
+	nodeLevel bool
 	// beforeLogin marks a method that is served without a keyspace to a caller who has yet to log in.
 	beforeLogin bool
 	// secret marks a method whose request may have a password.
@@ -47,7 +47,7 @@ type method struct {
 	kind requestKind
 }
 
-const clusterMatter = "members are a matter of the whole cluster: "
+const clusterOnly = "members are a matter of the whole cluster: "
 
 // api and authAPI have every method that is served.
 var api = []method{
@@ -58,11 +58,11 @@ var api = []method{
 	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).kvTxn, needsSlot: true},
 	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: (*call).kvCompact, writes: true, messages: "Compaction"},
 
-	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true, beforeLogin: true},
+	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, clientStreams: true, beforeLogin: true},
 
 	{name: pb.Lease_LeaseGrant_FullMethodName, paths: []string{"/v3/lease/grant"}, unary: (*call).leaseGrant, writes: true},
 	{name: pb.Lease_LeaseRevoke_FullMethodName, paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"}, unary: (*call).leaseRevoke, writes: true},
-	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, converses: true, writes: true},
+	{name: pb.Lease_LeaseKeepAlive_FullMethodName, paths: []string{"/v3/lease/keepalive"}, stream: (*call).leaseKeepAlive, clientStreams: true, writes: true},
 	{name: pb.Lease_LeaseTimeToLive_FullMethodName, paths: []string{"/v3/lease/timetolive", "/v3/kv/lease/timetolive"}, unary: (*call).leaseTimeToLive},
 	{name: pb.Lease_LeaseLeases_FullMethodName, paths: []string{"/v3/lease/leases", "/v3/kv/lease/leases"}, unary: (*call).leaseLeases},
 
@@ -93,25 +93,25 @@ var api = []method{
 	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList, beforeLogin: true},
 	{
 		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
-		unary: forAdmins(refuse(clusterMatter + "use `flotilla serve --join`")),
+		unary: forAdmins(refuse(clusterOnly + "use `flotilla serve --join`")),
 	},
 	{
 		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
-		unary: forAdmins(refuse(clusterMatter + "use `flotilla member remove`")),
+		unary: forAdmins(refuse(clusterOnly + "use `flotilla member remove`")),
 	},
 	{
 		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
-		unary: forAdmins(refuse(clusterMatter + "use `flotilla serve --advertise`")),
+		unary: forAdmins(refuse(clusterOnly + "use `flotilla serve --advertise`")),
 	},
 	{
 		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
-		unary: forAdmins(refuse(clusterMatter + "learners are promoted by themselves, see `flotilla member list`")),
+		unary: forAdmins(refuse(clusterOnly + "learners are promoted by themselves, see `flotilla member list`")),
 	},
 
 	// These report on the node. As in etcd, the only service is "".
-	{name: healthpb.Health_Check_FullMethodName, ofNode: true, unary: (*call).checkHealth},
-	{name: healthpb.Health_List_FullMethodName, ofNode: true, unary: (*call).listHealth},
-	{name: healthpb.Health_Watch_FullMethodName, ofNode: true, stream: (*call).watchHealth},
+	{name: healthpb.Health_Check_FullMethodName, nodeLevel: true, unary: (*call).checkHealth},
+	{name: healthpb.Health_List_FullMethodName, nodeLevel: true, unary: (*call).listHealth},
+	{name: healthpb.Health_Watch_FullMethodName, nodeLevel: true, stream: (*call).watchHealth},
 }
 
 func succeed(*call, []byte) (encoded, error) { return nil, nil }
@@ -130,11 +130,11 @@ func methodsByName() map[string]*method {
 	return methods
 }
 
-// lasts reports whether a call of m can last for as long as its client likes.
-func (m *method) lasts() bool { return m.stream != nil || m.waits }
+// isLongLived reports whether a call of m can last for as long as its client likes.
+func (m *method) isLongLived() bool { return m.stream != nil || m.waits }
 
 // blocks reports whether a call of m takes long by design, and so is never a slow request. A streamed range is a list like any other.
-func (m *method) blocks() bool { return m.lasts() && m.kind != rangeKind }
+func (m *method) blocks() bool { return m.isLongLived() && m.kind != rangeKind }
 
 // encoded is a protobuf message in parts. They must not change once they are sent.
 type encoded [][]byte

@@ -49,7 +49,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
 	defer c.dropAnswer()
-	if c.conn.isStranger() { // as in etcd, other callers need no login
+	if c.conn.isAnonymous() { // as in etcd, other callers need no login
 		if _, err := c.permit(mvccwire.NeedUser, nil, nil); err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (c *call) addReplica(all *series) {
 	all.counter("etcd_server_leader_changes_seen_total", "The keyspace's term, which rises with each election.", float64(position.Term))
 	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.", float64(position.Commit))
 	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.", float64(position.Applied))
-	ask := c.under(ctx)
+	ask := c.withContext(ctx)
 	ask.diagnoses = true
 	defer ask.dropAnswer()
 	summary, err := ask.summary(true)
@@ -124,7 +124,7 @@ func (c *call) addTraffic(all *series) {
 	all.counter("etcd_server_proposals_failed_total", "Writes of clients that the keyspace has not answered.", float64(t.failed.Load()))
 	for _, m := range c.server.methods {
 		known, called := t.methods.Load(m)
-		if !called && !m.converses { // the dashboard shows the number of watch and lease streams, also if it is 0
+		if !called && !m.clientStreams { // the dashboard shows the number of watch and lease streams, also if it is 0
 			continue
 		} else if !called {
 			known = new(methodCounts)
@@ -137,7 +137,7 @@ func (c *call) addTraffic(all *series) {
 			all.counter("grpc_server_handled_total", "Calls that have ended.", float64(counts.handled[code].Load()), withCode...)
 		}
 		all.counter("grpc_server_started_total", "Calls that have begun.", float64(counts.started.Load()), labels...)
-		if !m.lasts() { // the wait for a lock is no slowness
+		if !m.isLongLived() { // the wait for a lock does not count as slow
 			all.histogram("grpc_server_handling_seconds", "Time per call.", counts.took.Counts(), labels...)
 		}
 	}
@@ -145,7 +145,7 @@ func (c *call) addTraffic(all *series) {
 
 func (m *method) grpcType() string {
 	switch {
-	case m.converses:
+	case m.clientStreams:
 		return "bidi_stream"
 	case m.stream != nil:
 		return "server_stream"

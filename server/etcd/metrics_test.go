@@ -21,9 +21,9 @@ import (
 // scrape returns the values of a keyspace's /metrics, by name and labels.
 func scrape(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace string) map[string]float64 {
 	t.Helper()
-	r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, c.URL(node)+"/metrics", nil))
+	r := mustValue(http.NewRequestWithContext(t.Context(), http.MethodGet, c.URL(node)+"/metrics", nil))
 	r.Host = keyspace + ".example"
-	response := sure(c.HTTPClient(nil).Do(r))
+	response := mustValue(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
 	if kind := response.Header.Get("Content-Type"); response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "text/plain") {
 		t.Fatalf("/metrics says %s, as %s", response.Status, kind)
@@ -31,16 +31,16 @@ func scrape(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace st
 	values := map[string]float64{}
 	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
 		if name, value, _ := strings.Cut(lines.Text(), " "); name != "#" {
-			values[name] = sure(strconv.ParseFloat(value, 64))
+			values[name] = mustValue(strconv.ParseFloat(value, 64))
 		}
 	}
 	return values
 }
 
-// comesToMetrics waits for the wanted values. A call is counted a moment after its client has the answer.
-func comesToMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace string, want map[string]float64) {
+// awaitMetrics waits for the wanted values. A call is counted a moment after its client has the answer.
+func awaitMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace string, want map[string]float64) {
 	t.Helper()
-	comesTo(t, nil, func() error {
+	eventuallyEquals(t, nil, func() error {
 		got := scrape(t, c, node, keyspace)
 		for name, value := range want {
 			if have, found := got[name]; !found || have != value {
@@ -61,15 +61,15 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 			wantError(t, tryPut(t.Context(), conn, key, "value"), nil)
 		}
 		wantError(t, tryPut(t.Context(), conn, "", "value"), rpctypes.ErrGRPCEmptyKey)
-		watch := sure(pb.NewWatchClient(conn).Watch(t.Context()))
+		watch := mustValue(pb.NewWatchClient(conn).Watch(t.Context()))
 		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}), nil)
-		status := sure(pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{}))
+		status := mustValue(pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{}))
 
 		const (
 			put     = `grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}`
 			streams = `grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}`
 		)
-		comesToMetrics(t, c, 1, "busy", map[string]float64{
+		awaitMetrics(t, c, 1, "busy", map[string]float64{
 			"etcd_server_has_leader": 1, "etcd_server_is_leader": 1, "etcd_debugging_mvcc_keys_total": 3, "etcd_debugging_mvcc_watcher_total": 1,
 			"etcd_mvcc_db_total_size_in_bytes": float64(status.DbSize), "etcd_server_quota_backend_bytes": float64(status.DbSizeQuota),
 			"etcd_server_proposals_pending": 0, "etcd_server_proposals_failed_total": 0, streams: 1,
@@ -80,7 +80,7 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 			`grpc_server_handled_total{grpc_code="InvalidArgument",` + put: 1,
 			`grpc_server_handled_total{grpc_code="Unavailable",` + put:     0,
 		})
-		comesToMetrics(t, c, 1, "quiet", map[string]float64{
+		awaitMetrics(t, c, 1, "quiet", map[string]float64{
 			"etcd_server_has_leader": 1, "etcd_debugging_mvcc_keys_total": 0, "etcd_debugging_mvcc_watcher_total": 0, streams: 0,
 			"etcd_network_client_grpc_received_bytes_total": 0, "etcd_network_client_grpc_sent_bytes_total": 0,
 		})
@@ -93,32 +93,32 @@ func TestMetricsShowALostLeader(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		leader := c.Leader("default")
 		follower, other := leader%3+1, (leader+1)%3+1
-		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
+		awaitMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
 		c.Kill(leader)
 		c.Kill(other)
-		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 0, "etcd_server_is_leader": 0})
+		awaitMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 0, "etcd_server_is_leader": 0})
 		const changes = "etcd_server_leader_changes_seen_total"
 		before := scrape(t, c, follower, "default")[changes]
 		c.Restart(other)
-		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
+		awaitMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
 		if after := scrape(t, c, follower, "default")[changes]; after <= before {
 			t.Errorf("%s went from %v to %v over an election", changes, before, after)
 		}
 	})
 }
 
-func TestAStrangerScrapesWithAPassword(t *testing.T) {
+func TestAnAnonymousCallerScrapesWithAPassword(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("locked")
 		owner := c.Dial(1, "locked")
 		enableAuth(t, c, "locked", "prometheus")
-		comesToMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
+		awaitMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
 
 		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
 		want := func(name, password string, code int, text string) {
 			t.Helper()
-			r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))
+			r := mustValue(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))
 			if name != "" {
 				r.SetBasicAuth(name, password)
 			}
@@ -134,8 +134,8 @@ func TestAStrangerScrapesWithAPassword(t *testing.T) {
 		for _, name := range []string{"root@locked", "prometheus", "prometheus@missing"} {
 			want(name, password, http.StatusBadRequest, failed)
 		}
-		root := metadata.AppendToOutgoingContext(t.Context(), "token", sure(logIn(t.Context(), owner, "root", passwordOf("root"))))
-		sure(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
+		root := metadata.AppendToOutgoingContext(t.Context(), "token", mustValue(logIn(t.Context(), owner, "root", passwordOf("root"))))
+		mustValue(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
 		want("prometheus@locked", password, http.StatusBadRequest, failed)
 	})
 }

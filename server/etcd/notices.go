@@ -16,8 +16,8 @@ import (
 // and in status.
 
 const (
-	// noticeMemory is how long a finding stays after the last call that caused it.
-	noticeMemory = time.Hour
+	// noticeTTL is how long a finding stays after the last call that caused it.
+	noticeTTL = time.Hour
 	// maxNotices bounds a node's findings of one code, and maxNoticesOfOne those among them that concern one keyspace.
 	maxNotices, maxNoticesOfOne = 16, 2
 )
@@ -64,11 +64,11 @@ func (c *call) noteMisdial() {
 }
 
 // noteLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
-// error of a wrong password, since a stranger must not learn that the keyspace exists.
+// error of a wrong password, since an anonymous caller must not learn that the keyspace exists.
 func (c *call) noteLockout(k *keyspace, state authState) {
 	if n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
 		c.server.note(n)
-	} else if state.Enabled || c.conn.isStranger() {
+	} else if state.Enabled || c.conn.isAnonymous() {
 		c.server.notices.forget(n)
 	}
 }
@@ -133,7 +133,7 @@ func (m *notices) forget(n notice) {
 
 // expire drops the old entries. The caller holds m.mu.
 func (m *notices) expire() {
-	m.list = slices.DeleteFunc(m.list, func(n recentNotice) bool { return time.Since(n.last) > noticeMemory })
+	m.list = slices.DeleteFunc(m.list, func(n recentNotice) bool { return time.Since(n.last) > noticeTTL })
 }
 
 func (m *notices) findings(node flotilla.NodeID) (found []protocol.Finding) {

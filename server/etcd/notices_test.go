@@ -28,37 +28,37 @@ func wantNotice(t *testing.T, c *etcdtest.Cluster, want string) {
 	}
 }
 
-func TestTheOperatorHearsOfLockedOutPasswords(t *testing.T) {
+func TestLockedOutPasswordsAreReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		log := sure(os.Create(filepath.Join(t.TempDir(), "log")))
+		log := mustValue(os.Create(filepath.Join(t.TempDir(), "log")))
 		defer log.Close()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
 			c.Passwords, c.Logger = true, slog.New(slog.NewTextHandler(log, nil))
 		}})
 		enableAuth(t, c, "default")
 		ctx, owner := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
-		tenant := door{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
-		sure(owner.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+		tenant := endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		mustValue(owner.AuthDisable(ctx, &pb.AuthDisableRequest{}))
 		wantNotice(t, c, "")
 		for range 2 {
 			wantError(t, errOf(logIn(ctx, tenant, "root", passwordOf("root"))), rpctypes.ErrGRPCAuthFailed)
 		}
 		wantNotice(t, c, "keyspace default had Auth off")
-		if said := string(sure(os.ReadFile(log.Name()))); strings.Count(said, "etcdctl auth enable") != 2 {
+		if said := string(mustValue(os.ReadFile(log.Name()))); strings.Count(said, "etcdctl auth enable") != 2 {
 			t.Errorf("want one line for the auth disable and one for both logins: %s", said)
 		}
-		sure(owner.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-		sure(logIn(ctx, tenant, "root", passwordOf("root")))
+		mustValue(owner.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		mustValue(logIn(ctx, tenant, "root", passwordOf("root")))
 		wantNotice(t, c, "")
 	})
 }
 
-func TestTheOperatorHearsOfAProxyWithAnOldCertificate(t *testing.T) {
+func TestAProxyWithAnOldCertificateIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, _ := passwordCluster(t)
 		enableAuth(t, c, "default")
 		logInOver := func(config *tls.Config) {
-			sure(logIn(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(config)), "root", passwordOf("root")))
+			mustValue(logIn(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(config)), "root", passwordOf("root")))
 		}
 		proxy := c.ClientTLS(pki.Rights{Scope: pki.ScopeProxy, Keyspace: "default"})
 		logInOver(proxy)
@@ -68,10 +68,10 @@ func TestTheOperatorHearsOfAProxyWithAnOldCertificate(t *testing.T) {
 		// Version 0.3 gave a tenant's certificate no common name.
 		dir, old := filepath.Join(t.TempDir(), "ca"), c.ClientTLS(tenantOf("default"))
 		wantError(t, c.CA.WriteDir(dir), nil)
-		ca := sure(tls.LoadX509KeyPair(filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.CAKeyFile)))
+		ca := mustValue(tls.LoadX509KeyPair(filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.CAKeyFile)))
 		leaf := old.Certificates[0].Leaf
 		leaf.RawSubject = proxy.Certificates[0].Leaf.RawSubject
-		old.Certificates[0].Certificate[0] = sure(x509.CreateCertificate(rand.Reader, leaf, c.CA.Certificate, leaf.PublicKey, ca.PrivateKey))
+		old.Certificates[0].Certificate[0] = mustValue(x509.CreateCertificate(rand.Reader, leaf, c.CA.Certificate, leaf.PublicKey, ca.PrivateKey))
 		logInOver(old)
 		wantNotice(t, c, "serial "+leaf.SerialNumber.Text(16))
 		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(old)), "k", "v"), nil) // it keeps its rights

@@ -57,9 +57,9 @@ func (c *conn) entersOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	return true
 }
 
-// noteLogin records that the connection has shown a token of the keyspace.
+// noteLogin records that the connection has presented a token of the keyspace.
 func (c *conn) noteLogin(id flotilla.GroupID) {
-	if !c.isStranger() {
+	if !c.isAnonymous() {
 		return
 	}
 	c.mu.Lock()
@@ -89,5 +89,5 @@ func (c *conn) cutIfClosed() {
 
 // needsAuth reports whether a password is the caller's only way into k, so that it may do nothing there while Auth is off.
 func (c *call) needsAuth(k *keyspace) bool {
-	return c.conn.isStranger() && !c.server.host.View().IsOpen(k.id)
+	return c.conn.isAnonymous() && !c.server.host.View().IsOpen(k.id)
 }

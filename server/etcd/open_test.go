@@ -18,10 +18,10 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// passwordCluster returns a cluster that hears clients without a certificate, and a function that connects such a client.
+// passwordCluster returns a cluster that accepts clients without a certificate, and a function that connects such a client.
 func passwordCluster(t *testing.T) (*etcdtest.Cluster, func() *grpc.ClientConn) {
 	c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	return c, func() *grpc.ClientConn { return door{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "") }
+	return c, func() *grpc.ClientConn { return endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "") }
 }
 
 func TestCloseCutsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
@@ -34,7 +34,7 @@ func TestCloseCutsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 			return err == nil && !r.Canceled
 		}
 		watch := func(ctx context.Context, conn *grpc.ClientConn) pb.Watch_WatchClient {
-			w := sure(pb.NewWatchClient(conn).Watch(ctx))
+			w := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 			if !addWatch(w) {
 				t.Fatal("the watch is refused")
 			}
@@ -47,10 +47,10 @@ func TestCloseCutsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 		}
 		c.SetOpen("default", true)
 		early, mixed := dial(), dial()
-		comesTo(t, nil, func() error { return tryPut(ctx, early, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, early, "k", "v") })
 		anonymous := watch(ctx, mixed)
 		enableAuth(t, c, "default", "app")
-		app := withToken(ctx, sure(logIn(ctx, early, "app", passwordOf("app"))))
+		app := withToken(ctx, mustValue(logIn(ctx, early, "app", passwordOf("app"))))
 		wantError(t, tryPut(app, mixed, "app/other", "v"), nil)
 		loggedIn := []pb.Watch_WatchClient{watch(app, early), watch(app, dial())}
 		closeAndWrite()
@@ -61,7 +61,7 @@ func TestCloseCutsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 			t.Error("a watch without a login goes on, because its connection has logged in since")
 		}
 
-		sure(pb.NewAuthClient(owner).AuthDisable(ctx, &pb.AuthDisableRequest{}))
+		mustValue(pb.NewAuthClient(owner).AuthDisable(ctx, &pb.AuthDisableRequest{}))
 		if addWatch(loggedIn[0]) {
 			t.Error("a stream from before the close still takes the keyspace for open")
 		}
@@ -78,14 +78,14 @@ func TestAuthDisableDoesNotLockItsCallerOut(t *testing.T) {
 		c, dial := passwordCluster(t)
 		enableAuth(t, c, "default")
 		conn := dial()
-		root := withToken(t.Context(), sure(logIn(t.Context(), conn, "root", passwordOf("root"))))
+		root := withToken(t.Context(), mustValue(logIn(t.Context(), conn, "root", passwordOf("root"))))
 		_, err := pb.NewAuthClient(conn).AuthDisable(root, &pb.AuthDisableRequest{})
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "keyspace open") {
 			t.Errorf("at a closed keyspace: %v", err)
 		}
 		wantError(t, tryPut(root, conn, "k", "v"), nil)
 		c.SetOpen("default", true)
-		sure(pb.NewAuthClient(conn).AuthDisable(root, &pb.AuthDisableRequest{}))
+		mustValue(pb.NewAuthClient(conn).AuthDisable(root, &pb.AuthDisableRequest{}))
 		wantError(t, tryPut(root, conn, "k", "v"), nil)
 	})
 }
@@ -95,10 +95,10 @@ func TestAProxyHasOnlyTheRightsOfALogin(t *testing.T) {
 		c, _ := passwordCluster(t)
 		rights := pki.Rights{Scope: pki.ScopeProxy, Keyspace: "default"}
 		ctx, proxy := t.Context(), c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(rights)))
-		comesTo(t, nil, func() error { return tryPut(ctx, proxy, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, proxy, "k", "v") })
 		enableAuth(t, c, "default", "app")
 		wantError(t, tryPut(ctx, proxy, "app/k", "v"), rpctypes.ErrGRPCUserEmpty)
-		app := withToken(ctx, sure(logIn(ctx, proxy, "app", passwordOf("app"))))
+		app := withToken(ctx, mustValue(logIn(ctx, proxy, "app", passwordOf("app"))))
 		wantError(t, tryPut(app, proxy, "app/k", "v"), nil)
 		wantError(t, tryPut(app, proxy, "k", "v"), rpctypes.ErrGRPCPermissionDenied)
 	})

@@ -26,7 +26,7 @@ func TestLimitsFollowTheLimitOnOpenFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
-		got := [3]int{cfg.Limits.Connections, cfg.Limits.KeyspaceConnections, l.maxGreetings}
+		got := [3]int{cfg.Limits.Connections, cfg.Limits.KeyspaceConnections, l.maxHandshakes}
 		if want := [3]int{c.all, c.ofKeyspace, 32}; got != want {
 			t.Errorf("with 256 files and %d connections asked for: %v connections, for a keyspace and in their handshake, want %v", c.asked, got, want)
 		}

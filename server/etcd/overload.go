@@ -12,16 +12,16 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// This file words passing failures so that clients try again. The rules are those of etcd's Go client:
+// This file reports transient failures so that clients try again. The rules are those of etcd's Go client:
 //
 //   - It repeats a read and resumes a watch after Unavailable, but not after ResourceExhausted.
 //   - It logs in before it opens a stream. If that fails with any of etcd's own texts, such as "etcdserver: request timed out",
-//     it loses the code and closes its watches for good.
+//     it loses the code and closes its watches permanently.
 //   - It also closes them if their stream ends with the text "etcdserver: no leader".
 //   - It repeats no write that a server has refused. There Unavailable means that the outcome is unknown, so a write keeps
 //     ResourceExhausted, which tells the program that it can safely send the write again.
 
-// overloadError refuses a call for want of something that others are using now.
+// overloadError refuses a call for lack of a resource that others are using now.
 type overloadError struct {
 	code codes.Code
 	text string

@@ -78,13 +78,13 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 		}})
 		enableAuth(t, c, "default", "app")
 		first := c.Dial(1, "default")
-		used := withToken(ctx, sure(logIn(ctx, first, "app", passwordOf("app"))))
-		idle := withToken(ctx, sure(logIn(ctx, first, "root", passwordOf("root"))))
-		renewals := sure(idleStream(used, first))
+		used := withToken(ctx, mustValue(logIn(ctx, first, "app", passwordOf("app"))))
+		idle := withToken(ctx, mustValue(logIn(ctx, first, "root", passwordOf("root"))))
+		renewals := mustValue(idleStream(used, first))
 		for range 3 {
 			time.Sleep(101 * time.Second)
 			wantError(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
-			sure(renewals.Recv())
+			mustValue(renewals.Recv())
 		}
 		readAt := func(as context.Context, node flotilla.NodeID) (err error) {
 			conn := c.Dial(node, "default")
@@ -99,7 +99,7 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 		c.Kill(1)
 		wantError(t, readAt(used, 2), nil)
 		wantError(t, readAt(idle, 2), rpctypes.ErrGRPCInvalidAuthToken)
-		time.Sleep(2 * time.Second) // node 1 misses the news of that use
+		time.Sleep(2 * time.Second) // node 1 misses the announcement of that use
 		c.Restart(1)
 		wantError(t, readAt(used, 1), nil)
 
@@ -126,7 +126,7 @@ func TestALoginWithoutALeaderEndsNoWatch(t *testing.T) {
 func TestACrowdedNodeCancelsNoWatch(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.Calls = 2 }})
-		stream := sure(pb.NewWatchClient(c.Dial(1, "default")).Watch(t.Context()))
+		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(t.Context()))
 		for {
 			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}), nil)
 			if response, err := stream.Recv(); err != nil || response.Canceled {

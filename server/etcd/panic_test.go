@@ -45,16 +45,16 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 			return n.Keyspaces.Propose(ctx, g, command)
 		})
 		conn := c.Dial(1, "default")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		wantCode(t, tryPut(ctx, conn, "plant", "v"), codes.Internal, "keyspace default: a request panicked")
 
 		watchFrom := func(revision int64) pb.Watch_WatchClient {
-			stream, create := sure(pb.NewWatchClient(conn).Watch(ctx)), &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
+			stream, create := mustValue(pb.NewWatchClient(conn).Watch(ctx)), &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
 			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
 			wantError(t, errOf(stream.Recv()), nil)
 			return stream
 		}
-		stream, feed := watchFrom(3), sure(n.Keyspaces.Feed(ctx, id))
+		stream, feed := watchFrom(3), mustValue(n.Keyspaces.Feed(ctx, id))
 		defer feed.Release() // so the failed feed still has a user when the next one begins
 		fault := guard.Catch(func() error { feed.Do(func(*watch.Hub) { panic("planted") }); return nil })
 		wantCode(t, errOf(stream.Recv()), codes.Internal, "keyspace default: the watch feed panicked")
@@ -63,7 +63,7 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		}
 		stream = watchFrom(3)
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
-		if events := sure(stream.Recv()).Events; len(events) != 1 || events[0].Kv.ModRevision != 3 {
+		if events := mustValue(stream.Recv()).Events; len(events) != 1 || events[0].Kv.ModRevision != 3 {
 			t.Errorf("the resumed watch got %v", events)
 		}
 		wantKeyspaceFinding(t, n, "panic", "keyspace default: the watch feed")
@@ -87,13 +87,13 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		}
 		serves := func(name string) {
 			conn := c.Dial(1, name)
-			comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+			eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		}
 		id := c.Create("a")
 		serves("a")
 		wantError(t, c.Node(1).Keyspaces.Store().Lookup(id).Flush(), nil)
 		path := filepath.Join(c.Node(1).Dir, flotilla.KeyspaceDir, fmt.Sprint(id, ".tree"))
-		before := sure(os.ReadFile(path))
+		before := mustValue(os.ReadFile(path))
 
 		restart("a", "unknown")
 		serves("default")
@@ -102,7 +102,7 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		for range 100 * mvcc.TicksPerSecond { // the store removes files without a machine after a minute
 			c.Node(1).Keyspaces.Store().Tick()
 		}
-		if _ = syncutil.Sleep(ctx, 3*time.Second); !bytes.Equal(sure(os.ReadFile(path)), before) {
+		if _ = syncutil.Sleep(ctx, 3*time.Second); !bytes.Equal(mustValue(os.ReadFile(path)), before) {
 			t.Error("the file has changed")
 		}
 
@@ -113,8 +113,8 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		}
 
 		restart("a")
-		comesTo(t, nil, func() error { return c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a") })
-		comesTo(t, fs.ErrNotExist, func() error { return errOf(os.Stat(path)) })
+		eventuallyEquals(t, nil, func() error { return c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a") })
+		eventuallyEquals(t, fs.ErrNotExist, func() error { return errOf(os.Stat(path)) })
 		c.Create("a")
 		serves("a")
 	})

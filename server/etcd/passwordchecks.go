@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// verifiedLife is how long a password that was right is remembered after its last use.
-	verifiedLife = 5 * time.Minute
+	// verifiedTTL is how long a password that was right is remembered after its last use.
+	verifiedTTL = 5 * time.Minute
 	// maxVerified bounds the passwords that a node remembers for one keyspace, and maxNodeVerified for all. Further ones are
 	// hashed at each login.
 	maxVerified, maxNodeVerified = 1024, 1 << 14
@@ -25,14 +25,14 @@ const (
 
 // passwordQuestion asks whether a password matches a hash. It is also the request of passwordService.
 type passwordQuestion struct {
-	Group    flotilla.GroupID
-	Stranger bool
+	Group     flotilla.GroupID
+	Anonymous bool
 	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would be recognized if they shared checks.
 	Name           []byte
 	Hash, Password []byte
 }
 
-func (q passwordQuestion) queue() queueName { return queueName{q.Group, q.Stranger} }
+func (q passwordQuestion) queue() queueName { return queueName{q.Group, q.Anonymous} }
 
 // checkedUser is whom a check is for. It includes the hash, which each login reads from the keyspace, so the checks of an old
 // password are never found once it is changed.
@@ -45,11 +45,11 @@ type checkedUser struct {
 // for as long as it is used.
 //
 // That must not make guessing cheap. A guesser need not wait for the hash, since the lack of a prompt answer already says that the
-// guess was wrong. So every guess takes one of the user's few places, and gives it back only when it has been hashed. Guesses that
-// wait or were abandoned push the right password out, and it then has to be hashed like any other.
+// guess was wrong. So every guess takes one of the user's few slots, and gives it back only when it has been hashed. Guesses that
+// wait or were abandoned evict the right password, and it then has to be hashed like any other.
 type passwordChecks struct {
-	// life ends all checks, and running counts their goroutines.
-	life    context.Context
+	// ctx ends all checks, and running counts their goroutines.
+	ctx     context.Context
 	running sync.WaitGroup
 	// key is that of the HMAC which stands for a password. It never leaves the process.
 	key []byte
@@ -88,9 +88,9 @@ type passwordCheck struct {
 // comparer computes the outcome of a check. Its context ends when no login waits for it any more. It catches its own panics.
 type comparer func(context.Context) (matches bool, _ error)
 
-func newPasswordChecks(life context.Context) *passwordChecks {
+func newPasswordChecks(ctx context.Context) *passwordChecks {
 	return &passwordChecks{
-		life: life, key: []byte(rand.Text()), latest: map[checkedUser][]*passwordCheck{},
+		ctx: ctx, key: []byte(rand.Text()), latest: map[checkedUser][]*passwordCheck{},
 		verified: map[flotilla.GroupID]*gauge{}, allVerified: gauge{limit: maxNodeVerified},
 	}
 }
@@ -125,14 +125,14 @@ func (p *passwordChecks) answer(ctx context.Context, q passwordQuestion, plan ch
 func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*passwordCheck, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.life.Err(); err != nil {
+	if err := p.ctx.Err(); err != nil {
 		return nil, err
 	}
 	latest := p.latest[user]
 	for _, check := range latest {
 		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.elsewhere || !plan.forPeer) {
 			if check.waiters++; check.expiry != nil {
-				check.expiry.Reset(verifiedLife)
+				check.expiry.Reset(verifiedTTL)
 			}
 			return check, nil
 		}
@@ -141,7 +141,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 		p.closeCheck(user, latest[0])
 		latest = slices.Delete(latest, 0, 1)
 	}
-	ctx, cancel := context.WithCancel(p.life)
+	ctx, cancel := context.WithCancel(p.ctx)
 	check := &passwordCheck{mac: mac, elsewhere: plan.elsewhere, cancel: cancel, done: make(chan struct{}), open: true, waiters: 1}
 	p.latest[user] = append(latest, check)
 	p.underWay++
@@ -169,23 +169,23 @@ func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
 	defer p.mu.Unlock()
 	defer close(check.done)
 	p.underWay--
-	place := slices.Index(p.latest[user], check)
+	position := slices.Index(p.latest[user], check)
 	switch {
-	case place < 0 || check.err != nil:
+	case position < 0 || check.err != nil:
 	case check.matches && p.countVerified(user.queue.keyspace):
-		check.open, check.expiry = true, time.AfterFunc(verifiedLife, func() {
+		check.open, check.expiry = true, time.AfterFunc(verifiedTTL, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.closeCheck(user, check)
 		})
 		return
 	default:
-		p.latest[user] = slices.Delete(p.latest[user], place, place+1)
+		p.latest[user] = slices.Delete(p.latest[user], position, position+1)
 	}
 	p.closeCheck(user, check)
 }
 
-// countVerified counts one more remembered password of a keyspace, if there is room for it. p.mu is held.
+// countVerified counts one more remembered password of a keyspace, if the limit allows it. p.mu is held.
 func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
 	count := cmp.Or(p.verified[id], &gauge{limit: maxVerified, sum: &p.allVerified})
 	if !count.take(1) {
@@ -216,7 +216,7 @@ func (p *passwordChecks) pending() int {
 	return p.underWay
 }
 
-// wait returns when all checks have ended. p.life must have ended, so once pending has had the lock, no further check begins.
+// wait returns when all checks have ended. p.ctx must have ended, so once pending has had the lock, no further check begins.
 func (p *passwordChecks) wait() {
 	if p.pending() > 0 {
 		p.running.Wait()

@@ -22,7 +22,7 @@ type countedChecks struct {
 }
 
 func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeout time.Duration) bool {
-	ctx, leave := context.WithTimeout(c.life, timeout)
+	ctx, leave := context.WithTimeout(c.ctx, timeout)
 	defer leave()
 	q := passwordQuestion{Group: group, Hash: []byte(hash), Password: []byte(password)}
 	matches, _ := c.answer(ctx, q, checkPlan{compare: func(ctx context.Context) (bool, error) {
@@ -50,7 +50,7 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 		}
 		crowd.Wait()
 		for range 3 {
-			if time.Sleep(verifiedLife - time.Second); !c.try(1, "right", "right", time.Hour) || c.hashes.Load() != 2 {
+			if time.Sleep(verifiedTTL - time.Second); !c.try(1, "right", "right", time.Hour) || c.hashes.Load() != 2 {
 				t.Errorf("%d hashes for two passwords", c.hashes.Load())
 			}
 		}
@@ -96,7 +96,7 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.try(2, "other", "other", time.Hour)
 		wantUsers(maxVerified + 1)
-		time.Sleep(verifiedLife + time.Second)
+		time.Sleep(verifiedTTL + time.Second)
 		wantUsers(0)
 	})
 }
@@ -104,7 +104,7 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 func TestTheCallsForLoginsKeepTheirBytes(t *testing.T) {
 	uses := tokenUses{[]tokenUse{{7, []byte{1}, 9}}}
 	peerrpctest.Golden(t, passwordService, "etcd.password", passwordQuestion{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
-	peerrpctest.Golden(t, tokenNewsService, "etcd.tokens.used", uses, "91919307c4010109", peerrpc.None{}, "")
+	peerrpctest.Golden(t, tokenAnnounceService, "etcd.tokens.used", uses, "91919307c4010109", peerrpc.None{}, "")
 	peerrpctest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
 	peerrpctest.Golden(t, tokenGroupsService, "etcd.tokens.groups", peerrpc.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")
 }

@@ -29,7 +29,7 @@ const (
 
 var (
 	callCodec record.Codec
-	// passwordService answers whether the password is right. A question without a hash only asks for a sign of life.
+	// passwordService answers whether the password is right. A question without a hash only asks for a liveness reply.
 	passwordService = peerrpc.NewService("etcd.password", peerrpc.Record[passwordQuestion](&callCodec), peerrpc.Record[bool](&callCodec))
 )
 
@@ -78,7 +78,7 @@ func (s *Server) compareAt(node flotilla.NodeID, q passwordQuestion) comparer {
 	}
 }
 
-// askWhileAlive puts q to a node. Its queue may be long, so the wait ends only when the node gives no sign of life.
+// askWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node stops answering liveness probes.
 func (s *Server) askWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordQuestion) (bool, error) {
 	var probing sync.WaitGroup
 	defer probing.Wait()

@@ -31,7 +31,7 @@ func (c *call) loginIsUnknown(answer []byte) bool {
 // asOwner returns a call that has all rights in k, for what the server itself must read there.
 // The caller must call its dropAnswer.
 func (c *call) asOwner(k *keyspace) *call {
-	owner := c.under(c.ctx)
+	owner := c.withContext(c.ctx)
 	owner.keyspace, owner.caller = k, nil
 	return owner
 }
@@ -39,8 +39,8 @@ func (c *call) asOwner(k *keyspace) *call {
 // permit asks the keyspace whether the caller has a right. It is for calls that the server carries out itself, such as a watch, and
 // that the keyspace would otherwise never see. key and end count for NeedRead. checked is false if the caller may do anything.
 //
-// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a refusal is put to the leader, since
-// the replica may not have heard of the user or the right yet.
+// As in etcd, a replica's own state is enough to allow, so that a watch needs no quorum. But a refusal is confirmed with the leader, since
+// the replica may not have applied the user or the right yet.
 func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ error) {
 	if c.caller == nil {
 		return false, nil

@@ -26,7 +26,7 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 	return c.query(lane, query, stale, extra)
 }
 
-// query is read in a given lane.
+// query is read in a given scheduling lane.
 func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(bare)
 	if stale && c.needsLeader {

@@ -62,7 +62,7 @@ func (c *conn) countIn(meter *activity.Meter) {
 	if was := c.counted.Swap(meter); was != nil {
 		was.Connections.Add(-1)
 	}
-	if c.life.Err() != nil {
+	if c.ctx.Err() != nil {
 		c.countIn(nil)
 	}
 }

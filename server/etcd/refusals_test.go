@@ -24,15 +24,15 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 		id := c.Create("busy")
 		ctx, conn, node := t.Context(), c.Dial(1, "busy"), c.Node(1)
 		node.Keyspaces.SetBackupFigures(func(g flotilla.GroupID) *protocol.KeyspaceBackup { return &protocol.KeyspaceBackup{Revision: int64(g)} })
-		sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))
-		sure(pb.NewKVClient(conn).Range(ctx, everyKey()))
-		sure(valueAt(ctx, conn, "k"))
-		watch := sure(pb.NewWatchClient(conn).Watch(ctx))
+		mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))
+		mustValue(pb.NewKVClient(conn).Range(ctx, everyKey()))
+		mustValue(valueAt(ctx, conn, "k"))
+		watch := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		for range 3 {
 			wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
-			sure(watch.Recv())
+			mustValue(watch.Recv())
 		}
-		wantError(t, errOf(sure(pb.NewWatchClient(conn).Watch(ctx)).Recv()), errBusy)
+		wantError(t, errOf(mustValue(pb.NewWatchClient(conn).Watch(ctx)).Recv()), errBusy)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 17<<10)), rpctypes.ErrGRPCRequestTooLarge)
 		wantError(t, node.Host.Admin().SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 8<<10)), rpctypes.ErrGRPCNoSpace)
@@ -45,10 +45,10 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 				k.Backup.Revision == int64(k.Group), list[1].Usage == protocol.KeyspaceUsage{})
 		}
 		refused := protocol.Refusals{Streams: 1, Watches: 2, Size: 1, Space: 1}
-		comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 1, refused, true, true, true)) })
+		eventuallyEquals(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 1, refused, true, true, true)) })
 		wantError(t, conn.Close(), nil)
-		comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 0, refused, true, true, true)) })
-		comesTo(t, nil, func() error { // falling asleep is no election
+		eventuallyEquals(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 0, refused, true, true, true)) })
+		eventuallyEquals(t, nil, func() error { // falling asleep is no election
 			return equal(slices.ContainsFunc(node.Host.AwakeReplicas(), func(g flotilla.GroupStatus) bool { return g.ID == id }), false)
 		})
 		events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)

@@ -36,13 +36,13 @@ func (c *conn) scheduleRecheck() {
 	}
 	at := warning.Add(rand.N(window)/2 - window) // the connections of one client do not all end together
 	timer := time.AfterFunc(time.Until(at), c.cutWhenQuiet)
-	context.AfterFunc(c.life, func() { timer.Stop() })
+	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
 func (c *conn) cutWhenQuiet() {
 	for {
 		ended := c.callsEnded.Load()
-		if syncutil.Sleep(c.life, quietTime) != nil {
+		if syncutil.Sleep(c.ctx, quietTime) != nil {
 			return
 		}
 		if c.usage.unread.amount.Load()+c.usage.unreadLists.amount.Load() == 0 && c.callsBegun.Load() == ended {

@@ -21,13 +21,13 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		admin, kv := node.Host.Admin(), pb.NewKVClient(conn)
 		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
 			t.Helper()
-			made := sure(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
+			made := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
 			if id = made.Group; (made.Revision >= 1e14) != long || slices.Contains(made.Notes, revisions.Warning) != long {
 				t.Fatalf("%+v gives %+v", o, made)
 			}
 			return made.Revision
 		}
-		put := func(key string) { comesTo(t, nil, func() error { return tryPut(ctx, conn, key, key) }) }
+		put := func(key string) { eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, key, key) }) }
 		bumping := flotilla.RestoreOptions{State: true, Replace: true, Bump: 1e15}
 		put("a")
 		short := restore(savedState(t, node, id), replacing, false)
@@ -38,27 +38,27 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		put("b")
 		restore(savedState(t, node, id), replacing, true) // it drops the record that created b
 		put("deleted")
-		sure(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")}))
-		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-		sure(kv.Put(ctx, &pb.PutRequest{Key: []byte("d"), Lease: lease}))
-		sure(pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "kept"}))
+		mustValue(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")}))
+		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		mustValue(kv.Put(ctx, &pb.PutRequest{Key: []byte("d"), Lease: lease}))
+		mustValue(pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "kept"}))
 		old := savedState(t, node, id)
 		wantRenumbered := func(above int64) {
 			t.Helper()
 			wantValue(t, conn, "b", "b")
-			all := sure(kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
+			all := mustValue(kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
 			k := all.Kvs
 			order := []int64{above, k[1].CreateRevision, k[2].CreateRevision, k[1].ModRevision, k[3].ModRevision, all.Header.Revision}
 			if len(k) != 4 || k[0].ModRevision != 2 || k[1].Version != 2 || k[3].Lease != lease || !slices.IsSorted(order) || len(slices.Compact(order)) != 6 {
 				t.Errorf("above %d: %v", above, all)
 			}
-			sure(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
+			mustValue(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
 		}
 
 		// These are the steps of docs/reference/backup.md.
 		var file bytes.Buffer
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
-		sure(admin.ExportKeyspace(ctx, "a", &file))
+		mustValue(admin.ExportKeyspace(ctx, "a", &file))
 		lowered := restore(file.Bytes(), flotilla.RestoreOptions{Replace: true, Renumber: true}, false)
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantRenumbered(short)
@@ -74,13 +74,13 @@ func TestARevisionFallsOnlyOnRequestAndWithANote(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		node := c.Node(1)
 		restore := func(name string, saved []byte, o flotilla.RestoreOptions) flotilla.Imported {
-			return sure(node.Host.Admin().RestoreKeyspace(t.Context(), name, bytes.NewReader(saved), o))
+			return mustValue(node.Host.Admin().RestoreKeyspace(t.Context(), name, bytes.NewReader(saved), o))
 		}
-		id := c.Create("anew")
-		wantError(t, tryPut(t.Context(), c.Dial(1, "anew"), "k", "v"), nil)
+		id := c.Create("fresh")
+		wantError(t, tryPut(t.Context(), c.Dial(1, "fresh"), "k", "v"), nil)
 		short := savedState(t, node, id)
 		lost := restore("lost", short, flotilla.RestoreOptions{State: true, Bump: 1e15})
-		if made := restore("anew", savedState(t, node, lost.Group), replacing); made.Revision <= lost.Revision {
+		if made := restore("fresh", savedState(t, node, lost.Group), replacing); made.Revision <= lost.Revision {
 			t.Errorf("a restore over a new keyspace falls from %d to %d", lost.Revision, made.Revision)
 		}
 		made := restore("lost", short, flotilla.RestoreOptions{State: true, Replace: true, Renumber: true})

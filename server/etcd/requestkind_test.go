@@ -44,7 +44,7 @@ func putRecording(clients int) func() {
 	s := &Server{cfg: Config{SlowRequest: time.Hour}}
 	s.recorder = diagnose.NewRecorder(diagnose.Config{Memory: budget.New(1 << 30).Account().Reservation(), MaxBytes: 1 << 20})
 	c := &call{server: s, keyspace: &keyspace{clients: s.recorder.NewTable("a")}}
-	t := &tally{call: c, method: methodsByName()[pb.KV_Put_FullMethodName], login: "app"}
+	t := &countingTransport{call: c, method: methodsByName()[pb.KV_Put_FullMethodName], login: "app"}
 	t.request, _ = proto.Marshal(&pb.PutRequest{Key: []byte("/registry/pods/a"), Value: make([]byte, 256)})
 	var conns []*conn
 	for i := range clients {

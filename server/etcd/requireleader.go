@@ -14,9 +14,9 @@ import (
 type leaderCheck struct {
 	mu      sync.Mutex
 	streams int
-	// life ends when the leader is lost or the last stream leaves.
-	life context.Context
-	end  context.CancelCauseFunc
+	// ctx ends when the leader is lost or the last stream leaves.
+	ctx context.Context
+	end context.CancelCauseFunc
 }
 
 // whileLed returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.led.leave.
@@ -25,18 +25,18 @@ func (s *Server) whileLed(k *keyspace) context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams++
-	if l.life == nil || l.life.Err() != nil {
-		life, end := context.WithCancelCause(k.life)
-		l.life, l.end = life, end
+	if l.ctx == nil || l.ctx.Err() != nil {
+		ctx, end := context.WithCancelCause(k.ctx)
+		l.ctx, l.end = ctx, end
 		s.running.Go(func() {
-			for ticks.Sleep(life, s.cfg.ElectionTimeout) == nil {
-				if err := s.guard.Do(k.id, aRequest, func() error { return s.checkLeader(life, k) }); err != nil {
+			for ticks.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
+				if err := s.guard.Do(k.id, panicLabelRequest, func() error { return s.checkLeader(ctx, k) }); err != nil {
 					end(err)
 				}
 			}
 		})
 	}
-	return l.life
+	return l.ctx
 }
 
 func (l *leaderCheck) leave() {

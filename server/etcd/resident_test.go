@@ -29,7 +29,7 @@ func findingText(n *etcdtest.Node, code string) string {
 func watchUntilRefused(ctx context.Context, conn *grpc.ClientConn) string {
 	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("idle")}}
 	for {
-		stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		_ = stream.Send(&pb.WatchRequest{RequestUnion: create}) // Recv has the error
 		if r, err := stream.Recv(); err != nil {
 			return err.Error()
@@ -64,7 +64,7 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 		}
 		registry, values := prometheus.NewPedanticRegistry(), map[string]float64{}
 		registry.MustRegister(c.Node(1).Keyspaces.Collector())
-		for _, family := range sure(registry.Gather()) {
+		for _, family := range mustValue(registry.Gather()) {
 			for _, m := range family.Metric {
 				name := []string{family.GetName()}
 				for _, label := range m.Label {
@@ -77,24 +77,24 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 			t.Errorf("the metrics are %v", values)
 		}
 		leave()
-		comesTo(t, nil, func() error { return equal(findingText(c.Node(1), "memory_full"), "") })
+		eventuallyEquals(t, nil, func() error { return equal(findingText(c.Node(1), "memory_full"), "") })
 	})
 }
 
 func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const leases, ttl = 2100, 30 // the node has room for about 1,600 of one keyspace
+		const leases, ttl = 2100, 30 // the node has memory for about 1,600 of one keyspace
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Memory: 8 << 20})
 		c := newLeaseClient(t, cluster, 1)
 		for id := range int64(leases) {
 			c.grant(id+1, ttl)
 		}
-		sure(c.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Lease: leases}))
+		mustValue(c.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Lease: leases}))
 		wantError(t, cluster.Node(1).Keyspaces.Store().Lookup(cluster.Create("default")).Flush(), nil)
 		cluster.Kill(1)
 		cluster.Restart(1)
 		c = newLeaseClient(t, cluster, 1)
-		count := func() int { return len(sure(c.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})).Leases) }
+		count := func() int { return len(mustValue(c.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})).Leases) }
 		time.Sleep(ttl / 2 * time.Second)
 		if left := c.awaitTTL(leases, ttl-5); left < 5 || count() != leases {
 			t.Fatalf("there are %d leases, and the last has %d s left", count(), left)
@@ -102,9 +102,9 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 		if got := findingText(cluster.Node(1), "leases_overflow"); !strings.HasSuffix(got, " of default") {
 			t.Errorf("the finding is %q", got)
 		}
-		stream := sure(c.LeaseKeepAlive(t.Context()))
+		stream := mustValue(c.LeaseKeepAlive(t.Context()))
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: leases}), nil)
-		sure(stream.Recv())
+		mustValue(stream.Recv())
 		if time.Sleep((ttl - 1) * time.Second); count() != 1 {
 			t.Fatalf("%d leases are left, want only the renewed one", count())
 		}

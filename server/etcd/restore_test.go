@@ -31,15 +31,15 @@ func savedState(t *testing.T, n *etcdtest.Node, id flotilla.GroupID) []byte {
 func wantValue(t *testing.T, conn *grpc.ClientConn, key, want string) {
 	t.Helper()
 	var got string
-	comesTo(t, nil, func() (err error) { got, err = valueAt(t.Context(), conn, key); return err })
+	eventuallyEquals(t, nil, func() (err error) { got, err = valueAt(t.Context(), conn, key); return err })
 	wantError(t, equal(got, want), nil)
 }
 
 func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Watch_WatchClient {
-	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+	stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 	create := &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv has the error
-	sure(stream.Recv())
+	mustValue(stream.Recv())
 	return stream
 }
 
@@ -53,43 +53,43 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		c.Trust(name, ca)
 		wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
-		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-		sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
+		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
 		saved := savedState(t, node, old)
-		last := sure(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
+		last := mustValue(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
 		watch := watchFrom(ctx, conn, last+1)
 
 		wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replacing)), flotilla.ErrBadFile)
 		wantValue(t, conn, "k", "later")
-		made := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
+		made := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
 		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
-		wantError(t, equal(sure(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
+		wantError(t, equal(mustValue(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
 		wantValue(t, conn, "k", "saved")
 		wantValue(t, foreign, "k", "saved")
 		wantError(t, equal(node.Keyspaces.Store().Lookup(made.Group).Summary().Quota, 5<<20), nil)
-		sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
 		wantValue(t, conn, "k", "")
 
 		kept := node.Host.View().NameOf(old)
 		wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
 		wantValue(t, c.Dial(1, kept), "k", "later")
-		if again := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
+		if again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
 			t.Errorf("revision %d comes after %d", again.Revision, made.Revision+1)
 		}
 	})
 }
 
-// What was replaced is also suspended. A watcher that is told so gives up, so it must hear of the restore, whichever the node notices first.
-func TestWatchersNeverHearOfTheSuspensionOfWhatWasReplaced(t *testing.T) {
+// What was replaced is also suspended. A watcher that is told so gives up, so it must be told of the restore, whichever the node notices first.
+func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node, conn := c.Node(1), c.Dial(1, "a")
 		id := c.Create("a")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		saved := savedState(t, node, id)
 		for range 8 {
 			watch := watchFrom(ctx, conn, 0)
-			sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
+			mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
 			wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
 		}
 	})
@@ -98,18 +98,18 @@ func TestWatchersNeverHearOfTheSuspensionOfWhatWasReplaced(t *testing.T) {
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-		node, old, stranger := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
+		node, old, anonymous := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
 		enableAuth(t, c, "a")
-		before := sure(logIn(ctx, stranger, "root@a", passwordOf("root")))
-		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		before := mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))
+		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
 		kept := fmt.Sprint("a-replaced-", old)
-		token, err := logIn(ctx, stranger, "root@"+kept, passwordOf("root"))
+		token, err := logIn(ctx, anonymous, "root@"+kept, passwordOf("root"))
 		if err == nil {
-			err = tryPut(withToken(ctx, token), stranger, "k", "v")
+			err = tryPut(withToken(ctx, token), anonymous, "k", "v")
 		}
 		wantCode(t, err, codes.PermissionDenied, "suspended")
-		wantError(t, tryPut(withToken(ctx, before), stranger, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, stranger, "root@a", passwordOf("root")))), stranger, "k", "v"), nil)
+		wantError(t, tryPut(withToken(ctx, before), anonymous, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))), anonymous, "k", "v"), nil)
 	})
 }
 
@@ -119,11 +119,11 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
 		enableAuth(t, c, "a")
-		sure(logIn(ctx, conn, "root@a", passwordOf("root")))
-		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		mustValue(logIn(ctx, conn, "root@a", passwordOf("root")))
+		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
 		kept := node.Host.View().NameOf(old)
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
-		wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
+		wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
 	})
 }
 
@@ -133,8 +133,8 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-		comesTo(t, nil, func() error {
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error {
 			if g, _ := c.Node(1).Host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
 				return nil
 			}
@@ -142,21 +142,21 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		})
 		g, _ := c.Node(1).Host.View().FindGroup(id)
 		left := g.Voters[0]
-		comesTrue(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
+		eventually(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
 		c.Kill(g.Voters[1])
 		admin = c.Node(6 - left - g.Voters[1]).Host.Admin()
 		var file bytes.Buffer
-		sure(admin.ExportRemains(ctx, "a", &file))
-		comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
+		mustValue(admin.ExportRemains(ctx, "a", &file))
+		eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
 		time.Sleep(100 * time.Millisecond) // a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
-		made := sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+		made := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)
 		}
 		conn = c.Dial(left, "a")
 		wantValue(t, conn, "k", "v")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
-		sure(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
+		mustValue(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
 		wantValue(t, c.Dial(left, "default"), "k", "v")
 	})
 }
@@ -165,17 +165,17 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
-		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-		then := sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
-		sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-		wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
-		wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
+		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		then := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
+		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
+		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
 		twin := c.Dial(1, "then")
 		wantValue(t, twin, "k", "v")
-		sure(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		mustValue(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
 		wantValue(t, twin, "k", "")
 
-		sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
+		mustValue(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
 		for _, revision := range []int64{then, then + 2} {
 			wantError(t, equal(flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))), flotilla.CodeConflict), nil)
 		}

@@ -9,10 +9,10 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// maxRetryPause is the longest pause between two tries, and so the longest that a request takes to notice a new leader.
-const maxRetryPause = 50 * time.Millisecond
+// maxRetryBackoff is the longest backoff between two tries, and so the longest that a request takes to notice a new leader.
+const maxRetryBackoff = 50 * time.Millisecond
 
-// retry calls ask within timeout. If that fails for a passing reason, such as an election, and has certainly had no effect, retry
+// retry calls ask within timeout. If that fails for a transient reason, such as an election, and has certainly had no effect, retry
 // calls it again for a while. It never repeats a call whose outcome is unknown, so a write is applied at most once.
 func retry[T any](c *call, timeout time.Duration, ask func(context.Context) (T, error)) (T, error) {
 	ctx, began := c.ctx, time.Now()
@@ -23,16 +23,16 @@ func retry[T any](c *call, timeout time.Duration, ask func(context.Context) (T, 
 		ctx, cancel = context.WithDeadline(ctx, began.Add(timeout))
 		defer cancel()
 	}
-	patience := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10 // a refusal after the deadline is an unknown outcome to the client
+	retryWindow := min(timeout, c.server.cfg.requestTimeout()) * 9 / 10 // a refusal after the deadline is an unknown outcome to the client
 	if c.needsLeader {
-		patience = min(patience, c.server.cfg.leaderWait())
+		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
-	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryPause) {
+	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryBackoff) {
 		out, err := ask(ctx)
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
-		if time.Since(began)+delay > patience || c.server.life.Err() != nil || c.stranded() || syncutil.Sleep(ctx, delay) != nil {
+		if time.Since(began)+delay > retryWindow || c.server.ctx.Err() != nil || c.stranded() || syncutil.Sleep(ctx, delay) != nil {
 			return out, err
 		}
 	}

@@ -28,7 +28,7 @@ func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			calls := 0
-			_, err := retry(&call{ctx: ctx, server: &Server{life: t.Context()}}, time.Minute, func(context.Context) (int, error) {
+			_, err := retry(&call{ctx: ctx, server: &Server{ctx: t.Context()}}, time.Minute, func(context.Context) (int, error) {
 				calls++
 				return 0, &flotilla.Error{Code: code}
 			})

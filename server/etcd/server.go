@@ -61,9 +61,9 @@ type Server struct {
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
 
-	// The server's lifetime. Close ends life under mu, so enter admits no request that Close would not wait for.
+	// The server's lifetime. Close cancels ctx under mu, so enter admits no request that Close would not wait for.
 
-	life context.Context
+	ctx  context.Context
 	stop context.CancelCauseFunc
 	// running counts the goroutines that Close waits for.
 	running sync.WaitGroup
@@ -101,8 +101,8 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	}
 	processors := runtime.GOMAXPROCS(0)
 	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(signatureShare, processors, waitingSignatures)
-	s.life, s.stop = context.WithCancelCause(context.Background())
-	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
+	s.ctx, s.stop = context.WithCancelCause(context.Background())
+	s.listener = newListener(s.ctx, l, &s.cfg, s.host.TLS())
 	if err := s.ReloadCertificateDir(); err != nil {
 		s.stop(err)
 		_ = l.Close()
@@ -111,26 +111,26 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)
-	connections, calls := roomForStrangers(node.Tenant(strangersGroup).Memory)
-	s.listener.maxStrangers = min(s.listener.maxStrangers, connections)
+	connections, calls := anonymousCapacity(node.Tenant(anonymousGroup).Memory)
+	s.listener.maxAnonymous = min(s.listener.maxAnonymous, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
-	s.contact = &certauth.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
+	s.contact = &certauth.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endDenied, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
 	s.recordClients()
 	s.contact.Provisional = s.host.Provisional
-	s.running.Go(func() { s.contact.Run(s.life) })
-	refuser := newRefuser()
-	context.AfterFunc(s.life, func() { _ = refuser.Close() })
-	s.running.Go(func() { _ = refuser.Serve(s.listener.refused) })
-	s.running.Go(func() { s.guard.Keep(s.life, "following changes of access", s.followAccess) })
+	s.running.Go(func() { s.contact.Run(s.ctx) })
+	rejectionServer := newRejectionServer()
+	context.AfterFunc(s.ctx, func() { _ = rejectionServer.Close() })
+	s.running.Go(func() { _ = rejectionServer.Serve(s.listener.refused) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "following changes of access", s.followAccess) })
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })
-	s.running.Go(func() { s.guard.Keep(s.life, "following the epoch", s.followEpoch) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "following the epoch", s.followEpoch) })
 	s.shareLogins()
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
@@ -140,14 +140,14 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.
 func (s *Server) shareLogins() {
-	s.checks, s.compareHash = newPasswordChecks(s.life), bcrypt.CompareHashAndPassword
+	s.checks, s.compareHash = newPasswordChecks(s.ctx), bcrypt.CompareHashAndPassword
 	s.tokens.limit, s.learnedTokens.limit = maxNodeTokens, maxNodeTokens
 	passwordService.Serve(s.host, s.servePassword)
-	tokenNewsService.Serve(s.host, s.serveTokenNews)
+	tokenAnnounceService.Serve(s.host, s.serveTokenAnnouncement)
 	tokenListService.Serve(s.host, s.serveTokenList)
 	tokenGroupsService.Serve(s.host, s.serveTokenGroups)
-	s.running.Go(func() { s.guard.Keep(s.life, "fetching the tokens in use", s.fetchTokenUses) })
-	s.running.Go(func() { s.guard.Keep(s.life, "telling of the tokens in use", s.tellTokenUses) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "fetching the tokens in use", s.fetchTokenUses) })
+	s.running.Go(func() { s.guard.Keep(s.ctx, "telling of the tokens in use", s.announceTokenUses) })
 }
 
 // Addr is the address that the server listens on.
@@ -176,7 +176,7 @@ func (s *Server) Close(ctx context.Context) (err error) {
 func (s *Server) enter() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.life.Err() != nil {
+	if s.ctx.Err() != nil {
 		return false
 	}
 	s.running.Add(1)

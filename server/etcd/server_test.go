@@ -27,8 +27,8 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// sure returns v, and panics on an error.
-func sure[T any](v T, err error) T {
+// mustValue returns v, and panics on an error.
+func mustValue[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
@@ -51,8 +51,8 @@ func wantCode(t *testing.T, err error, code codes.Code, text string) {
 	}
 }
 
-// comesTo repeats try until it returns want.
-func comesTo(t testing.TB, want error, try func() error) {
+// eventuallyEquals repeats try until it returns want.
+func eventuallyEquals(t testing.TB, want error, try func() error) {
 	t.Helper()
 	err := try()
 	for deadline := time.Now().Add(time.Minute); !errors.Is(err, want) && time.Now().Before(deadline); err = try() {
@@ -72,7 +72,7 @@ func everyKey() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte{0}, Range
 func fillMiB(t *testing.T, conn *grpc.ClientConn, n int) {
 	t.Helper()
 	for i := range n {
-		comesTo(t, nil, func() error { return tryPut(t.Context(), conn, fmt.Sprint(i), strings.Repeat("v", 1<<20)) })
+		eventuallyEquals(t, nil, func() error { return tryPut(t.Context(), conn, fmt.Sprint(i), strings.Repeat("v", 1<<20)) })
 	}
 }
 
@@ -115,18 +115,18 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		fillMiB(t, c.Dial(1, "default"), 3)
-		want := sure(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, everyKey()))
+		want := mustValue(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, everyKey()))
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			conn := c.Dial(id, "default")
-			stream, got, chunks := sure(pb.NewKVClient(conn).RangeStream(ctx, everyKey())), &pb.RangeResponse{}, 0
+			stream, got, chunks := mustValue(pb.NewKVClient(conn).RangeStream(ctx, everyKey())), &pb.RangeResponse{}, 0
 			for chunk, err := stream.Recv(); err != io.EOF; chunk, err = stream.Recv() {
-				proto.Merge(got, sure(chunk, err).RangeResponse)
+				proto.Merge(got, mustValue(chunk, err).RangeResponse)
 				chunks++
 			}
 			if want.Header.MemberId = uint64(id); chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
 				t.Errorf("node %d: %d chunks, %d keys, header %v; want %v", id, chunks, len(got.Kvs), got.Header, want.Header)
 			}
-			s := sure(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
+			s := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
 			if s.RaftTerm == 0 || s.DbSize < 3<<20 || !proto.Equal(s.Header, want.Header) {
 				t.Errorf("node %d: status %v", id, s)
 			}
@@ -138,20 +138,20 @@ func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
 		conn, ctx := c.Dial(1, "default"), metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-		comesTo(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
 		var stream pb.Lease_LeaseKeepAliveClient
-		comesTo(t, nil, func() (err error) { stream, err = idleStream(ctx, conn); return err })
+		eventuallyEquals(t, nil, func() (err error) { stream, err = idleStream(ctx, conn); return err })
 		c.Kill(2)
 		c.Kill(3)
 		wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCNoLeader)
-		comesTo(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "w") })
+		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "w") })
 		wantError(t, errOf(pb.NewKVClient(conn).Range(ctx, everyKey())), rpctypes.ErrGRPCNoLeader)
-		wantHTTP(t, c, sure(httpRequest(c, "GET /health", "")), 503, `{"health":"false","reason":"RAFT NO LEADER"}`)
-		wantHTTP(t, c, sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)), 200, `"count":"1"`)
-		wantHTTP(t, c, sure(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
+		wantHTTP(t, c, mustValue(httpRequest(c, "GET /health", "")), 503, `{"health":"false","reason":"RAFT NO LEADER"}`)
+		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)), 200, `"count":"1"`)
+		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
 		c.Restart(2)
-		comesTo(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
+		eventuallyEquals(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
 	})
 }
 
@@ -161,9 +161,9 @@ func TestHistoryIsCompactedAutomatically(t *testing.T) {
 		c.Node(1).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Millisecond})
 		conn := c.Dial(1, "default")
 		for _, value := range []string{"old", "new"} {
-			comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", value) })
+			eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", value) })
 		}
-		comesTo(t, rpctypes.ErrGRPCCompacted, func() error {
+		eventuallyEquals(t, rpctypes.ErrGRPCCompacted, func() error {
 			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 2}))
 		})
 	})
@@ -174,13 +174,13 @@ func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		conn := c.Dial(1, "default")
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
-		before, stream := sure(pb.NewKVClient(conn).Range(ctx, everyKey())), sure(idleStream(ctx, conn))
+		before, stream := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())), mustValue(idleStream(ctx, conn))
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "default"), nil)
 		wantCode(t, errOf(stream.Recv()), codes.NotFound, "no keyspace")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.NotFound, "flotilla keyspace create")
-		wantHTTP(t, c, sure(httpRequest(c, "GET /readyz", "")), 200, "ok")
+		wantHTTP(t, c, mustValue(httpRequest(c, "GET /readyz", "")), 200, "ok")
 		c.Create("default")
-		if after := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
+		if after := mustValue(pb.NewKVClient(conn).Range(ctx, everyKey())); after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
 			t.Errorf("the new keyspace answers %v, the old one %v", after, before)
 		}
 	})
@@ -190,18 +190,18 @@ func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {
 func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	before := leak.Running()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})
-	silent := sure(net.Dial("tcp", c.Node(1).Addr))
+	silent := mustValue(net.Dial("tcp", c.Node(1).Addr))
 	defer silent.Close()
 	conn := c.Dial(1, "default")
-	stream, health := sure(idleStream(ctx, conn)), sure(healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{}))
-	if got := sure(health.Recv()); got.Status != healthpb.HealthCheckResponse_SERVING {
+	stream, health := mustValue(idleStream(ctx, conn)), mustValue(healthpb.NewHealthClient(conn).Watch(ctx, &healthpb.HealthCheckRequest{}))
+	if got := mustValue(health.Recv()); got.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("health is %v", got)
 	}
-	watch := sure(c.HTTPClient(nil).Do(sure(httpRequest(c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`))))
+	watch := mustValue(c.HTTPClient(nil).Do(mustValue(httpRequest(c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`))))
 	defer watch.Body.Close()
 	wantError(t, c.Node(1).Server.Close(ctx), nil)
 	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCStopped)
-	if body := string(sure(io.ReadAll(watch.Body))); !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped",`+
+	if body := string(mustValue(io.ReadAll(watch.Body))); !strings.HasSuffix(body, `{"error":{"code":14,"message":"etcdserver: server stopped",`+
 		`"grpc_code":14,"http_code":503,"http_status":"Service Unavailable"}}`+"\n") {
 		t.Errorf("the watch got %s", body)
 	}
@@ -216,7 +216,7 @@ type publicListener struct{ net.Listener }
 func (publicListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero} }
 
 func TestPlainNeedsLoopback(t *testing.T) {
-	_, err := etcd.Serve(publicListener{sure(net.Listen("tcp", "127.0.0.1:0"))}, nil, etcd.Config{Plain: true})
+	_, err := etcd.Serve(publicListener{mustValue(net.Listen("tcp", "127.0.0.1:0"))}, nil, etcd.Config{Plain: true})
 	wantCode(t, err, codes.Unknown, "needs TLS")
 }
 

@@ -15,10 +15,10 @@ import (
 // slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of
 // signatures. They must not take the node's processors, and one keyspace's flood must not hold up another's login.
 //
-// So there are few slots, and a queue may hold half of them at most. Free slots go round the queues. Where the slots are more
-// than the processors that the work may use, a slot rests after each computation.
+// So there are few slots, and a queue may hold half of them at most. Free slots are given to the queues round-robin. Where the slots are
+// more than the processors that the work may use, a slot stays idle after each computation.
 //
-// One processor is always left free. Go looks at its sockets only every 10 ms while all processors are busy, and each step of
+// One processor is always left free. Go polls its sockets only every 10 ms while all processors are busy, and each step of
 // every tenant's write would wait for that.
 type slowWork struct {
 	slots *fair.Gate
@@ -26,20 +26,20 @@ type slowWork struct {
 	half int64
 	// computing admits the slots whose computations run. Only on two processors or fewer is that a further bound.
 	computing *fair.Gate
-	// rest is how long a slot stays taken after a computation, as a multiple of the time that it took.
-	rest float64
-	// places bounds the calls in one queue.
-	places int
+	// cooldown is how long a slot stays taken after a computation, as a multiple of the time that it took.
+	cooldown float64
+	// maxQueued bounds the calls in one queue.
+	maxQueued int
 
 	mu sync.Mutex
 	// queues has only those that are in use.
 	queues map[queueName]*workQueue
 }
 
-// queueName keeps strangers apart from the callers whom a keyspace knows, so that a flood from outside leaves those alone.
+// queueName keeps anonymous callers apart from those that a keyspace knows, so that a flood from outside leaves those alone.
 type queueName struct {
 	keyspace  flotilla.GroupID
-	strangers bool
+	anonymous bool
 }
 
 type workQueue struct {
@@ -47,21 +47,21 @@ type workQueue struct {
 	name queueName
 	// permits admits the calls that have a slot or are next to get one. Its size is the queue's half of the slots.
 	permits *fair.Gate
-	// users counts the calls and the resting slots. It is under slowWork.mu.
+	// users counts the calls and the slots that are cooling down. It is under slowWork.mu.
 	users int
 }
 
 // newSlowWork returns work that keeps a share of the processors busy at most.
-func newSlowWork(share float64, processors, places int) *slowWork {
+func newSlowWork(share float64, processors, maxQueued int) *slowWork {
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
 		slots: fair.NewGate(int64(slots)), half: int64(slots) / 2, computing: fair.NewGate(int64(max(processors-1, 1))),
-		rest: max(slots/allowed-1, 0), places: places, queues: map[queueName]*workQueue{},
+		cooldown: max(slots/allowed-1, 0), maxQueued: maxQueued, queues: map[queueName]*workQueue{},
 	}
 }
 
-// join takes a place in a queue, or fails at once if that is full. The caller must call leave.
+// join enters a queue, or fails at once if that is full. The caller must call leave.
 func (w *slowWork) join(name queueName) (*workQueue, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -70,7 +70,7 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 		q = &workQueue{work: w, name: name, permits: fair.NewGate(w.half)}
 		w.queues[name] = q
 	}
-	if q.users >= w.places {
+	if q.users >= w.maxQueued {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	q.users++
@@ -108,7 +108,7 @@ func (q *workQueue) run(ctx context.Context, compute func()) bool {
 	defer func(began time.Time) {
 		w.computing.Release(1)
 		q.count(1)
-		time.AfterFunc(time.Duration(w.rest*float64(time.Since(began))), func() {
+		time.AfterFunc(time.Duration(w.cooldown*float64(time.Since(began))), func() {
 			release()
 			q.leave()
 		})

@@ -40,13 +40,13 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 				})
 			}
 			time.Sleep(period/2 + hash/2)
-			q, _ := w.join(queueName{keyspace: 1, strangers: true})
+			q, _ := w.join(queueName{keyspace: 1, anonymous: true})
 			began := time.Now()
 			q.run(ctx, func() {})
 			q.leave()
 			waited := time.Since(began)
 			flood.Wait()
-			time.Sleep(time.Second) // the last rest
+			time.Sleep(time.Second) // the last cooldown
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			if used := float64(busy.Load()) / float64(period); used > 1.01*x.want || used < 0.9*x.want || waited > x.wait || len(w.queues) > 0 {

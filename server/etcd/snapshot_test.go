@@ -19,8 +19,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// insist repeats try until it succeeds, which outlasts elections.
-func insist(t *testing.T, try func() error) {
+// retryUntilOK repeats try until it succeeds, which waits out elections.
+func retryUntilOK(t *testing.T, try func() error) {
 	t.Helper()
 	again := time.Tick(20 * time.Millisecond)
 	for began := time.Now(); ; <-again {
@@ -51,7 +51,7 @@ func TestEveryNodeExportsTheLastWrite(t *testing.T) {
 		kv := pb.NewKVClient(c.Dial(1, "default"))
 		for id := flotilla.NodeID(1); id <= 4; id++ {
 			value, from := bytes.Repeat([]byte{byte(id)}, 600<<10), pb.NewMaintenanceClient(c.Dial(id, "default"))
-			insist(t, func() error {
+			retryUntilOK(t, func() error {
 				put, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: value})
 				if err != nil {
 					return err
@@ -87,15 +87,15 @@ func TestAFailedImportLeavesNothing(t *testing.T) {
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Code != flotilla.CodeTooLarge {
 			t.Errorf("one byte over the quota: %v", err)
 		}
-		var room atomic.Int64
-		room.Store(size)
+		var headroom atomic.Int64
+		headroom.Store(size)
 		c.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-			return binary.AppendVarint(nil, room.Load()), nil
+			return binary.AppendVarint(nil, headroom.Load()), nil
 		})
 		if _, err := admin.ImportKeyspace(ctx, "copy", whole(), 0); flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
-			t.Errorf("room for an empty keyspace, but not for this one: %v", err)
+			t.Errorf("space for an empty keyspace, but not for this one: %v", err)
 		}
-		room.Store(3 * size)
+		headroom.Store(3 * size)
 		if made, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || made.Revision != 2 || made.Notes != nil {
 			t.Errorf("%+v, %v", made, err)
 		}

@@ -14,17 +14,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node whose replica does not serve gets a keyspace's news from other nodes. But if its disk hangs or is full, it cannot apply
-// a new epoch either, and the fence then refuses all its requests. Such a node is stranded. It still hears the keyspace's leader,
+// A node whose replica does not serve gets a keyspace's changes from other nodes. But if its disk hangs or is full, it cannot apply
+// a new epoch either, and the fence then refuses all its requests. Such a node is stranded. It still receives from the keyspace's leader,
 // so its streams would stay open and silent. They are ended instead, requests are refused without the usual retries, and the
-// clients go on at another node.
+// clients continue at another node.
 
 // errStranded has a code after which clients resume their watches and repeat their reads.
 var errStranded = status.Error(codes.Unavailable, "flotilla: this node has fallen behind the cluster and gets no news of the keyspace: use another")
 
-// waitsForNews reports whether a lasting method depends on what its keyspace commits later. A download does not.
-func (m *method) waitsForNews() bool {
-	return !m.ofNode && m.name != pb.Maintenance_Snapshot_FullMethodName && m.name != pb.KV_RangeStream_FullMethodName
+// waitsForCommits reports whether a long-lived method depends on what its keyspace commits later. A download does not.
+func (m *method) waitsForCommits() bool {
+	return !m.nodeLevel && m.name != pb.Maintenance_Snapshot_FullMethodName && m.name != pb.KV_RangeStream_FullMethodName
 }
 
 // endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller must call stop.
@@ -36,16 +36,16 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 	s, k := c.server, c.keyspace
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if k.informed == nil {
-		k.informed, k.strand = context.WithCancel(context.Background())
+	if k.strandedCtx == nil {
+		k.strandedCtx, k.cancelStranded = context.WithCancel(context.Background())
 	}
-	return context.AfterFunc(k.informed, func() { cancel(why) })
+	return context.AfterFunc(k.strandedCtx, func() { cancel(why) })
 }
 
 // followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed then. Every node is behind for a
 // moment when the epoch rises, so that counts only if it is found twice in a row at the same epoch.
 func (s *Server) followEpoch() {
-	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.life, s.cfg.ElectionTimeout) == nil; {
+	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.ctx, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
 		stuck := now != nil && was != nil && now.Applied == was.Applied && !s.awaitsGroup0()
 		if s.stuck.Store(stuck); stuck {
@@ -90,9 +90,9 @@ func (s *Server) endStranded() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.keyspaces {
-		if k.informed != nil && !k.group.Condition().Serves() {
-			k.strand()
-			k.informed = nil
+		if k.strandedCtx != nil && !k.group.Condition().Serves() {
+			k.cancelStranded()
+			k.strandedCtx = nil
 		}
 	}
 }

@@ -22,12 +22,12 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		conn, n := c.Dial(1, "default"), c.Node(1)
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-		stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 		wantError(t, errOf(stream.Recv()), nil)
 		requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-		led := sure(pb.NewWatchClient(conn).Watch(requiring))
+		led := mustValue(pb.NewWatchClient(conn).Watch(requiring))
 		wantError(t, led.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
 		wantError(t, errOf(led.Recv()), nil)
 
@@ -53,16 +53,16 @@ func TestNodeThatStaysBehindSendsItsClientsAway(t *testing.T) {
 		c.Create("default")
 		inside := c.Leader("default")
 		conn := c.Dial(3-inside, "default")
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-		stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 		wantError(t, errOf(stream.Recv()), nil)
 
-		// A node that is behind at every look, but moves on, is not stranded.
-		var looks atomic.Uint64
+		// A node that is behind at every check, but makes progress, is not stranded.
+		var checks atomic.Uint64
 		server := c.Node(3 - inside).Server
-		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: epoch.Epoch(looks.Add(1)), Observed: 1 << 19} })
-		comesTo(t, nil, func() error { return equal(min(looks.Load(), 3), 3) })
+		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: epoch.Epoch(checks.Add(1)), Observed: 1 << 19} })
+		eventuallyEquals(t, nil, func() error { return equal(min(checks.Load(), 3), 3) })
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
 		wantError(t, errOf(stream.Recv()), nil)
 

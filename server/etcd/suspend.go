@@ -9,16 +9,16 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate costs its holder the
-// connection. A suspension, or a node's lack of news, fails the calls only, because one connection may use several keyspaces.
+// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate costs its holder the connection. A
+// suspension, or a node's loss of contact with the cluster, fails the calls only, because one connection may use several keyspaces.
 
 func errSuspended(name string) error {
 	return status.Errorf(codes.PermissionDenied, "flotilla: keyspace %s is suspended: its operator can run `flotilla keyspace resume`", name)
 }
 
-// shutOut returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
+// accessDenied returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
 // for a caller who may know that.
-func (s *Server) shutOut(k *keyspace) error {
+func (s *Server) accessDenied(k *keyspace) error {
 	if s.guard.LeftClosed(k.id) {
 		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)", k.name, s.host.NodeID())
 	}
@@ -34,46 +34,46 @@ func (s *Server) shutOut(k *keyspace) error {
 	return nil
 }
 
-// enter is the last step of every way into k.
+// enter is the last check on every path into k.
 func (c *call) enter(k *keyspace) error {
-	if err := c.server.shutOut(k); err != nil {
+	if err := c.server.accessDenied(k); err != nil {
 		return err
 	}
-	return c.conn.settle(k)
+	return c.conn.assignToKeyspace(k)
 }
 
-// endIfShutOut has cancel called once shutOut fails for k. The caller must call stop.
-func (s *Server) endIfShutOut(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
+// endIfDenied has cancel called once accessDenied fails for k. The caller must call stop.
+func (s *Server) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.shutOut(k); err != nil { // under the lock, so that endShutOut misses nothing
+	if err := s.accessDenied(k); err != nil { // under the lock, so that endDenied misses nothing
 		cancel(err)
 	}
-	if k.welcome == nil {
-		k.welcome, k.dismiss = context.WithCancelCause(context.Background())
+	if k.accessCtx == nil {
+		k.accessCtx, k.cancelAccess = context.WithCancelCause(context.Background())
 	}
-	welcome := k.welcome
+	welcome := k.accessCtx
 	return context.AfterFunc(welcome, func() { cancel(context.Cause(welcome)) })
 }
 
-// endShutOut ends the streams and the waiting calls of all keyspaces that are shut out.
-func (s *Server) endShutOut() {
+// endDenied ends the streams and the waiting calls of all keyspaces whose clients are denied access.
+func (s *Server) endDenied() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.keyspaces {
-		if k.welcome == nil {
+		if k.accessCtx == nil {
 			continue
 		}
-		if err := s.shutOut(k); err != nil {
-			k.dismiss(err)
-			k.welcome = nil
+		if err := s.accessDenied(k); err != nil {
+			k.cancelAccess(err)
+			k.accessCtx = nil
 		}
 	}
 }
 
-// cutIfRevoked cuts the connection if its certificate is revoked. One that is being turned away stays to hear why.
+// cutIfRevoked cuts the connection if its certificate is revoked. One that is being rejected stays open to receive the reason.
 func (c *conn) cutIfRevoked() {
-	if c.refusal != nil || c.life.Err() != nil {
+	if c.refusal != nil || c.ctx.Err() != nil {
 		return
 	}
 	if err := certauth.CheckRevoked(c.listener.view(), c.leaf); err != nil {

@@ -30,9 +30,9 @@ func renews(s pb.Lease_LeaseKeepAliveClient) error {
 	return errOf(s.Recv())
 }
 
-func comesTrue(t *testing.T, holds func() bool) {
+func eventually(t *testing.T, holds func() bool) {
 	t.Helper()
-	comesTo(t, nil, func() error {
+	eventuallyEquals(t, nil, func() error {
 		if holds() {
 			return nil
 		}
@@ -42,8 +42,8 @@ func comesTrue(t *testing.T, holds func() bool) {
 
 func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {
 	t.Helper()
-	comesTrue(t, func() bool {
-		return sure(pb.NewLeaseClient(conn).LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: lease})).TTL < 0
+	eventually(t, func() bool {
+		return mustValue(pb.NewLeaseClient(conn).LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: lease})).TTL < 0
 	})
 }
 
@@ -55,14 +55,14 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		c.Create("a")
 		c.Trust("a", ca)
 		kept := c.ClientTLS(tenant)
-		spared := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept))))
+		unaffected := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept))))
 		for _, conf := range []*tls.Config{c.ClientTLS(tenant), c.ForeignTLS(ca, "app")} {
-			stream := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
+			stream := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
 			wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
-			comesTrue(t, func() bool { return renews(stream) != nil })
+			eventually(t, func() bool { return renews(stream) != nil })
 			wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"), codes.Unauthenticated, "was revoked")
 		}
-		wantError(t, renews(spared), nil)
+		wantError(t, renews(unaffected), nil)
 
 		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
 		next := c.ClientTLS(tenant)
@@ -77,26 +77,26 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		node, id, conn, other := c.Node(1), c.Create("a"), c.Dial(1, "a"), c.Dial(1, "default")
-		stream, spared := sure(idleStream(ctx, conn)), sure(idleStream(ctx, other))
-		long := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
-		short := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
+		stream, unaffected := mustValue(idleStream(ctx, conn)), mustValue(idleStream(ctx, other))
+		long := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
+		short := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
 		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
-		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // a stranger learns nothing
-		wantError(t, renews(spared), nil)
+		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // an anonymous caller learns nothing
+		wantError(t, renews(unaffected), nil)
 
 		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
-		clock := sure(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
+		clock := mustValue(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
 		awaitExpiry(t, other, clock.ID)
 		if n := node.Keyspaces.Store().Lookup(id).Summary().Leases; n != 2 {
 			t.Errorf("%d leases are left of 2", n)
 		}
 		resumed := time.Now()
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
-		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), renews(sure(idleStream(ctx, conn)))), nil)
+		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), renews(mustValue(idleStream(ctx, conn)))), nil)
 		awaitExpiry(t, conn, short.ID)
-		if left := sure(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
+		if left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
 			t.Errorf("%v after the resumption, a lease of 1000 s has %v left", time.Since(resumed), left)
 		}
 	})
@@ -108,7 +108,7 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
 		conn := c.Dial(1, "default")
 		var stream pb.Lease_LeaseKeepAliveClient
-		comesTo(t, nil, func() (err error) { // with split votes, founding the cluster may have taken longer than the limit
+		eventuallyEquals(t, nil, func() (err error) { // with split votes, founding the cluster may have taken longer than the limit
 			stream, err = idleStream(ctx, conn)
 			return err
 		})
@@ -119,24 +119,24 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "no news of the cluster")
 		wantCode(t, read(), codes.Unavailable, "no news of the cluster")
 		c.Restart(2)
-		comesTo(t, nil, read)
+		eventuallyEquals(t, nil, read)
 	})
 }
 
 func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
-		log := sure(audit.Open(dir, audit.Options{}))
+		log := mustValue(audit.Open(dir, audit.Options{}))
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
-		owner, stranger := c.Dial(1, "default"), c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
-		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(stranger)
+		owner, anonymous := c.Dial(1, "default"), c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
+		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(anonymous)
 		wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
 		wantError(t, c.Node(1).Host.Admin().SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
-		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
-		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-		sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
+		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 		wantError(t, errOf(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "secret", Password: "root"})), rpctypes.ErrGRPCAuthFailed)
-		token := sure(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
+		token := mustValue(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
 		asRoot := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
 		put := func(key string) []*pb.RequestOp {
 			return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")}}}}
@@ -145,10 +145,10 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 			Compare: []*pb.Compare{{Key: []byte("none"), Result: pb.Compare_GREATER}}, Success: put("unlogged"),
 			Failure: nested(&pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged too")}),
 		}
-		sure(pb.NewKVClient(stranger).Txn(asRoot, &pb.TxnRequest{Success: append(nested(&pb.TxnRequest{}), nested(fails)...), Failure: put("unlogged")}))
-		sure(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
-		if err := tryPut(ctx, stranger, "unlogged", "secret"); status.Code(err) == codes.OK {
-			t.Error("a stranger has written")
+		mustValue(pb.NewKVClient(anonymous).Txn(asRoot, &pb.TxnRequest{Success: append(nested(&pb.TxnRequest{}), nested(fails)...), Failure: put("unlogged")}))
+		mustValue(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
+		if err := tryPut(ctx, anonymous, "unlogged", "secret"); status.Code(err) == codes.OK {
+			t.Error("an anonymous caller has written")
 		}
 		wantError(t, log.Close(), nil)
 		const all, none = `"port":"etcd","from":"127[^"]+","role":"all","serial":"[0-9a-f]+"`, `"port":"etcd","from":"127[^"]+","role":"none"`
@@ -163,7 +163,7 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 				`"keys":\[{"op":"delete","key":"a","end":"z"}\],"revision":4,` + all,
 			},
 		} {
-			text := string(sure(os.ReadFile(filepath.Join(dir, file))))
+			text := string(mustValue(os.ReadFile(filepath.Join(dir, file))))
 			if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || regexp.MustCompile("secret|unlogged|flotilla1").MatchString(text) {
 				t.Errorf("%s has:\n%s", file, text)
 			}

@@ -27,26 +27,26 @@ const (
 	tokenStart = "flotilla1."
 	// signedStart begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
 	signedStart = "flotilla etcd token 1\x00"
-	// tokenLife is how long a node accepts a token after it was issued, or last used at any node. It is etcd's default.
-	tokenLife = 5 * time.Minute
+	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It is etcd's default.
+	tokenTTL = 5 * time.Minute
 	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
 	tokenRecheck = time.Minute
 	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens for all.
-	// Tokens that it has only learned of have the same room again.
+	// Tokens that it has only learned of have a second limit of the same size.
 	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5
 )
 
-// token is what a login gets. Nothing in it is to be believed before proves has agreed.
+// token is what a login gets. Nothing in it may be trusted before verify has accepted it.
 //
 // The node that checked the password signs it with its TLS key and adds its certificate. So every node can check it against the
-// cluster's authority, and there is no shared secret that an export or a backup could reveal.
+// cluster's CA, and there is no shared secret that an export or a backup could reveal.
 //
 // A login whose password was not checked gets a token without a proof. That only says which keyspace the client wants.
 type token struct {
 	keyspace string
-	// clusterID is that of the keyspace's headers. It tells the keyspace from an earlier or later one of the same name.
+	// clusterID is that of the keyspace's headers. It distinguishes the keyspace from an earlier or later one of the same name.
 	clusterID uint64
 	user      string
 	// login is the Auth revision at which the password was checked.
@@ -83,7 +83,7 @@ func (t token) text() string {
 	return tokenStart + base64.RawURLEncoding.EncodeToString(t.claims()) + "." + t.proof
 }
 
-// parseToken reports false for text that is no token of flotilla.
+// parseToken reports false for text that is not a flotilla token.
 func parseToken(text string) (_ token, ok bool) {
 	text, ok = strings.CutPrefix(text, tokenStart)
 	if !ok {
@@ -130,8 +130,8 @@ func (t *token) sign(node *pki.Credentials, cluster wire.ClusterID, group flotil
 	return nil
 }
 
-// proves reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
-func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
+// verify reports whether a node has issued t for this group of this cluster. own are the credentials of the node that asks.
+func (t token) verify(own *pki.Credentials, view *catalog.View, group flotilla.GroupID) bool {
 	proof, err := base64.RawURLEncoding.DecodeString(t.proof)
 	var fields [proofCertificates + 1][]byte
 	if err != nil || mvccwire.Decode(proof, nil, fields[:]) != nil {
@@ -180,19 +180,19 @@ type tokenDigest [sha256.Size]byte
 
 func digestOf(text string) tokenDigest { return sha256.Sum256([]byte(text)) }
 
-// shownToken is what a client has sent as its token, taken apart. Nothing in it is proven.
-type shownToken struct {
+// presentedToken is the parsed token that a client has sent. Nothing in it is verified.
+type presentedToken struct {
 	header string
 	token  token
-	// ours is false if header is no token of flotilla.
+	// ours is false if header is not a flotilla token.
 	ours   bool
 	digest tokenDigest
 }
 
-var noToken shownToken
+var noToken presentedToken
 
-// readToken takes a header apart, unless the connection has sent the same one last.
-func (c *conn) readToken(header string) *shownToken {
+// readToken parses a header, unless the connection has sent the same one last.
+func (c *conn) readToken(header string) *presentedToken {
 	if header == "" {
 		return &noToken
 	}
@@ -200,7 +200,7 @@ func (c *conn) readToken(header string) *shownToken {
 		return last
 	}
 	text := strings.TrimPrefix(header, "Bearer ")
-	shown := &shownToken{header: header, digest: digestOf(text)}
+	shown := &presentedToken{header: header, digest: digestOf(text)}
 	shown.token, shown.ours = parseToken(text)
 	c.shown.Store(shown)
 	return shown

@@ -44,7 +44,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	view := new(catalog.View)
 	view.Identity.ClusterID, view.Topology.Nodes = cluster, []catalog.Node{{ID: 3, State: catalog.NodeRemoved}}
 	good := signedBy(peer)
-	if !good.proves(own, view, 7) || good.proves(own, view, 8) || good.proves(own, &catalog.View{}, 7) {
+	if !good.verify(own, view, 7) || good.verify(own, view, 8) || good.verify(own, &catalog.View{}, 7) {
 		t.Error("a token must hold for its own cluster and group, and for no other")
 	}
 	_, edwards, _ := ed25519.GenerateKey(nil)
@@ -58,7 +58,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		der, _ := x509.CreateCertificate(rand.Reader, &template, &root, key.Public(), key)
 		cas, _ := x509.ParseCertificates(rootDER)
 		node := &pki.Credentials{Name: peer.Name, CAs: cas, Certificate: tls.Certificate{PrivateKey: key, Certificate: [][]byte{der}}}
-		if !signedBy(node).proves(node, view, 7) {
+		if !signedBy(node).verify(node, view, 7) {
 			t.Errorf("the token of a %T does not hold", key)
 		}
 	}
@@ -68,18 +68,18 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 		return copied
 	}
 	for name, bad := range map[string]token{
-		"a client":          signedBy(load(ca.IssueClient("test", time.Hour))),
-		"a tenant":          signedBy(load(ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour))),
-		"a removed node":    signedBy(load(ca.IssueNode("test", 3, nil, time.Hour))),
-		"another cluster":   signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
-		"another authority": signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
-		"another user":      edited(func(t *token) { t.user = "root" }),
-		"a later login":     edited(func(t *token) { t.login++ }),
-		"a later time":      edited(func(t *token) { t.issued = t.issued.Add(time.Hour) }),
-		"half a proof":      edited(func(t *token) { t.proof = t.proof[:len(t.proof)/2] }),
-		"no proof":          edited(func(t *token) { t.proof = "" }),
+		"a client":        signedBy(load(ca.IssueClient("test", time.Hour))),
+		"a tenant":        signedBy(load(ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour))),
+		"a removed node":  signedBy(load(ca.IssueNode("test", 3, nil, time.Hour))),
+		"another cluster": signedBy(load(ca.IssueNode("other", 2, nil, time.Hour))),
+		"another CA":      signedBy(load(another.IssueNode("test", 2, nil, time.Hour))),
+		"another user":    edited(func(t *token) { t.user = "root" }),
+		"a later login":   edited(func(t *token) { t.login++ }),
+		"a later time":    edited(func(t *token) { t.issued = t.issued.Add(time.Hour) }),
+		"half a proof":    edited(func(t *token) { t.proof = t.proof[:len(t.proof)/2] }),
+		"no proof":        edited(func(t *token) { t.proof = "" }),
 	} {
-		if bad.proves(own, view, 7) {
+		if bad.verify(own, view, 7) {
 			t.Errorf("%s: the token holds", name)
 		}
 	}
@@ -87,12 +87,12 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 
 func TestATokenLastsWhileItIsUsed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		u := tokensInUse{room: gauge{limit: maxTokensInUse}, learnedRoom: gauge{limit: 1}}
+		u := tokensInUse{verifiedQuota: gauge{limit: maxTokensInUse}, learnedQuota: gauge{limit: 1}}
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())
 		u.add(idle, time.Now())
-		heard := digestOf("heard")
-		if u.learn(tokenUse{Digest: heard[:]}); !u.lives(heard) || u.use(heard, time.Now()) {
+		learned := digestOf("heard")
+		if u.learn(tokenUse{Digest: learned[:]}); !u.isLive(learned) || u.use(learned, time.Now()) {
 			t.Error("a use at another node must prolong a token, and must not prove it")
 		}
 		for i := range 2 * maxTokensInUse {
@@ -102,17 +102,17 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 			t.Errorf("%d tokens are kept", len(u.times))
 		}
 		for range 5 {
-			if time.Sleep(tokenLife - time.Second); !u.use(used, time.Now()) {
+			if time.Sleep(tokenTTL - time.Second); !u.use(used, time.Now()) {
 				t.Fatal("a token in use has ended")
 			}
 		}
 		if u.use(idle, time.Now()) {
 			t.Error("an unused token lasts")
 		}
-		time.Sleep(2 * tokenLife)
+		time.Sleep(2 * tokenTTL)
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		if u.times != nil || u.room.amount.Load() != 0 {
+		if u.times != nil || u.verifiedQuota.amount.Load() != 0 {
 			t.Error("a keyspace at rest keeps tokens")
 		}
 	})
@@ -125,25 +125,25 @@ func TestTheDecoyTakesAsLongAsAPassword(t *testing.T) {
 	}
 }
 
-func TestLearnedTokensLeaveRoomForLocalOnes(t *testing.T) {
+func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		u := tokensInUse{room: gauge{limit: 2}, learnedRoom: gauge{limit: 2}}
+		u := tokensInUse{verifiedQuota: gauge{limit: 2}, learnedQuota: gauge{limit: 2}}
 		for i := range byte(9) {
 			d := tokenDigest{i}
 			u.learn(tokenUse{Digest: d[:]})
 		}
 		for _, d := range []tokenDigest{digestOf("local"), {0}} {
 			if u.add(d, time.Now()); !u.use(d, time.Now()) {
-				t.Errorf("token %x has found no room", d)
+				t.Errorf("token %x did not fit", d)
 			}
 		}
-		time.Sleep(tokenLife - time.Second)
+		time.Sleep(tokenTTL - time.Second)
 		u.add(tokenDigest{1}, time.Now())
-		if time.Sleep(time.Minute); !u.lives(tokenDigest{1}) {
+		if time.Sleep(time.Minute); !u.isLive(tokenDigest{1}) {
 			t.Error("a use at a full node has not prolonged a learned token")
 		}
-		time.Sleep(2 * tokenLife)
-		if local, learned := u.room.amount.Load(), u.learnedRoom.amount.Load(); local != 0 || learned != 0 {
+		time.Sleep(2 * tokenTTL)
+		if local, learned := u.verifiedQuota.amount.Load(), u.learnedQuota.amount.Load(); local != 0 || learned != 0 {
 			t.Errorf("%d local and %d learned tokens are still counted", local, learned)
 		}
 	})

@@ -15,22 +15,22 @@ import (
 	"flotilla/internal/util/ticks"
 )
 
-// A token lasts while it is used at any node, because some clients never log in again. Each node tells all others which tokens its
+// A token lasts while it is used at any node, because some clients never log in again. Each node announces to all others which tokens its
 // clients use, so that the knowledge outlives it. A node that starts fetches what the others know, and asks them again before it
 // refuses a token. Only digests travel, and nothing is stored or goes through a log.
 
 const (
-	// tellPause is the time between two rounds of news. One token is in them once in each retellAfter at most.
-	tellPause, retellAfter = time.Second, 30 * time.Second
+	// announceInterval is the time between two rounds of announcements. A token is announced once in each reannounceAfter at most.
+	announceInterval, reannounceAfter = time.Second, 30 * time.Second
 	// usesPerCall keeps a call far below peerrpc.MaxRequest.
 	usesPerCall = 2048
-	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its news arrives meanwhile.
+	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its announcements arrive meanwhile.
 	askAgainAfter = 10 * time.Second
 	// A node that does not answer keeps a client with an expired token from being told to log in. That ends when it has failed
-	// doubtTries times in a row, over more than doubtFor.
-	doubtFor, doubtTries = 5 * time.Second, 3
-	// fetchPause is how often a node that has just started looks for nodes whose tokens it has yet to fetch.
-	fetchPause = 200 * time.Millisecond
+	// unreachableTries times in a row, over more than unreachableAfter.
+	unreachableAfter, unreachableTries = 5 * time.Second, 3
+	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has yet to fetch.
+	fetchInterval = 200 * time.Millisecond
 )
 
 // tokenUse says how long ago a token was last used, which needs no agreement of clocks.
@@ -46,9 +46,9 @@ type tokenUses struct{ Uses []tokenUse }
 type tokenGroups struct{ Groups []flotilla.GroupID }
 
 var (
-	tokenGroupsService = peerrpc.NewService("etcd.tokens.groups", peerrpc.Empty, peerrpc.Record[tokenGroups](&callCodec))
-	tokenNewsService   = peerrpc.NewService("etcd.tokens.used", peerrpc.Record[tokenUses](&callCodec), peerrpc.Empty)
-	tokenListService   = peerrpc.NewService("etcd.tokens", peerrpc.GroupID, peerrpc.Record[tokenUses](&callCodec))
+	tokenGroupsService   = peerrpc.NewService("etcd.tokens.groups", peerrpc.Empty, peerrpc.Record[tokenGroups](&callCodec))
+	tokenAnnounceService = peerrpc.NewService("etcd.tokens.used", peerrpc.Record[tokenUses](&callCodec), peerrpc.Empty)
+	tokenListService     = peerrpc.NewService("etcd.tokens", peerrpc.GroupID, peerrpc.Record[tokenUses](&callCodec))
 
 	errTokenUnknown = status.Error(codes.Unavailable, "flotilla: this node cannot ask another whether the token is still in use: try again")
 )
@@ -58,30 +58,30 @@ func (s *Server) peers() []flotilla.NodeID {
 	return slices.DeleteFunc(s.host.Reached(), func(id flotilla.NodeID) bool { return id == s.host.NodeID() })
 }
 
-// tellTokenUses sends the news until the server closes.
-func (s *Server) tellTokenUses() {
-	for ticks.Sleep(s.life, tellPause) == nil {
-		for uses := range slices.Chunk(s.takeTokenNews(), usesPerCall) {
-			ctx, cancel := context.WithTimeout(s.life, s.cfg.ElectionTimeout)
-			tokenNewsService.Gather(ctx, s.host, s.peers(), tokenUses{uses})
+// announceTokenUses sends the announcements until the server closes.
+func (s *Server) announceTokenUses() {
+	for ticks.Sleep(s.ctx, announceInterval) == nil {
+		for uses := range slices.Chunk(s.takeTokenAnnouncements(), usesPerCall) {
+			ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout)
+			tokenAnnounceService.Gather(ctx, s.host, s.peers(), tokenUses{uses})
 			cancel()
 		}
 	}
 }
 
-func (s *Server) takeTokenNews() (uses []tokenUse) {
+func (s *Server) takeTokenAnnouncements() (uses []tokenUse) {
 	s.mu.RLock()
 	all := slices.Collect(maps.Values(s.keyspaces))
 	s.mu.RUnlock()
 	for _, k := range all {
-		uses = append(uses, k.tokens.takeNews(k.id)...)
+		uses = append(uses, k.tokens.takeAnnouncements(k.id)...)
 	}
 	return uses
 }
 
-func (s *Server) serveTokenNews(_ context.Context, _ flotilla.NodeID, news tokenUses) (peerrpc.None, error) {
+func (s *Server) serveTokenAnnouncement(_ context.Context, _ flotilla.NodeID, announcement tokenUses) (peerrpc.None, error) {
 	var k *keyspace
-	for _, use := range news.Uses {
+	for _, use := range announcement.Uses {
 		if k == nil || k.id != use.Group {
 			k, _ = s.keyspaceOf(s.host.View().NameOf(use.Group), use.Group) // nil if it is deleted, or not known here yet
 		}
@@ -114,12 +114,12 @@ func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None
 }
 
 // fetchTokenUses learns the uses from before this node's start, once from each node that connects. Otherwise a rolling restart
-// between two uses of a token would leave no node that knows it. After tokenLife those uses no longer matter.
+// between two uses of a token would leave no node that knows it. After tokenTTL those uses no longer matter.
 func (s *Server) fetchTokenUses() {
-	fetching, stop := context.WithTimeout(s.life, tokenLife)
+	fetching, stop := context.WithTimeout(s.ctx, tokenTTL)
 	defer stop()
 	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
-	for ticks.Sleep(fetching, fetchPause) == nil {
+	for ticks.Sleep(fetching, fetchInterval) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { _, named := left[id]; return named })
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
 		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
@@ -144,7 +144,7 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 			left = append(left, id)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(s.life, s.cfg.requestTimeout())
+		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.requestTimeout())
 		reply, err := tokenListService.Call(ctx, s.host, node, id)
 		cancel()
 		if err != nil {
@@ -185,7 +185,7 @@ type failureSeries struct {
 // Some clients take a refusal as final. So it fails instead while a connected node has not answered, until settles gives up, and while
 // no node is connected although k has voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
-	if k.tokens.lives(d) {
+	if k.tokens.isLive(d) {
 		return true, nil
 	}
 	s, q := c.server, &k.inquiry
@@ -198,10 +198,10 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if time.Since(q.began) > askAgainAfter {
 		q.settled, q.began = nil, time.Now()
 	}
-	complete := k.tokens.lives(d) || s.askForTokens(k)
+	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
 	switch {
-	case k.tokens.lives(d):
+	case k.tokens.isLive(d):
 		return true, nil
 	case !complete, len(q.settled) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
 		return false, errTokenUnknown
@@ -213,7 +213,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	q := &k.inquiry
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.settled, id) })
-	ctx, cancel := context.WithTimeout(s.life, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
 	defer cancel()
 	complete = true
 	for answer := range tokenListService.Each(ctx, s.host, nodes, k.id) {
@@ -239,10 +239,10 @@ func (q *tokenInquiry) settles(node flotilla.NodeID, answered bool) bool {
 		q.failures = map[flotilla.NodeID]failureSeries{}
 	}
 	f, now := q.failures[node], time.Now()
-	if now.Sub(f.last) > tokenLife {
+	if now.Sub(f.last) > tokenTTL {
 		f = failureSeries{first: now}
 	}
 	f.last, f.count = now, f.count+1
 	q.failures[node] = f
-	return f.count >= doubtTries && now.Sub(f.first) > doubtFor
+	return f.count >= unreachableTries && now.Sub(f.first) > unreachableAfter
 }

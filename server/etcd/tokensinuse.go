@@ -25,7 +25,7 @@ func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	t, found := i.of[user]
-	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor // others judge it by the wall clock
+	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor // others check it against the wall clock
 }
 
 func (i *issuedTokens) keep(t token) {
@@ -44,42 +44,42 @@ func (i *issuedTokens) keep(t token) {
 	}
 }
 
-// tokensInUse are the tokens of one keyspace that any node has seen within tokenLife. Once proven here they need no second check, and last
-// for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
-// request and ends tokenLife after it was issued.
+// tokensInUse are the tokens of one keyspace that any node has seen within tokenTTL. Once verified here they need no second check, and
+// last for as long as they are used. No token is evicted by others: if there is no capacity for a new one, that is checked with each
+// request and ends tokenTTL after it was issued.
 type tokensInUse struct {
-	// room counts the proven ones and learnedRoom the others, so neither kind can crowd out the other. Each is a part of the node's.
-	room, learnedRoom gauge
+	// space counts the verified tokens and learnedQuota the others, so neither kind can crowd out the other. Each is a part of the node's.
+	verifiedQuota, learnedQuota gauge
 
 	mu    sync.Mutex
 	times map[tokenDigest]tokenTimes
-	// untold are those of them that were used here since the other nodes were last told.
-	untold map[tokenDigest]struct{}
+	// unannounced are those of them that were used here since the last announcement.
+	unannounced map[tokenDigest]struct{}
 }
 
 type tokenTimes struct {
 	used, checked, told time.Time
-	// unproven says that only other nodes have seen the token.
-	unproven bool
+	// unverified says that only other nodes have seen the token.
+	unverified bool
 }
 
-// use reports whether a token is proven and in use, and then gives it its full time again.
+// use reports whether a token is verified and in use, and then gives it its full time again.
 func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, found := u.times[d]
-	if !found || last.unproven || now.Sub(last.used) > tokenLife {
+	if !found || last.unverified || now.Sub(last.used) > tokenTTL {
 		return false
 	}
-	u.times[d], u.untold[d] = tokenTimes{used: now, checked: last.checked, told: last.told}, struct{}{}
+	u.times[d], u.unannounced[d] = tokenTimes{used: now, checked: last.checked, told: last.told}, struct{}{}
 	return true
 }
 
-// lives reports whether a token was used at any node within tokenLife.
-func (u *tokensInUse) lives(d tokenDigest) bool {
+// isLive reports whether a token was used at any node within tokenTTL.
+func (u *tokensInUse) isLive(d tokenDigest) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return time.Since(u.times[d].used) <= tokenLife
+	return time.Since(u.times[d].used) <= tokenTTL
 }
 
 // dueForRecheck reports true for a token once in each tokenRecheck.
@@ -101,12 +101,12 @@ func (u *tokensInUse) forget(d tokenDigest) {
 	u.remove(d)
 }
 
-// add notes a token that this node has just issued or proven.
+// add notes a token that this node has just issued or verified.
 func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.set(d, tokenTimes{used: now, checked: now, told: u.times[d].told}) {
-		u.untold[d] = struct{}{}
+		u.unannounced[d] = struct{}{}
 	}
 }
 
@@ -119,59 +119,59 @@ func (u *tokensInUse) learn(use tokenUse) {
 	defer u.mu.Unlock()
 	d, used := tokenDigest(use.Digest), time.Now().Add(-time.Duration(use.IdleMillis)*time.Millisecond)
 	if last, known := u.times[d]; used.After(last.used) {
-		last.used, last.unproven = used, last.unproven || !known
+		last.used, last.unverified = used, last.unverified || !known
 		u.set(d, last)
 	}
 }
 
-// set reports false if there is no room for the token. u.mu is held.
+// set reports false if there is no capacity for the token. u.mu is held.
 func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 	if u.times == nil {
-		u.times, u.untold = map[tokenDigest]tokenTimes{}, map[tokenDigest]struct{}{}
-		time.AfterFunc(tokenLife/5, u.sweep)
+		u.times, u.unannounced = map[tokenDigest]tokenTimes{}, map[tokenDigest]struct{}{}
+		time.AfterFunc(tokenTTL/5, u.sweep)
 	}
 	switch last, known := u.times[d]; {
 	case !known:
-		if !u.roomFor(times).take(1) {
+		if !u.quotaFor(times).take(1) {
 			return false
 		}
-	case last.unproven && !times.unproven:
-		if u.room.take(1) {
-			u.learnedRoom.add(-1)
+	case last.unverified && !times.unverified:
+		if u.verifiedQuota.take(1) {
+			u.learnedQuota.add(-1)
 		} else {
-			times.unproven = true // it keeps its place, and is checked with each request
+			times.unverified = true // it keeps its place, and is checked with each request
 		}
 	}
 	u.times[d] = times
 	return true
 }
 
-func (u *tokensInUse) roomFor(t tokenTimes) *gauge {
-	if t.unproven {
-		return &u.learnedRoom
+func (u *tokensInUse) quotaFor(t tokenTimes) *gauge {
+	if t.unverified {
+		return &u.learnedQuota
 	}
-	return &u.room
+	return &u.verifiedQuota
 }
 
 // remove forgets a token, if it is known. u.mu is held.
 func (u *tokensInUse) remove(d tokenDigest) {
 	if last, known := u.times[d]; known {
 		delete(u.times, d)
-		delete(u.untold, d)
-		u.roomFor(last).add(-1)
+		delete(u.unannounced, d)
+		u.quotaFor(last).add(-1)
 	}
 }
 
-// takeNews returns the uses that the other nodes are now to be told of. id is that of the keyspace.
-func (u *tokensInUse) takeNews(id flotilla.GroupID) (uses []tokenUse) {
+// takeAnnouncements returns the uses that are now to be announced. id is that of the keyspace.
+func (u *tokensInUse) takeAnnouncements(id flotilla.GroupID) (uses []tokenUse) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for d := range u.untold {
-		if last := u.times[d]; time.Since(last.told) >= retellAfter {
+	for d := range u.unannounced {
+		if last := u.times[d]; time.Since(last.told) >= reannounceAfter {
 			uses = append(uses, last.asUse(id, d))
 			last.told = time.Now()
 			u.times[d] = last
-			delete(u.untold, d)
+			delete(u.unannounced, d)
 		}
 	}
 	return uses
@@ -202,13 +202,13 @@ func (u *tokensInUse) sweep() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for d, last := range u.times {
-		if time.Since(last.used) > tokenLife {
+		if time.Since(last.used) > tokenTTL {
 			u.remove(d)
 		}
 	}
 	if len(u.times) == 0 {
-		u.times, u.untold = nil, nil
+		u.times, u.unannounced = nil, nil
 		return
 	}
-	time.AfterFunc(tokenLife/5, u.sweep)
+	time.AfterFunc(tokenTTL/5, u.sweep)
 }

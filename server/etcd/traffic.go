@@ -28,15 +28,16 @@ type methodCounts struct {
 	took    latency.Histogram
 }
 
-// tally is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the transport.
-type tally struct {
+// countingTransport is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the
+// transport.
+type countingTransport struct {
 	transport
 	method *method
 	call   *call
 	meter  *activity.Meter
 	counts *methodCounts
 
-	// What is recorded of the call for its client. The handler of a method that lasts may still run when the call ends.
+	// What is recorded of the call for its client. The handler of a long-lived method may still run when the call ends.
 
 	// login is the user who has logged in, if any.
 	login string
@@ -45,18 +46,18 @@ type tally struct {
 	hasRequest atomic.Bool
 	// sent are the bytes that are not recorded yet.
 	sent atomic.Int64
-	// download is set if a method that does not last has sent a large answer.
+	// download is set if a method that is not long-lived has sent a large answer.
 	download *download
 }
 
 // count begins to count c as a call of m. The caller must call end.
-func (c *call) count(m *method) *tally {
+func (c *call) count(m *method) *countingTransport {
 	all := &c.keyspace.traffic
 	counts, found := all.methods.Load(m)
 	if !found {
 		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
 	}
-	t := &tally{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts)}
+	t := &countingTransport{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts)}
 	if c.caller != nil && c.caller.Login != 0 {
 		t.login = c.caller.User
 	}
@@ -67,7 +68,7 @@ func (c *call) count(m *method) *tally {
 }
 
 // end counts the outcome of the call, which is nil or a gRPC status.
-func (t *tally) end(err error) {
+func (t *countingTransport) end(err error) {
 	code := status.Code(t.method.forClient(err, t.call.needsLeader))
 	if int(code) >= len(t.counts.handled) {
 		code = codes.Unknown
@@ -90,7 +91,7 @@ func (t *tally) end(err error) {
 	}
 }
 
-func (t *tally) recv(admit admitFunc) ([]byte, error) {
+func (t *countingTransport) recv(admit admitFunc) ([]byte, error) {
 	t.call.stopwatch.Enter(diagnose.Receiving)
 	message, err := t.transport.recv(admit)
 	t.call.stopwatch.Enter(diagnose.Admission)
@@ -106,7 +107,7 @@ func (t *tally) recv(admit admitFunc) ([]byte, error) {
 	return message, err
 }
 
-func (t *tally) send(message encoded, gone func()) error {
+func (t *countingTransport) send(message encoded, released func()) error {
 	size := message.size()
 	t.meter.Sent(size)
 	if unrecorded := t.sent.Add(int64(size)); !t.method.blocks() {
@@ -114,11 +115,11 @@ func (t *tally) send(message encoded, gone func()) error {
 	} else if unrecorded >= streamBatch {
 		t.recordProgress(diagnose.Counts{})
 	}
-	if gone != nil && !t.method.lasts() {
-		d, release := new(download), gone
-		t.download, gone = d, func() { release(); d.finish() }
+	if released != nil && !t.method.isLongLived() {
+		d, release := new(download), released
+		t.download, released = d, func() { release(); d.finish() }
 	}
-	return t.transport.send(message, gone)
+	return t.transport.send(message, released)
 }
 
 // proposed counts the end of a write.

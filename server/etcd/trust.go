@@ -19,7 +19,7 @@ import (
 const (
 	// trustWait bounds how long a handshake waits for the catalog, in case a CA has only just been trusted at another node.
 	trustWait = time.Second
-	// manyCandidates is the number of CAs from which a certificate's search for its own waits for other such searches.
+	// manyCandidates is the number of CAs from which a certificate's search for its issuer waits for other such searches.
 	manyCandidates = 16
 )
 
@@ -49,7 +49,7 @@ type trustState struct {
 // trust finds the keyspaces that accept a foreign certificate.
 //
 // Every call asks, so a connection keeps its answer for as long as the index is the same. When the index changes, the connection
-// checks signatures only against the CAs that are new, which it tells by their serials.
+// checks signatures only against the CAs that are new, which it recognizes by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]
 	// mu is held while the state is replaced, and searching during a search among many CAs.
@@ -107,8 +107,8 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 	return n
 }
 
-// verdict is what an index says of one certificate. It is immutable.
-type verdict struct {
+// trustResult is the result of checking one certificate against an index. It is immutable.
+type trustResult struct {
 	index *trustIndex
 	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
 	signers []*trustedCA
@@ -121,16 +121,16 @@ type verdict struct {
 	fault error
 }
 
-// judge returns the verdict of x on a chain. was is that of an earlier index.
-func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *verdict {
-	v := &verdict{index: x, ends: was.ends, fault: was.fault}
+// check checks a chain against x. was is the result from an earlier index.
+func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult) *trustResult {
+	v := &trustResult{index: x, ends: was.ends, fault: was.fault}
 	for _, a := range was.signers {
 		if x.groups[a] != nil {
 			v.signers = append(v.signers, a)
 		}
 	}
 	candidates := x.candidates(chain, was.index.serial)
-	if len(candidates) > manyCandidates { // tenants can share a name such as etcd-ca; strangers get one processor for that
+	if len(candidates) > manyCandidates { // tenants can share a name such as etcd-ca; anonymous callers get one processor for that
 		t.searching.Lock()
 		defer t.searching.Unlock()
 	}
@@ -152,7 +152,7 @@ func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *v
 }
 
 // bindingOf returns the binding of a certificate. CAs of its chain that nobody trusts any more count too, or the clients of a
-// deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unproven, which is safe: a
+// deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unverified, which is safe: a
 // binding only chooses among the keyspaces that the client could name anyway.
 func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
 	for _, a := range signers {
@@ -197,7 +197,7 @@ func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found 
 }
 
 // try adds the candidate to the signers if the chain is valid with it as the root.
-func (v *verdict) try(c candidate, chain []*x509.Certificate) {
+func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
 		if _, weak := errors.AsType[x509.InsecureAlgorithmError](err); weak {
 			v.fault = err
@@ -230,24 +230,24 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	if c.credential.kind != foreignCertificate {
 		return nil
 	}
-	return c.verdictAt(view).groups
+	return c.trustResultAt(view).groups
 }
 
-// verdictAt returns the verdict on the connection's foreign certificate, as of view or later. If a keyspace has taken its trust back,
+// trustResultAt returns the trust result for the connection's foreign certificate, as of view or later. If a keyspace has taken its trust back,
 // or the operator has moved the clients, it also cuts the connection, which ends the streams in the former keyspace.
-func (c *conn) verdictAt(view *catalog.View) *verdict {
+func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
-	if v := c.verdict.Load(); v != nil && v.index == t.at(view).index {
+	if v := c.trustResult.Load(); v != nil && v.index == t.at(view).index {
 		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, was := t.at(view), c.verdict.Load()
+	now, was := t.at(view), c.trustResult.Load()
 	if was == nil {
-		was = &verdict{index: &trustIndex{}}
+		was = &trustResult{index: &trustIndex{}}
 	}
-	v := t.judge(now.index, c.credential.chain, was)
-	c.verdict.Store(v)
+	v := t.check(now.index, c.credential.chain, was)
+	c.trustResult.Store(v)
 	if v.ends.Before(was.ends) { // a further keyspace trusts it, by a CA that ends sooner
 		c.cutAt(v.ends)
 	}
@@ -272,7 +272,7 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (ends time.Time, _ e
 		l.catchUp(ctx)
 		c.trustedBy(l.view())
 	}
-	switch v, leaf := c.verdict.Load(), c.credential.chain[0]; {
+	switch v, leaf := c.trustResult.Load(), c.credential.chain[0]; {
 	case len(v.groups) > 0:
 		return v.ends, nil
 	case v.fault != nil:
@@ -293,10 +293,10 @@ func (c *conn) recheck() {
 // followAccess has all connections and streams checked again whenever an Access has changed.
 func (s *Server) followAccess() {
 	var checked *trustIndex
-	for view := range s.host.Topology(s.life) {
+	for view := range s.host.Topology(s.ctx) {
 		if index := s.listener.trust.at(view).index; index != checked {
 			checked = index
-			s.endShutOut()
+			s.endDenied()
 			for _, c := range s.listener.connections() {
 				c.recheck()
 			}

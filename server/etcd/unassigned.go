@@ -21,15 +21,16 @@ type unassignedCalls struct {
 	of map[netip.Prefix]*gauge
 }
 
-// roomForStrangers returns how many connections and calls fit into the strangers' account, so that neither leaves the other nothing.
-func roomForStrangers(memory *budget.Account) (connections, calls int) {
-	most := memory.MaxReservation()
-	return int(min(max(most/4/connMemory, 1), maxStrangers)), int(min(max(most/2/(streamWindow+streamMemory), 2), maxUnassigned))
+// anonymousCapacity returns how many connections and calls fit into the account of anonymous connections, so that neither leaves the other
+// nothing.
+func anonymousCapacity(memory *budget.Account) (connections, calls int) {
+	limit := memory.MaxReservation()
+	return int(min(max(limit/4/connMemory, 1), maxAnonymous)), int(min(max(limit/2/(streamWindow+streamMemory), 2), maxUnassigned))
 }
 
-// takeFor counts a call of c if c has fewer than most, and its machine has room. The caller must then call releaseFor.
-func (u *unassignedCalls) takeFor(c *conn, most int32) bool {
-	if c.unassigned.Add(1) <= most && u.take(originOf(c.raw)) {
+// takeFor counts a call of c if c has fewer than limit, and its machine is within its share. The caller must then call releaseFor.
+func (u *unassignedCalls) takeFor(c *conn, limit int32) bool {
+	if c.unassigned.Add(1) <= limit && u.take(originOf(c.raw)) {
 		return true
 	}
 	c.unassigned.Add(-1)
@@ -41,7 +42,7 @@ func (u *unassignedCalls) releaseFor(c *conn) {
 	c.unassigned.Add(-1)
 }
 
-// take counts a call if there is room for it. The caller must then call release.
+// take counts a call if the limit allows it. The caller must then call release.
 func (u *unassignedCalls) take(from netip.Prefix) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -28,7 +28,7 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	enableAuth(t, c, "default")
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	conn := sure(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
+	conn := mustValue(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return otherMachine.DialContext(ctx, "tcp", addr)
 		})))
@@ -43,14 +43,14 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 		flood[i] = port.dial(t, "")
 		wantError(t, check(flood[i]), nil)
 	}
-	comesTo(t, nil, func() error { // until the flood's machine is refused on a connection that has no call
+	eventuallyEquals(t, nil, func() error { // until the flood's machine is refused on a connection that has no call
 		for _, conn := range flood[1:] {
 			for range 64 {
 				_, _ = conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.Auth_Authenticate_FullMethodName)
 			}
 		}
 		if !errors.Is(check(flood[0]), errBusy) {
-			return errors.New("there is still room")
+			return errors.New("the limit is not reached yet")
 		}
 		return nil
 	})
@@ -60,7 +60,7 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 }
 
 // Without a majority, a lookup of a name that is not in the catalog waits until it times out.
-func TestLookupsOfMissingKeyspacesLeaveRoomForLogins(t *testing.T) {
+func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const limit = 4
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
@@ -79,14 +79,14 @@ func TestLookupsOfMissingKeyspacesLeaveRoomForLogins(t *testing.T) {
 	})
 }
 
-func TestTheMembersTellAStrangerNothingOfKeyspaces(t *testing.T) {
+func TestMemberListHidesKeyspacesFromAnonymousCallers(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("real")
 		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 		madeUp := withToken(t.Context(), "flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".")
 		urlUnder := func(name string) string {
-			members := sure(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
+			members := mustValue(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
 			return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
 		}
 		if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {

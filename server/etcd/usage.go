@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Once the node is half full, a keyspace gets more only while it holds at most 1/modestPart of its own limit. So a few busy
+	// Once the node is half full, a keyspace gets more only while it holds at most 1/lightUsePart of its own limit. So a few busy
 	// keyspaces cannot shut out the rest.
-	modestPart = 64
+	lightUsePart = 64
 	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than a stream.
 	watchesPerCall = 8
 )
@@ -20,7 +20,7 @@ const (
 // usage is what one connection, the clients of one keyspace, or all clients hold at this node.
 type usage struct {
 	requests, streams, requestBytes gauge
-	// lookups are the calls that wait to hear whether their keyspace exists. Anybody can make them, so they must not use up the
+	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make them, so they must not use up the
 	// requests that the logins of all tenants share.
 	lookups gauge
 	// unreadLists are the bytes of answers to scans that wait for their clients, and unread those of other answers.
@@ -55,7 +55,7 @@ func (s *Server) keyspaceUsage() usage {
 	}
 }
 
-// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves room for the others.
+// connUsage has half the limits of a keyspace, so that a client that floods or hangs leaves capacity for the others.
 func connUsage(cfg *Config) usage {
 	l, half := cfg.Limits, func(n int) int { return n - n/2 }
 	return usage{
@@ -83,7 +83,7 @@ func (g *gauge) add(n int) {
 	}
 }
 
-// fits reports whether there is room for n more.
+// fits reports whether n more fit.
 func (g *gauge) fits(n int) bool { return g.allows(g.amount.Load()+int64(n), n) }
 
 // allows reports whether g may hold amount. The amount includes n, and g.sum does not count n yet.
@@ -94,11 +94,11 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if g.sum == nil || amount == 0 { // answers can overfill the node, which must not stop a keyspace that has none
 		return true
 	}
-	room := g.sum.limit
-	if amount > int64(max(g.limit/modestPart, 1)) {
-		room /= 2
+	capacity := g.sum.limit
+	if amount > int64(max(g.limit/lightUsePart, 1)) {
+		capacity /= 2
 	}
-	return g.sum.amount.Load()+int64(n) <= int64(room)
+	return g.sum.amount.Load()+int64(n) <= int64(capacity)
 }
 
 // take adds n if that fits.

@@ -29,23 +29,23 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 		c.Create("other")
 		dial := func(name string) *grpc.ClientConn { return dialAs(c, c.ClientTLS(tenantOf(name)), etcdtest.Domain) }
 		greedy, other := dial("default"), dial("other")
-		sure(idleStream(ctx, greedy))
+		mustValue(idleStream(ctx, greedy))
 		wantError(t, errOf(idleStream(ctx, greedy)), errBusy)
 		refusals := make(chan error, 2)
 		for range 2 { // requests whose message never comes
-			request := sure(greedy.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
+			request := mustValue(greedy.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
 			go func() { refusals <- request.RecvMsg(&pb.PutResponse{}) }()
 		}
 		wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
 		second := dial("default")
 		wantCode(t, tryPut(ctx, second, "k", "v"), codes.Unavailable, "")
 
-		sure(idleStream(ctx, other))
+		mustValue(idleStream(ctx, other))
 		wantError(t, tryPut(ctx, other, "k", "v"), nil)
 
 		wantError(t, greedy.Close(), nil)
-		comesTo(t, nil, func() error { second.ResetConnectBackoff(); return tryPut(ctx, second, "k", "v") })
-		comesTo(t, nil, func() error { return errOf(idleStream(ctx, second)) })
+		eventuallyEquals(t, nil, func() error { second.ResetConnectBackoff(); return tryPut(ctx, second, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return errOf(idleStream(ctx, second)) })
 	})
 }
 
@@ -84,7 +84,7 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 					wantError(t, conn.Close(), nil)
 				}
 			}
-			comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+			eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
 			wantError(t, list(conn), nil)
 		}
 	})
@@ -92,33 +92,33 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 
 // unreadList asks for all keys, and returns once the server has begun to answer.
 func unreadList(ctx context.Context, conn *grpc.ClientConn) grpc.ClientStream {
-	request := sure(conn.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
-	sure(0, request.SendMsg(everyKey()))
-	sure(request.Header())
+	request := mustValue(conn.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName))
+	mustValue(0, request.SendMsg(everyKey()))
+	mustValue(request.Header())
 	return request
 }
 
-func TestAHangingClientLeavesRoomInItsKeyspace(t *testing.T) {
+func TestAHangingClientLeavesCapacityInItsKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const requests = 32
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
 			c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceRequests: requests, KeyspaceBytes: 4 << 20}
 		}})
 		hanging, other := c.Dial(1, "default"), c.Dial(1, "default")
-		sure(idleStream(ctx, hanging))
+		mustValue(idleStream(ctx, hanging))
 		refusals := make(chan error, requests+1)
 		for range cap(refusals) { // requests whose message never comes
-			request := sure(hanging.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
+			request := mustValue(hanging.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
 			go func() { refusals <- request.RecvMsg(&pb.PutResponse{}) }()
 		}
 		wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
 		wantError(t, tryPut(ctx, other, "k", "v"), nil)
 		wantError(t, errOf(idleStream(ctx, hanging)), errBusy)
-		sure(idleStream(ctx, other))
+		mustValue(idleStream(ctx, other))
 	})
 }
 
-func TestAFullNodeServesModestKeyspaces(t *testing.T) {
+func TestAFullNodeServesLightlyUsedKeyspaces(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits = etcd.Limits{Calls: 4, KeyspaceStreams: 64} }})
 		open := func(name string) error {
@@ -132,7 +132,7 @@ func TestAFullNodeServesModestKeyspaces(t *testing.T) {
 		wantError(t, open("b"), nil)
 		wantError(t, open("c"), errBusy)
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(t.Context(), "greedy"), nil)
-		comesTo(t, nil, func() error { return open("c") })
+		eventuallyEquals(t, nil, func() error { return open("c") })
 	})
 }
 
@@ -145,13 +145,13 @@ func equal[T comparable](got, want T) error {
 	return nil
 }
 
-// holdMachine stops a keyspace's machine at its next write. It closes held then, and goes on after resume.
+// holdMachine stops a keyspace's machine at its next write. It closes held then, and continues after resume.
 func holdMachine(n *etcdtest.Node, id flotilla.GroupID) (held chan struct{}, resume func()) {
 	held, release := make(chan struct{}), make(chan struct{})
-	hold := sync.OnceFunc(func() { close(held); <-release })
+	reservation := sync.OnceFunc(func() { close(held); <-release })
 	n.Keyspaces.Store().Observe(mvcc.Observer{Advanced: func(g flotilla.GroupID, _ int64) {
 		if g == id {
-			hold()
+			reservation()
 		}
 	}})
 	return held, sync.OnceFunc(func() { close(release) })
@@ -173,7 +173,7 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		case err := <-done:
 			t.Fatalf("the first write ended early: %v", err)
 		}
-		leave() // its write goes on, and keeps the slot
+		leave() // its write continues, and keeps the slot
 		wantCode(t, <-done, codes.Canceled, "")
 
 		commit := func() flotilla.Index { r, _ := c.Node(1).Host.Replica(id); return r.Commit }
@@ -192,7 +192,7 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 			},
 		} {
 			go func() { done <- unqueued() }()
-			comesTo(t, nil, func() error { return equal(commit(), before+flotilla.Index(i+1)) })
+			eventuallyEquals(t, nil, func() error { return equal(commit(), before+flotilla.Index(i+1)) })
 		}
 		go func() { done <- tryPut(ctx, conn, "patient", "v") }()
 		resume()
@@ -207,14 +207,14 @@ func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
 			c.ElectionTimeout = 200 * time.Millisecond
 		}})
 		conn := c.Dial(1, "default")
-		comesTo(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
+		eventuallyEquals(t, nil, func() error { return tryPut(t.Context(), conn, "k", "v") })
 		c.Kill(2)
 		c.Kill(3)
 		id, _ := c.Node(1).Host.View().Keyspace("default")
-		comesTo(t, nil, func() error { r, _ := c.Node(1).Host.Replica(id); return equal(r.Leader, 0) })
+		eventuallyEquals(t, nil, func() error { r, _ := c.Node(1).Host.Replica(id); return equal(r.Leader, 0) })
 		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 		// A late message of the dead nodes can still make a leader known. A put has an unknown outcome then, which is right too.
-		comesTo(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })
+		eventuallyEquals(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "v") })
 		done := make(chan error, 20) // one after the other, their waits would outlast a request's timeout
 		for range cap(done) {
 			go func() { done <- tryPut(ctx, conn, "k", "v") }()

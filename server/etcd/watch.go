@@ -27,10 +27,10 @@ const (
 	// and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
-	// maxPutOff is the weight of watches up to which a stream is ended when there is no room for its next one.
-	maxPutOff = 1024
-	// positionLife is how long the watches of a stream share one linearizable read.
-	positionLife = 100 * time.Millisecond
+	// maxPostponedWeight is the weight of watches up to which a stream is ended when there is no capacity for its next one.
+	maxPostponedWeight = 1024
+	// positionTTL is how long the watches of a stream share one linearizable read.
+	positionTTL = 100 * time.Millisecond
 )
 
 // errStalled has a code after which clients resume their watches.
@@ -40,7 +40,7 @@ var errStalled = status.Error(codes.Unavailable, "flotilla: too many watch strea
 // does not read cannot pile up answers.
 type watchCall struct {
 	*call
-	*paidQueue
+	*meteredQueue
 	// requests are to be run by change.
 	requests chan func()
 	woken    chan struct{}
@@ -48,7 +48,7 @@ type watchCall struct {
 	stall   *time.Timer
 	stalled chan int
 	encoder watch.Encoder
-	// watches pays for the watches themselves.
+	// watches reserves the memory of the watches themselves.
 	watches *budget.Reservation
 	// weight is what they count in the keyspace's limit.
 	weight int
@@ -74,14 +74,14 @@ func (c *call) watch() error {
 	defer feed.Release()
 	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: w.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
+	w.meteredQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
 	defer w.watches.Close()
-	defer w.hold.Close()
+	defer w.reservation.Close()
 	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
 	defer w.change(w.stream.Close)
 	defer context.AfterFunc(feed.Life(), w.wake)()
 	c.server.running.Go(func() {
-		if err := c.server.guard.Do(c.keyspace.id, aRequest, w.receive); !errors.Is(err, io.EOF) { // watches outlive the client's last request
+		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, w.receive); !errors.Is(err, io.EOF) { // watches outlive the client's last request
 			c.abort(err)
 		}
 	})
@@ -184,10 +184,10 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 	return func() {}
 }
 
-// positionFor returns where the keyspace stands for a new watch. One that names its start misses nothing at a node that lags, so
+// positionFor returns the keyspace's position for a new watch. One that names its start misses nothing at a node that lags, so
 // it shares a recent linearizable read. A client resumes its watches one after the other, and each would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
-	if r.Start == 0 || time.Since(w.askedAt) > positionLife {
+	if r.Start == 0 || time.Since(w.askedAt) > positionTTL {
 		w.asked = w.latestPosition()
 		w.askedAt = time.Now()
 	}
@@ -204,14 +204,14 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 // mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
 // off, watches that are resumed share one check, as they share their position.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionLife { // Stream.Create refuses a negative start
+	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionTTL { // Stream.Create refuses a negative start
 		return nil
 	}
 	if len(r.Key) == 0 {
 		r.Key = []byte{0}
 	}
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
-	w.auditRefusal("Watch", err) // the stream goes on, so its end would not tell
+	w.auditRefusal("Watch", err) // the stream continues, so its end would not tell
 	if !checked && err == nil {
 		w.uncheckedAt = time.Now()
 	}
@@ -232,23 +232,23 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		if int(all.amount.Load())+r.Weight() > all.limit {
 			w.stream.Refuse(why, now)
 		} else {
-			w.putOff(r, why, now)
+			w.postpone(r, why, now)
 		}
 		return
 	}
 	if err := w.watches.TryTake(r.Memory()); err != nil {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
-		w.putOff(r, "flotilla: too many watches: "+err.Error(), now)
+		w.postpone(r, "flotilla: too many watches: "+err.Error(), now)
 		return
 	}
 	w.stream.Create(r, now)
 }
 
-// putOff answers a watch for which the node has no room now. Clients take a cancelled watch as final, so the stream ends instead,
+// postpone answers a watch for which the node has no capacity now. Clients take a cancelled watch as final, so the stream ends instead,
 // and they resume it later or at another node. But a stream with very many watches is itself a cause of the shortage, and would
 // create them all again and again. It keeps those, and only the new one is cancelled.
-func (w *watchCall) putOff(r watch.Request, why string, now watch.Position) {
-	if w.stream.Weight()+r.Weight() > maxPutOff {
+func (w *watchCall) postpone(r watch.Request, why string, now watch.Position) {
+	if w.stream.Weight()+r.Weight() > maxPostponedWeight {
 		w.stream.Refuse(why, now)
 		return
 	}
@@ -288,10 +288,10 @@ func (w *watchCall) flush() error {
 	return w.feed.CatchUpSending(w.ctx, w.stream, from, w.sendEvents)
 }
 
-// sendEvents sends events of a large revision. The transport may only queue them, so it keeps hold until they are written.
-func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Reservation) error {
+// sendEvents sends events of a large revision. The transport may only queue them, so it keeps reservation until they are written.
+func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error {
 	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
-	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, hold) })
+	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, reservation) })
 }
 
 func (w *watchCall) sendTimed(message [][]byte) error {

@@ -233,7 +233,7 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 		slow.requestProgress()
 		slow.expect(slow.expectRun(had, last), &pb.WatchResponse{WatchId: -1})
 		slow.compact(last)
-		for range 100 { // a watch is spared until the history is swept
+		for range 100 { // a watch survives until the history is removed
 			c.Node(1).Keyspaces.Store().Tick()
 		}
 		for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
@@ -247,7 +247,7 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 func TestUnreadWatchStreamsAreCutOff(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
-			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // room for one
+			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // enough for one
 		}})
 		var w *watchClient
 		for range 2 {

@@ -80,7 +80,7 @@ func TestWatchWithoutAReplicaOutlivesEachMember(t *testing.T) {
 	})
 }
 
-func TestCompactionRightBehindAWriteSparesWatches(t *testing.T) {
+func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Replication = 1 }})
 		var all []*watchClient
@@ -135,9 +135,9 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 		}, Server: func(cfg *etcd.Config) { cfg.ElectionTimeout = 100 * time.Millisecond }})
 		g, writer := c.Create(etcd.DefaultKeyspace), newWatchClient(t, c, 1)
 		had := writer.put("k", "")
-		overtaken, spared := newWatchClient(t, c, 3), newWatchClient(t, c, 3)
+		overtaken, unaffected := newWatchClient(t, c, 3), newWatchClient(t, c, 3)
 		overtaken.create(&pb.WatchCreateRequest{Key: []byte("k")})
-		spared.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 6})
+		unaffected.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 6})
 		demanding, err := pb.NewWatchClient(c.Dial(3, etcd.DefaultKeyspace)).Watch(metadata.AppendToOutgoingContext(writer.ctx, "hasleader", "true"))
 		writer.check(err)
 
@@ -160,7 +160,7 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 		overtaken.expect(had, &pb.WatchResponse{WatchId: -1})
 
 		link.severed.Store(false)
-		spared.expectRun(had+5, last)
+		unaffected.expectRun(had+5, last)
 		// If the leader was slow to cut its log, the events come after all.
 		r := overtaken.next()
 		if told, served := r.Canceled && r.CompactRevision == had+5, len(r.Events) > 0 && r.Events[0].Kv.ModRevision == had+1; !told && !served {

@@ -25,7 +25,7 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	}
 	ctx, left := context.WithCancel(r.Context())
 	defer left()
-	socket := &webSocket{conn: conn, converses: m.converses, left: left}
+	socket := &webSocket{conn: conn, converses: m.clientStreams, left: left}
 	defer socket.end()
 	post := r.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
@@ -45,7 +45,7 @@ type webSocket struct {
 	left context.CancelFunc
 
 	in io.Reader // the message that is being read, or nil
-	// requested says that the only message of a method that does not converse was read.
+	// requested says that the only message of a method without client streaming was read.
 	requested bool
 
 	out           io.WriteCloser // the message that is being written, or nil

@@ -29,7 +29,7 @@ func TestGatewayServesWebSockets(t *testing.T) {
 		}
 	}
 	begin := func(path, request string) *websocket.Conn {
-		conn := sure(dial(path, nil))
+		conn := mustValue(dial(path, nil))
 		t.Cleanup(func() { _ = conn.Close() })
 		wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(request)), nil)
 		return conn
@@ -51,22 +51,22 @@ func TestGatewayServesWebSockets(t *testing.T) {
 
 	// Clients that leave a watch or the wait for a lock hold nothing afterwards.
 	expect(begin("/v3/lock/lock", `{"name":"bA=="}`), `"key"`)
-	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 1) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 1) })
 	waiting := begin("/v3/lock/lock", `{"name":"bA=="}`)
-	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held() > 1, true) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held() > 1, true) })
 	wantError(t, waiting.Close(), nil)
 	wantError(t, watch.Close(), nil)
-	comesTo(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
 }
 
 func TestAWebSocketNeedsATokenAsAnyCallDoes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
-		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
-		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-		sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-		token := sure(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
+		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
+		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		token := mustValue(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
 		dial := func(_, addr string) (net.Conn, error) { return c.DialTCP(ctx, addr) }
 		for want, protocols := range map[string][]string{`"revision":"2"`: {"Bearer", token}, "invalid auth token": {"Bearer", "x.1"}, "user name is empty": nil} {
 			conn, _, err := (&websocket.Dialer{Subprotocols: protocols, NetDial: dial}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)

@@ -23,15 +23,15 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 		const idle, window, value = 80 << 10, 64 << 10, 900 << 10
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-		holds := func(least, most int64) {
+		holds := func(minimum, most int64) {
 			t.Helper()
-			comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, least), most)) })
+			eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, minimum), most)) })
 		}
 		w := newWatchClient(t, c, 1)
 		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
 		holds(1, idle)
 
-		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has let go of it.
+		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has released it.
 		other := newWatchClient(t, c, 1)
 		other.create(&pb.WatchCreateRequest{Key: []byte("k")})
 		w.put("k", strings.Repeat("v", value))
@@ -59,7 +59,7 @@ func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
+		stream := mustValue(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
 		for range 2 {
 			_ = stream.SendMsg(everyKey()) // RecvMsg has the error
 		}
@@ -75,14 +75,14 @@ func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		id := c.Create("default")
 		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(id).Memory
-		stream := sure(idleStream(t.Context(), conn))
+		stream := mustValue(idleStream(t.Context(), conn))
 		renew := func(n int, meanwhile func()) {
 			for range n {
 				wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 			}
 			meanwhile()
 			for range n {
-				sure(stream.Recv())
+				mustValue(stream.Recv())
 			}
 		}
 		held, resume := holdMachine(c.Node(1), id)
@@ -90,9 +90,9 @@ func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
 		<-held
 		renew(burst, func() {
 			defer resume()
-			comesTo(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
+			eventuallyEquals(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
 		})
-		comesTo(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
+		eventuallyEquals(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
 		for memory.Reservation().TryTake(256) == nil {
 		}
 		renew(5, func() {})
@@ -106,7 +106,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		writer, conn := newWatchClient(t, c, 1), c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
 		writer.put("a/1", "")
-		stream := sure(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
+		stream := mustValue(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
 		request := new(emptypb.Empty) // a LeaderRequest
 		request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, etcdfield.LeaderRequestName, []byte("a")))
 		wantError(t, stream.SendMsg(request), nil)
@@ -114,7 +114,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 		for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
 			writer.put("a/1", strings.Repeat("v", value))
 		}
-		comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
+		eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
 	})
 }
 
@@ -124,7 +124,7 @@ func TestStreamSurvivesWhileANeighbourExceedsTheBudget(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		c.Create("default")
 		debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Reservation()
-		stream := sure(idleStream(t.Context(), c.Dial(1, "default")))
+		stream := mustValue(idleStream(t.Context(), c.Dial(1, "default")))
 		debt.Count(smallNode)
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
 		time.AfterFunc(200*time.Millisecond, debt.Close)

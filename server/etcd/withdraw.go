@@ -26,7 +26,7 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
 }
 
-// withdraw deletes the claim that a failed request is known to have written. It must spare the key in two cases: a later request
+// withdraw deletes the claim that a failed request is known to have written. It must keep the key in two cases: a later request
 // has written it again, or an earlier request has written it too and it is the oldest claim, so that request may hold the lock.
 // The key then goes only if those other requests were given up as well.
 func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
@@ -39,17 +39,17 @@ func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
 		}
 		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
 	}
-	_ = c.giveUp(cl, written.ModRevision, op) // nobody is left to tell
+	_ = c.giveUp(cl, written.ModRevision, op) // there is no caller left to report to
 }
 
 // withdrawUnknown deletes the claim of a request whose write had an unknown outcome, if that write lands.
 //
 // Once the log says that the request is given up, no leader admits its write. One that was admitted just before may still follow
-// in the log, so the key is looked at again for as long as a request may take.
+// in the log, so the key is checked again for as long as a request may take.
 func (c *call) withdrawUnknown(cl claim) {
 	const never = -1 // no key has this revision; the delete only makes the transaction go through the log
-	for delay, waited := maxRetryPause, time.Duration(0); ; delay *= 2 {
-		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.life, delay) != nil {
+	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
+		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.ctx, delay) != nil {
 			return
 		}
 		waited += delay
@@ -57,11 +57,11 @@ func (c *call) withdrawUnknown(cl claim) {
 }
 
 // giveUp says in the log that cl's request is given up, and runs op if the key was last written at revision. If the key is left
-// and none of the requests that wrote it still stands by it, giveUp deletes it.
+// and none of the requests that wrote it still wants it, giveUp deletes it.
 func (c *call) giveUp(cl claim, revision int64, op *pb.RequestOp) error {
-	look := rangeOp(&pb.RangeRequest{Key: cl.key, KeysOnly: true})
-	left, err := c.insist(mvccwire.ClaimMark{Request: cl.request}.Append(nil), &pb.TxnRequest{
-		Compare: unchangedSince(cl.key, revision), Success: []*pb.RequestOp{op, look}, Failure: []*pb.RequestOp{look},
+	poll := rangeOp(&pb.RangeRequest{Key: cl.key, KeysOnly: true})
+	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: cl.request}.Append(nil), &pb.TxnRequest{
+		Compare: unchangedSince(cl.key, revision), Success: []*pb.RequestOp{op, poll}, Failure: []*pb.RequestOp{poll},
 	})
 	if err != nil || len(left.found) == 0 {
 		return err
@@ -71,19 +71,20 @@ func (c *call) giveUp(cl claim, revision int64, op *pb.RequestOp) error {
 	defer cancel()
 	seen := mvccwire.KeyValue{Key: kv.Key, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version}
 	if c.server.node.ClaimAbandoned(ctx, c.keyspace.id, seen) {
-		_, err = c.insist(nil, &pb.TxnRequest{Compare: unchangedSince(cl.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(cl.key)}})
+		_, err = c.retryUntilAnswered(nil, &pb.TxnRequest{Compare: unchangedSince(cl.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(cl.key)}})
 	}
 	return err
 }
 
-// insist repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is no answer: it may be disarmed.
-func (c *call) insist(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
+// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is not an answer: it may be
+// disarmed.
+func (c *call) retryUntilAnswered(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
 	for {
 		out, err := c.transactMarked(mark, t)
-		delay := maxRetryPause
+		delay := maxRetryBackoff
 		if errors.Is(err, statusOf(mvccwire.ErrCorrupt)) {
 			delay = c.server.cfg.ElectionTimeout
-		} else if !mayPass(err) {
+		} else if !isTransient(err) {
 			return out, err
 		}
 		if syncutil.Sleep(c.ctx, delay) != nil {

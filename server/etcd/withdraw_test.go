@@ -74,13 +74,13 @@ func TestClaimOfUnknownOutcomeIsWithdrawn(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := startLossyClaims(t)
 		first, second := c.failedLock(), c.failedLock()
-		sure(c.group.Propose(t.Context(), second))
-		sure(c.group.Propose(t.Context(), first))
+		mustValue(c.group.Propose(t.Context(), second))
+		mustValue(c.group.Propose(t.Context(), first))
 		// Other locks come and go meanwhile, more than a replica keeps notes of.
 		for i := range 150 {
 			name := bytes.Repeat(fmt.Appendf(nil, "%04d", i), 1000) // valid as base64
 			key := c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
-			sure(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
+			mustValue(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
 		}
 		c.awaitKeys(1)
 		c.leaderless.Store(false)
@@ -99,22 +99,22 @@ func TestClaimThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
 	})
 }
 
-func TestWithdrawalSparesTheNextTry(t *testing.T) {
+func TestWithdrawalKeepsTheNextTry(t *testing.T) {
 	for _, order := range []string{"lost", "before", "after"} {
 		t.Run(order, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
 				c := startLossyClaims(t)
 				write := c.failedLock()
 				if order == "before" {
-					sure(c.group.Propose(t.Context(), write))
+					mustValue(c.group.Propose(t.Context(), write))
 				}
 				c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
 				if order == "after" {
-					sure(c.group.Propose(t.Context(), write))
+					mustValue(c.group.Propose(t.Context(), write))
 				}
 				c.recover()
 				c.recover()
-				if sure(c.Range(t.Context(), everyKey())).Count != 1 {
+				if mustValue(c.Range(t.Context(), everyKey())).Count != 1 {
 					t.Fatal("the holder's key is gone, so the lock is free for a second holder")
 				}
 			})
@@ -122,7 +122,7 @@ func TestWithdrawalSparesTheNextTry(t *testing.T) {
 	}
 }
 
-func TestWithdrawalOutlastsALostLeader(t *testing.T) {
+func TestWithdrawalSurvivesALostLeader(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
@@ -134,8 +134,8 @@ func TestWithdrawalOutlastsALostLeader(t *testing.T) {
 			return node.Keyspaces.Propose(ctx, g, command)
 		})
 		c.expect("", c.lock(t.Context(), 1, 2))
-		impatient, leave := context.WithCancel(t.Context())
-		c.lock(impatient, 2, 3)
+		abandoned, leave := context.WithCancel(t.Context())
+		c.lock(abandoned, 2, 3)
 		failures.Store(3)
 		leave()
 		c.awaitKeys(1)

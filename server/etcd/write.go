@@ -27,7 +27,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
-		defer c.server.guard.Recover(c.keyspace.id, aRequest, &err) // the write may have landed, so it is still counted and audited
+		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err) // the write may have landed, so it is still counted and audited
 		return c.writeOrForward(ctx, command, func() ([]byte, error) {
 			if c.needsSlot {
 				return c.proposeInSlot(ctx, command, began.Add(timeout))
@@ -67,7 +67,7 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 }
 
 // proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its slot.
-// A proposal goes on after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the
+// A proposal continues after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the
 // end of the connection.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
@@ -81,7 +81,7 @@ func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.
 		}
 		defer writes.Release(1)
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(c.conn.life, deadline)
+		ctx, cancel = context.WithDeadline(c.conn.ctx, deadline)
 		defer cancel()
 	}
 	return c.proposeNow(ctx, command)

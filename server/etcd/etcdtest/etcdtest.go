@@ -59,7 +59,7 @@ type Options struct {
 	Server func(*etcd.Config)
 	// Memory is that of each node, as in mvcc.Options.
 	Memory int64
-	// FreeSpace, if set, tells the keyspaces how much room a directory has.
+	// FreeSpace, if set, tells the keyspaces how much space a directory has.
 	FreeSpace func(dir string) (int64, error)
 	// Panics allows them. Otherwise a panic that a node has caught fails the test.
 	Panics bool

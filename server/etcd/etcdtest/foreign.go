@@ -20,7 +20,7 @@ import (
 	"flotilla"
 )
 
-// Authority is a certificate authority that has nothing to do with the cluster, as a tenant would bring one.
+// Authority is a CA that has nothing to do with the cluster, as a tenant would bring one.
 type Authority struct {
 	Certificate *x509.Certificate
 
@@ -36,7 +36,7 @@ func NewAuthority(t testing.TB, name string) *Authority {
 	return (&Authority{t: t}).Intermediate(name)
 }
 
-// Intermediate returns an authority below a.
+// Intermediate returns an CA below a.
 func (a *Authority) Intermediate(name string) *Authority {
 	a.t.Helper()
 	cert := a.Issue(name, func(c *x509.Certificate) {

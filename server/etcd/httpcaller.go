@@ -23,29 +23,29 @@ var (
 		"flotilla: this node's etcd port serves only its own machine, so keys are shown only there: open this page as localhost, without a proxy")
 	errNotPrivate = status.Error(codes.PermissionDenied,
 		"flotilla: this node's etcd port needs TLS, so keys are not shown over plain HTTP from another machine: start the node with --http-tls")
-	errNoVisitorCertificate = status.Error(codes.PermissionDenied,
+	errNoCallerCertificate = status.Error(codes.PermissionDenied,
 		"flotilla: this node's etcd port needs a client certificate, and so do keys here: start the node with --http-tls and give "+
 			"the browser a certificate of `flotilla cert client`, or allow logins with --etcd-passwords")
 )
 
-// visitor is a caller of the node's HTTP port, as the etcd port would see it.
-type visitor struct {
+// httpCaller is a caller of the node's HTTP port, as the etcd port would see it.
+type httpCaller struct {
 	ctx             context.Context
 	server          *Server
 	conn            *conn
 	keyspace, token string
 }
 
-// visit admits the sender of r as if it had dialled the etcd port under a keyspace's host name. It has the certificate that it has
-// shown to the HTTP port, and the token of a login. The HTTP port's own token counts for nothing here. From then on its calls
-// take the way of all others, with the same checks and limits. The caller must cut the visitor's connection.
-func (s *Server) visit(ctx context.Context, r *http.Request, keyspace string) (*visitor, error) {
+// admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host name. It has the certificate that it has
+// presented to the HTTP port, and the token of a login. The HTTP port's own token counts for nothing here. From then on its calls take the
+// same path as all others, with the same checks and limits. The caller must cut the connection of the result.
+func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw, l := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}, s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
 	c.named.Store(&hostChoice{keyspace: keyspace})
-	c.life, c.cut = context.WithCancel(ctx)
-	err := l.identifyVisitor(c, r, peer.Addr().IsLoopback() && isDirect(r))
+	c.ctx, c.cut = context.WithCancel(ctx)
+	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
 	if err == nil {
 		l.mu.Lock()
 		if err = l.admit(c); err != nil {
@@ -63,11 +63,11 @@ func (s *Server) visit(ctx context.Context, r *http.Request, keyspace string) (*
 		c.cut()
 		return nil, err
 	}
-	return &visitor{c.life, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
+	return &httpCaller{c.ctx, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
 }
 
-// identifyVisitor is greet for a caller of the HTTP port. local says that the caller is on this machine.
-func (l *listener) identifyVisitor(c *conn, r *http.Request, local bool) error {
+// identifyHTTPCaller is authenticateConn for a caller of the HTTP port. local says that the caller is on this machine.
+func (l *listener) identifyHTTPCaller(c *conn, r *http.Request, local bool) error {
 	switch {
 	case l.cfg.UnsafePlain:
 	case l.cfg.Plain && !local:
@@ -78,7 +78,7 @@ func (l *listener) identifyVisitor(c *conn, r *http.Request, local bool) error {
 		return errNotPrivate
 	case r.TLS == nil || len(r.TLS.PeerCertificates) == 0:
 		if !l.cfg.Passwords {
-			return errNoVisitorCertificate
+			return errNoCallerCertificate
 		}
 	default:
 		conf, err := l.configFor(&tls.ClientHelloInfo{}, c)
@@ -88,7 +88,7 @@ func (l *listener) identifyVisitor(c *conn, r *http.Request, local bool) error {
 		if err != nil {
 			return status.Error(codes.PermissionDenied, "flotilla: "+err.Error())
 		}
-		l.judge(c.life, c, r.TLS.PeerCertificates)
+		l.authorize(c.ctx, c, r.TLS.PeerCertificates)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func isDirect(r *http.Request) bool {
 }
 
 // ask makes a call of a unary method.
-func (v *visitor) ask(name string, request, response proto.Message) error {
+func (v *httpCaller) ask(name string, request, response proto.Message) error {
 	message, err := proto.Marshal(request)
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func (v *visitor) ask(name string, request, response proto.Message) error {
 	m := v.server.methods[name]
 	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token, transport: &exchange{request: message, response: response}}
 	err = c.serve(m)
-	if id, _ := v.server.host.View().Keyspace(v.keyspace); err == nil && !m.ofNode && c.keyspace.id != id { // a certificate or a token has led elsewhere
+	if id, _ := v.server.host.View().Keyspace(v.keyspace); err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
 		proto.Reset(response)
 		return errTwoKeyspaces
 	}
@@ -137,9 +137,9 @@ func (e *exchange) recv(admit admitFunc) ([]byte, error) {
 	return e.request, admit(len(e.request), int64(len(e.request))*requestCopies)
 }
 
-func (e *exchange) send(message encoded, gone func()) error {
-	if gone != nil {
-		defer gone()
+func (e *exchange) send(message encoded, released func()) error {
+	if released != nil {
+		defer released()
 	}
 	return decode(bytes.Join(message, nil), e.response)
 }

@@ -77,11 +77,11 @@ func (w wakeUps) total() (sum int64) {
 }
 
 // The block profile covers the whole process, so this test must not run in parallel with others.
-func TestNodesAtRestWakeOnlyOnBeats(t *testing.T) {
-	const nodes, beats = 3, 20
+func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
+	const nodes, sharedTicks = 3, 20
 	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
-		time.Sleep(ticks.Interval / 2) // a plain timer that starts with the node falls between the beats
+		time.Sleep(ticks.Interval / 2) // a plain timer that starts with the node falls between the shared ticks
 		var sent atomic.Int64
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &sent} }})
 		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
@@ -99,27 +99,27 @@ func TestNodesAtRestWakeOnlyOnBeats(t *testing.T) {
 		}
 		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)
-		// Waits that began before the profile must end first. The count then starts just before a beat.
+		// Waits that began before the profile must end first. The count then starts just before a shared tick.
 		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(ticks.Interval)) - time.Microsecond)
 
-		const answered = 10 * time.Millisecond // by then the answers to a beat's messages have come
+		const answered = 10 * time.Millisecond // by then the answers to a shared tick's messages have come
 		on, off := wakeUps{}, wakeUps{}
 		sent.Store(0)
-		for range beats {
+		for range sharedTicks {
 			on.during(answered)
 			off.during(ticks.Interval - answered)
 		}
-		t.Logf("%d datagrams; %d wake-ups on the beats: %v; between them: %v", sent.Load(), on.total(), on, off)
-		if off.total() > nodes { // work that is done once a minute needs no beat
-			t.Errorf("%d wake-ups between the beats: use package beat", off.total())
+		t.Logf("%d datagrams; %d wake-ups on the ticks: %v; between them: %v", sent.Load(), on.total(), on, off)
+		if off.total() > nodes { // work that is done once a minute needs no shared tick
+			t.Errorf("%d wake-ups between the ticks: use package ticks", off.total())
 		}
 		workers := int64(min(runtime.GOMAXPROCS(0), 8))
-		if got, most := on.total()/(nodes*beats), 11+workers; got > most || got == 0 {
-			t.Errorf("%d wake-ups per node and beat, want 1 to %d", got, most)
+		if got, most := on.total()/(nodes*sharedTicks), 11+workers; got > most || got == 0 {
+			t.Errorf("%d wake-ups per node and tick, want 1 to %d", got, most)
 		}
 		// There are six beacons, two heartbeats and two answers. At worst each travels alone, and eight datagrams acknowledge them.
-		if got := sent.Load() / beats; got > 18 {
-			t.Errorf("%d datagrams per beat", got)
+		if got := sent.Load() / sharedTicks; got > 18 {
+			t.Errorf("%d datagrams per tick", got)
 		}
 	})
 }

@@ -10,15 +10,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// refusalTime is how long a connection that is turned away may stay to hear why.
-const refusalTime = 10 * time.Second
+// refusalTimeout is how long a connection that is rejected may stay open to receive the reason.
+const refusalTimeout = 10 * time.Second
 
-// newRefuser returns the server for connections that are turned away. It tells each request why, in gRPC or JSON, and then closes.
+// newRejectionServer returns the server for connections that are rejected. It tells each request why, in gRPC or JSON, and then closes.
 // A failed handshake would reach most clients as a broken pipe or a timeout. It is a server of its own, so that no route of the
 // real ones needs to know of such connections.
-func newRefuser() *http.Server {
+func newRejectionServer() *http.Server {
 	return &http.Server{
-		Handler: http.HandlerFunc(tellRefusal), Protocols: bothHTTPVersions(), MaxHeaderBytes: 16 << 10, ReadHeaderTimeout: refusalTime,
+		Handler: http.HandlerFunc(writeRefusal), Protocols: bothHTTPVersions(), MaxHeaderBytes: 16 << 10, ReadHeaderTimeout: refusalTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 4, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerConnection: 64 << 10, MaxReceiveBufferPerStream: 64 << 10,
 		},
@@ -26,7 +26,7 @@ func newRefuser() *http.Server {
 	}
 }
 
-func tellRefusal(w http.ResponseWriter, r *http.Request) {
+func writeRefusal(w http.ResponseWriter, r *http.Request) {
 	addr, _ := r.Context().Value(http.LocalAddrContextKey).(connAddr)
 	why, header := "flotilla: "+addr.conn.refusal.Error(), w.Header()
 	header.Set("Connection", "close")      // the next call makes a new handshake, which may have a better outcome

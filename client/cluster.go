@@ -17,8 +17,7 @@ import (
 // ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
 var ErrOtherCluster = errors.New("two clusters")
 
-// restoreVersionGap is how far the version of the routes must be ahead to indicate a restored cluster. A restore adds at least twice as
-// much.
+// restoreVersionGap is the gap in the routes' version that indicates a restored cluster. A restore adds at least twice as much.
 const restoreVersionGap = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.

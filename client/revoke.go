@@ -44,8 +44,7 @@ func badRevocation(op protocol.AdminOp, why error) error {
 	return &Error{Op: op.Action(), Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: why.Error()}}
 }
 
-// Revocations returns the revocations whose certificates have not expired, sorted. It sees every change that was acknowledged before the
-// call.
+// Revocations lists those of unexpired certificates, sorted. It sees every change that was acknowledged before the call.
 func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ error) {
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations}})
 	if err == nil {

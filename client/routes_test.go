@@ -55,8 +55,7 @@ func TestOlderRoutesAreNotAdopted(t *testing.T) {
 	}
 }
 
-// A hint to a node that joined after the routes were fetched makes the client refresh them. A hint to a known node is followed at
-// once.
+// A hint to a node that joined after the last refresh causes another refresh. A hint to a known node is followed at once.
 func TestHintToUnknownNode(t *testing.T) {
 	c := &Client{ctx: context.Background(), stale: make(chan struct{}, 1)}
 	c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "a:1"}}}, nil))

@@ -98,8 +98,7 @@ func (m *Machine) runGuarded(do func()) bool {
 	return false
 }
 
-// paused reports whether the maintenance tasks wait because the keyspace is suspended. They do not if the disk needs the space that they
-// free.
+// paused reports whether maintenance waits because the keyspace is suspended. It does not if the disk needs the space that it frees.
 func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.squeezed.Load()
 }

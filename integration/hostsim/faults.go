@@ -134,13 +134,13 @@ func (s *Sim) pause(h *host) {
 	}
 	d := between(s.rng, time.Millisecond, s.plan.PauseMax)
 	s.stats.Pauses++
-	s.noteAndHash("node %d stands still for %v", h.id, d)
+	s.noteAndHash("node %d is paused for %v", h.id, d)
 	h.pausedTo = s.now + d
 	if chance(s.rng, 700) { // a read is the first thing it sees on waking
 		h.work(d, func() { s.probeRead(h) })
 	}
 	h.after(d, func() {
-		s.noteAndHash("node %d goes on", h.id)
+		s.noteAndHash("node %d resumes", h.id)
 		s.reviewLinks(h)
 	})
 	s.reviewLinks(h)
@@ -232,7 +232,7 @@ func (s *Sim) injectDiskFault(h *host) {
 		if chance(s.rng, 500) {
 			fate = logstoretest.Kept
 		}
-		s.noteAndHash("node %d: the next commit fails, fate %d", h.id, fate)
+		s.noteAndHash("node %d: the next commit fails, outcome %d", h.id, fate)
 		h.disk.failing = true
 		h.disk.FailNext(errIO, fate)
 	case 1:
@@ -251,7 +251,7 @@ func (s *Sim) injectDiskFault(h *host) {
 		if chance(s.rng, 500) {
 			h.catalogOutcome = outcomeKept
 		}
-		s.noteAndHash("node %d: the catalog's next transaction fails, fate %d", h.id, h.catalogOutcome)
+		s.noteAndHash("node %d: the catalog's next transaction fails, outcome %d", h.id, h.catalogOutcome)
 	case 4:
 		m := h.machines[1+s.rng.IntN(int(s.plan.groups())-1)]
 		if m != nil {

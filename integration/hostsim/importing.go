@@ -18,7 +18,7 @@ import (
 
 // importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next
 // process does not know the token, so its steward cancels the import.
-type importing struct {
+type importCall struct {
 	s           *Sim
 	h           *host
 	incarnation int
@@ -58,7 +58,7 @@ func (s *Sim) importGroup() {
 		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w", h.id, x.damaged, h.disk.full, err))
 		return
 	}
-	im := &importing{s: s, h: h, incarnation: h.incarnation, token: uint64(len(s.imports) + 1), export: x, staged: staged}
+	im := &importCall{s: s, h: h, incarnation: h.incarnation, token: uint64(len(s.imports) + 1), export: x, staged: staged}
 	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
@@ -72,7 +72,7 @@ func (s *Sim) importGroup() {
 }
 
 // after schedules do, which is skipped once the process or the import has ended.
-func (im *importing) after(d time.Duration, do func()) {
+func (im *importCall) after(d time.Duration, do func()) {
 	im.h.work(d, func() {
 		if !im.over {
 			do()
@@ -81,7 +81,7 @@ func (im *importing) after(d time.Duration, do func()) {
 }
 
 // next schedules a step. Sometimes the caller leaves instead.
-func (im *importing) next(step func()) {
+func (im *importCall) next(step func()) {
 	s := im.s
 	if chance(s.rng, s.rate(s.plan.Leave)) {
 		step = func() { im.answer(errDeadline) }
@@ -90,7 +90,7 @@ func (im *importing) next(step func()) {
 }
 
 // retry repeats do while steward.ImportRetries allows it, and passes the last error to then.
-func (im *importing) retry(do func(then func(error)), then func(error)) {
+func (im *importCall) retry(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
 		case im.over:
@@ -103,7 +103,7 @@ func (im *importing) retry(do func(then func(error)), then func(error)) {
 }
 
 // proposeUntilDone proposes c until it gets a result.
-func (im *importing) proposeUntilDone(c catalog.Change, then func(catalog.Result, error)) {
+func (im *importCall) proposeUntilDone(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
 	im.retry(func(then func(error)) {
 		im.s.propose(im.h, c, func(r catalog.Result, err error) {
@@ -114,7 +114,7 @@ func (im *importing) proposeUntilDone(c catalog.Change, then func(catalog.Result
 }
 
 // answer ends the import with err.
-func (im *importing) answer(err error) {
+func (im *importCall) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
 	im.answered()
@@ -133,7 +133,7 @@ func (im *importing) answer(err error) {
 	s.later(h, func() { s.pollNow(h) })
 }
 
-func (im *importing) reserve() {
+func (im *importCall) reserve() {
 	im.proposeUntilDone(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
 		if im.id, err = steward.ImportReserved(r, err); err != nil {
 			im.answer(err)
@@ -147,7 +147,7 @@ func (im *importing) reserve() {
 	})
 }
 
-func (im *importing) adopt() {
+func (im *importCall) adopt() {
 	s, h := im.s, im.h
 	var err error
 	if im.at, err = im.staged.Adopt(im.id); err != nil {
@@ -161,11 +161,11 @@ func (im *importing) adopt() {
 	im.next(im.createLog)
 }
 
-func (im *importing) createLog() {
+func (im *importCall) createLog() {
 	im.s.callEngine(im.h, "lay a log", func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }, im.onSuccess(im.create))
 }
 
-func (im *importing) create() {
+func (im *importCall) create() {
 	s, h := im.s, im.h
 	s.callEngine(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
 		if made := h.status(im.id); err == nil {
@@ -176,7 +176,7 @@ func (im *importing) create() {
 }
 
 // onSuccess returns a callback that schedules step on success and ends the import on failure.
-func (im *importing) onSuccess(step func()) func(error) {
+func (im *importCall) onSuccess(step func()) func(error) {
 	return func(err error) {
 		switch {
 		case im.over:
@@ -188,7 +188,7 @@ func (im *importing) onSuccess(step func()) func(error) {
 	}
 }
 
-func (im *importing) lead() {
+func (im *importCall) lead() {
 	s, h := im.s, im.h
 	if chance(s.rng, 500) {
 		im.proposeEarly()
@@ -199,7 +199,7 @@ func (im *importing) lead() {
 }
 
 // proposeEarly proposes a command before the import has finished. It must not be acknowledged yet.
-func (im *importing) proposeEarly() {
+func (im *importCall) proposeEarly() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	s.adminRequest(h, "early command", func(done func(error)) *multiraft.Call {
@@ -213,7 +213,7 @@ func (im *importing) proposeEarly() {
 	})
 }
 
-func (im *importing) announce() {
+func (im *importCall) announce() {
 	s, h := im.s, im.h
 	// The new group could not survive the current loss: h holds its only replica, or the node that is removed by force may
 	// become the second of two voters.

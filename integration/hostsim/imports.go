@@ -93,7 +93,7 @@ func (s *Sim) newExport() *export {
 }
 
 // begun gives the checkers the initial state of an import whose id was just reserved.
-func (s *Sim) begun(im *importing, g wire.GroupID) {
+func (s *Sim) begun(im *importCall, g wire.GroupID) {
 	s.stats.Begun++
 	s.noteAndHash("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
 	x := im.export
@@ -112,7 +112,7 @@ func (s *Sim) begun(im *importing, g wire.GroupID) {
 }
 
 // ended records an applied EndImport.
-func (s *Sim) ended(im *importing, made bool) {
+func (s *Sim) ended(im *importCall, made bool) {
 	g := im.given
 	if !made {
 		s.importCancelled(im, im.h.up && im.h.incarnation == im.incarnation && !im.over)
@@ -126,9 +126,9 @@ func (s *Sim) ended(im *importing, made bool) {
 }
 
 // importCancelled records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
-func (s *Sim) importCancelled(im *importing, working bool) {
+func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.stats.Cancelled++
-	s.noteAndHash("the import of group %d by node %d is taken back", im.given, im.h.id)
+	s.noteAndHash("the import of group %d by node %d is cancelled", im.given, im.h.id)
 	s.groupStates[im.given] = groupDeleted
 	s.failIf("imports", s.checks.imports.Ended(im.given, working))
 }
@@ -153,7 +153,7 @@ func (s *Sim) cutOff(h *host) {
 
 // announcing reports whether an import whose only replica is on h may become a group at any moment.
 func (s *Sim) announcing(h *host) bool {
-	return slices.ContainsFunc(s.imports, func(im *importing) bool {
+	return slices.ContainsFunc(s.imports, func(im *importCall) bool {
 		return im.h == h && im.announced && s.groupStates[im.given] == groupImported
 	})
 }

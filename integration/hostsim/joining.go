@@ -161,7 +161,7 @@ func (s *Sim) finishJoin(h, m *host) {
 	}
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
-	s.noteAndHash("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
+	s.noteAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.staleDir != nil {
 		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() { s.startFromStaleDir(h) })

@@ -150,7 +150,7 @@ func (s *Sim) falseDeath(h *host) {
 // assumeDead has the other end of l believe that h has died, and close the connection.
 func (s *Sim) assumeDead(l *link, h *host) {
 	o := l.other(h)
-	s.noteAndHash("node %d takes node %d for dead", o.id, h.id)
+	s.noteAndHash("node %d considers node %d dead", o.id, h.id)
 	o.on(o.incarnation, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
 	s.disconnect(l, wire.PeerDown)
 }

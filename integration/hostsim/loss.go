@@ -54,7 +54,7 @@ func (s *Sim) advanceLoss() {
 	case c.image != nil:
 		s.revertWhenMissed(v)
 	case v == nil && (s.heal.begun || s.now > c.until), v != nil && s.repaired():
-		s.noteAndHash("the operator's care has ended")
+		s.noteAndHash("the planned loss is over")
 		s.loss = plannedLoss{lastShrink: c.lastShrink}
 		return
 	case v == nil && s.lossIsSurvivable():

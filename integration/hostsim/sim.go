@@ -40,7 +40,7 @@ type Sim struct {
 	loss        plannedLoss
 	load        load
 	// imports holds all imports, indexed by token minus one.
-	imports []*importing
+	imports []*importCall
 	// generations counts the data directories that came after the first ones.
 	generations int
 	// keyspace is nil unless the plan has one.

@@ -52,8 +52,7 @@ func TestForcedMetadataLeaders(t *testing.T) {
 	})
 }
 
-// account is what the writers know of one group. Its sum must lie between the acknowledged writes, and those plus the writes of unknown
-// outcome.
+// account is what the writers know of one group. Its sum must lie between acked and acked plus unknown.
 type account struct {
 	mu             sync.Mutex
 	acked, unknown uint64

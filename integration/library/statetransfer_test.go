@@ -361,8 +361,7 @@ func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 	})
 }
 
-// expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just started after slowDownTransfers, reads its
-// state.
+// expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just started, reads its large state.
 func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 	k.t.Helper()
 	eventually(k.t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })

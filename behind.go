@@ -8,20 +8,20 @@ import (
 )
 
 // lastingElections is for how many election timeouts a replica must stay behind before it makes a ready node unready. A burst of
-// writes can put some replica on every node behind for a moment, and must not take them all from their clients.
+// writes can put some replica on every node behind for a moment, and must not make all nodes unready.
 const lastingElections = 10
 
 // catchUp finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
-// have changed or are in doubt.
+// have changed or whose state is uncertain.
 type catchUp struct {
 	self            NodeID
 	founding        bool // this is the cluster's first start, so a group without a term has no history
 	election        time.Duration
 	leaderlessTicks int                   // leaderlessElections in ticks
-	since           map[GroupID]time.Time // when each was first seen behind; zero for one that only awaits its leader's word
+	since           map[GroupID]time.Time // when each was first seen behind; zero for one that has yet to hear from its leader
 }
 
-// update returns those groups. Before the node is ready, unheard says that some replica knows no leader, and so cannot tell.
+// update returns those groups. Before the node is ready, noLeader says that some replica knows no leader, and so cannot tell.
 func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (behind []GroupID, unheard bool) {
 	for _, id := range changed {
 		if _, known := c.since[id]; !known {
@@ -32,7 +32,7 @@ func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bo
 	for id, since := range c.since {
 		switch s, _ := local(id); {
 		case s.Err != nil || !s.Members.IsVoter(c.self):
-		case s.Leader == wire.NoNode && s.SteadyTicks > c.leaderlessTicks: // the group has stopped, and waiting does not mend that
+		case s.Leader == wire.NoNode && s.SteadyTicks > c.leaderlessTicks: // the group has stopped, and waiting does not fix that
 		case slices.Contains(s.Behind, c.self):
 			if since.IsZero() {
 				since = time.Now()

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node that returns is unready until it has caught up. One that is ready bears a short lag.
+// A node that returns is unready until it has caught up. One that is ready tolerates a short lag.
 func TestReplicaThatIsBehindHoldsReadiness(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := catchUp{self: 3, election: time.Second, since: map[GroupID]time.Time{}}

@@ -44,7 +44,7 @@ func (h *Host) openCalls(context.Context) error {
 	return nil
 }
 
-// inbound is the engine as the transport sees it. It diverts calls, and parks the large answers of keyspaces.
+// inbound is the engine as the transport sees it. It diverts calls, and stores the large replies of keyspaces until the caller fetches them.
 type inbound struct {
 	*multiraft.Engine
 	host *Host

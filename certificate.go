@@ -26,7 +26,7 @@ func (h *Host) openCertificate(ctx context.Context, founding bool) (*pki.Source,
 	case c.TLS != nil:
 		return c.TLS, nil
 	case c.CADir != "":
-		if founding { // any other node could reach nobody with an authority of its own
+		if founding { // any other node could reach nobody with a CA of its own
 			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
 				return nil, err
 			}
@@ -58,8 +58,8 @@ func (c *Config) hosts() (hosts []string) {
 	return hosts
 }
 
-// resetKey returns the secret with which a restarted node tells peers and clients at once that their connections are gone. It must
-// be the same at each start, which the key of a certificate from CADir is not.
+// resetKey returns the secret with which a restarted node notifies peers and clients that their connections are gone. It must be
+// the same at each start, which the key of a certificate from CADir is not.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
 		return birth.ResetKey(h.tls.Current())
@@ -80,22 +80,22 @@ func (h *Host) authority() (*pki.Authority, error) {
 	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
 }
 
-// Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryLook. An unchanged warning is repeated
-// every expiryRepeat.
+// Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryCheckInterval. An unchanged warning is
+// repeated every expiryRepeat.
 const (
 	expiryLook   = time.Minute
 	expiryRepeat = 24 * time.Hour
 )
 
 // A node with a CADir issues itself a new certificate when less than renewBefore is left, long before warnings begin. If that fails,
-// or gains nothing because the authority itself ends, it tries again after renewRetry.
+// or gains nothing because the CA itself expires, it tries again after renewRetry.
 const (
 	renewBefore = 2 * pki.WarnBefore
 	renewRetry  = time.Hour
 )
 
-// watchExpiry renews a certificate that the node has issued itself. It logs that the node's certificate or its authority is about to
-// expire or has expired, until the node closes.
+// watchExpiry renews a certificate that the node has issued itself. It logs that the node's certificate or its CA is about to expire
+// or has expired, until the node closes.
 func (h *Host) watchExpiry() {
 	var said string
 	var saidAt, renewedAt time.Time

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Condition says what a replica is good for. Ask it with Serves, CanLead and HasState; package raft/multiraft names its values.
+// Condition says whether a replica can serve and lead. Query it with Serves, CanLead and HasState; package raft/multiraft names its values.
 type Condition = multiraft.Condition
 
 // Progressor is a StateMachine that shows that a long call is still at work. Without that, a call that takes two election

@@ -39,9 +39,9 @@ type Config struct {
 	Conn   net.PacketConn
 	// Advertise is what others dial. Default: the address in InitialCluster, else the one listened on.
 	Advertise string
-	// HTTPAddr is told to the cluster, so that clients find the node's HTTP side. May be empty.
+	// HTTPAddr is advertised to the cluster, so that clients find the node's HTTP side. May be empty.
 	HTTPAddr string
-	// EtcdAddr is told to the peers, so that etcd's clients find this node: up to 512 visible ASCII characters. May be empty.
+	// EtcdAddr is advertised to the peers, so that etcd's clients find this node: up to 512 visible ASCII characters. May be empty.
 	EtcdAddr string
 	// Version is the program's version, shown in every node's status: up to 64 visible ASCII characters. May be empty.
 	Version string
@@ -50,9 +50,9 @@ type Config struct {
 	// such nodes cannot take part afterwards.
 	Zone string
 
-	// InitialCluster is the fixed set of nodes a new cluster is born with, the same at each of them. Bootstrap is
-	// the same with this node alone. Either is needed on the first start from Dir. At a later start, a list of
-	// the same nodes at other addresses moves them there (docs/reference/recovery.md).
+	// InitialCluster is the fixed set of nodes a new cluster starts with, the same at each of them. Bootstrap is the
+	// same with this node alone. Either is needed on the first start from Dir. At a later start, a list of the same
+	// nodes at other addresses moves them there (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
 	// FoundingWait is how long a node that founds a cluster alone listens before it is ready. If a member of an earlier cluster
@@ -71,8 +71,8 @@ type Config struct {
 	// TLS holds the node's certificate. If it is nil, TLSDir (default Dir/tls) is read.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both: it is a directory with the cluster's authority and its key, from which the node issues and renews its
-	// own certificate. If it does not exist when a cluster is founded, it is made. Nodes on one machine can share it; for others,
+	// CADir replaces both: it is a directory with the cluster's CA and its key, from which the node issues and renews its own
+	// certificate. If it does not exist when a cluster is founded, it is made. Nodes on one machine can share it; for others,
 	// copy it before their first start. Read access to it gives all rights in the cluster.
 	CADir string
 
@@ -134,11 +134,11 @@ type Config struct {
 	// RestrictedClients promises that ClientConn enforces pki.PeerRights, as package server does. Without it, a client with a
 	// restricted certificate fails in the handshake.
 	RestrictedClients bool
-	// HandshakeFailed is told of each handshake at Listen that has not finished, for an audit log. Anybody can cause calls, and they
-	// are concurrent. It must not block. May be nil.
+	// HandshakeFailed is called for each handshake at Listen that has not finished, for an audit log. Anybody can cause calls, and
+	// they are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
-	// Without one, slog.Default is told of a machine that groups share or that began with state, because those lose data.
+	// Logger gets the node's events; default none. For its metrics, see package server/metrics. Without one, slog.Default
+	// gets a report of a machine that groups share or that began with state, because those lose data.
 	Logger *slog.Logger
 }
 
@@ -156,17 +156,17 @@ const (
 	defaultReplication = 3
 	defaultHeartbeat   = 100 * time.Millisecond
 	defaultElection    = time.Second
-	defaultScrub       = time.Hour // rot is rare; what counts is that it is found before the second copy rots
+	defaultScrub       = time.Hour // corruption is rare; it only has to be found before a second copy is corrupt too
 
 	maxGroups   = 10_000 // tested up to here
-	maxReplicas = 9      // larger quorums only cost
+	maxReplicas = 9      // larger quorums only add cost
 	// minElectionBeats keeps one lost heartbeat from costing a leadership.
 	minElectionBeats = 3
 	minHeartbeat     = time.Millisecond
 	// Snapshots at this rate do not delay heartbeats and votes.
 	defaultRate = 32 << 20
 	minRate     = 64 << 10
-	// chunksPerSecond is the least rate of chunks. Transfers share the bandwidth, and a silent one is cancelled.
+	// chunksPerSecond is the minimum rate of chunks. Transfers share the bandwidth, and a silent one is cancelled.
 	chunksPerSecond  = 4
 	defaultThreshold = 64 << 20
 	minThreshold     = 4 << 10
@@ -253,7 +253,7 @@ func (c *Config) detach() error {
 	}
 	if tell := c.HandshakeFailed; tell != nil {
 		c.HandshakeFailed = func(from net.Addr, why error) {
-			_ = guard.Call(func() error { tell(from, why); return nil }) // a line in the log would let strangers flood it
+			_ = guard.Call(func() error { tell(from, why); return nil }) // a line in the log would let unauthenticated callers flood it
 		}
 	}
 	if serve, log := c.ClientConn, c.populated().Logger; serve != nil {

@@ -13,11 +13,11 @@ import (
 
 // Comparable is a StateMachine whose replicas can check each other. That is off unless Config.CheckInterval is set. In every such
 // interval in which the group has changed, they hash their state at one index. A replica that differs from a majority of the voters
-// twice in a row goes out of service and is made anew, as after ErrDamaged. Nothing is discarded if no majority agrees, if the group
+// twice in a row goes out of service and is rebuilt, as after ErrDamaged. Nothing is discarded if no majority agrees, if the group
 // needs the replica, or if no copy of its state can be kept. Health reports each case.
 //
 // So replicas that have applied the same commands must write the same bytes, also if one was restored from a snapshot. Otherwise
-// sound replicas are discarded. Package raft/multiraft/machinetest tests that.
+// intact replicas are discarded. Package raft/multiraft/machinetest tests that.
 type Comparable interface {
 	StateMachine
 	// FreezeToCompare returns the present state, to be written while Apply goes on. It must be quick and change nothing. A Snapshotter
@@ -29,7 +29,7 @@ type Comparable interface {
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
-// errCondemned is the fault of a replica that an earlier process has found to differ.
+// errCondemned is the error of a replica that an earlier process has found to differ.
 var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {

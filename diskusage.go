@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// DiskUsage is the room that a node takes and has left, in bytes. Of Durable machines it counts only keyspaces.
+// DiskUsage is the disk space that a node uses and has left, in bytes. Of Durable machines it counts only keyspaces.
 type DiskUsage struct {
 	Log, Snapshots, Catalog int64
 	// Free is -1 if it is not known.
@@ -22,7 +22,7 @@ type DiskUsage struct {
 	Evidence int64
 }
 
-// Total returns the room that the node takes.
+// Total returns the disk space that the node uses.
 func (u DiskUsage) Total() int64 { return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence }
 
 const (

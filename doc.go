@@ -75,7 +75,7 @@
 // # Files
 //
 // For those who read the source. This package assembles a node from the packages in docs/internals/architecture.md, and its tests of whole
-// clusters are in integration/library. A node's life:
+// clusters are in integration/library. A node's lifecycle:
 //
 //	config.go        Config and its defaults
 //	host.go          Host; the steps of Open and Close
@@ -85,16 +85,16 @@
 //	readiness.go     when the node serves, and when it is ready
 //	behind.go        which replicas are so far behind that it is not ready
 //	zone.go          registering the node's zone, and preferring peers in it
-//	upgrade.go       the upgrade level: what peers say of theirs, and its log lines
+//	upgrade.go       the upgrade level: what peers report of theirs, and its log lines
 //
 // Groups and machines:
 //
-//	machine.go       StateMachine and its kin; making a group's machine
+//	machine.go       StateMachine and related interfaces; making a group's machine
 //	sharedmachine.go noticing one machine that serves several groups
 //	foreignstate.go  protecting state that the node did not write
 //	group.go         Group: proposals and queries, here or at another member
 //	leader.go        waiting for a leader, and working while this node is one
-//	condition.go     reads that avoid a sick replica
+//	condition.go     reads that avoid an unhealthy replica
 //	monotonic.go     handles that read their own writes
 //	commands.go      reading committed commands from the log
 //	call.go          requests to a service of another node
@@ -112,8 +112,8 @@
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
 //	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to this node
-//	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused; shutting out lost nodes
-//	crosscheck.go    Comparable; what the comparison of replicas may do to this node
+//	rejoin.go        replacing a data directory that is unreadable, went back in time or is refused; shutting out lost nodes
+//	hashcheck.go     Comparable; what the comparison of replicas may do to this node
 //
 // Reporting:
 //

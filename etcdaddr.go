@@ -10,18 +10,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer tells its address again when it connects.
+// etcdPeersFile keeps the peers' Config.EtcdAddr over a restart. If it is lost, each peer sends its address again when it connects.
 const etcdPeersFile = "etcd-peers"
 
-// etcdPeer is an element of etcdPeersFile. Generation tells the node from one with its id in an earlier cluster.
+// etcdPeer is an element of etcdPeersFile. Generation distinguishes the node from one with its id in an earlier cluster.
 type etcdPeer struct {
 	Node       NodeID          `json:"node"`
 	Generation wire.Generation `json:"generation"`
 	Addr       string          `json:"addr"`
 }
 
-// EtcdAddr returns the Config.EtcdAddr that a node last told this one, or "". If this node has such an address itself, it remembers
-// the others over a restart.
+// EtcdAddr returns the Config.EtcdAddr that a node last sent to this one, or "". If this node has such an address itself, it
+// remembers the others over a restart.
 func (h *Host) EtcdAddr(node NodeID) string { return h.etcdPeer(node).Addr }
 
 func (h *Host) etcdPeer(node NodeID) etcdPeer {
@@ -45,7 +45,7 @@ func (h *Host) loadEtcdPeers() {
 	h.peerMet = make(chan struct{}, 1)
 }
 
-// keepEtcdPeers rewrites etcdPeersFile when a peer has told a new address, until the node closes.
+// keepEtcdPeers rewrites etcdPeersFile when a peer has sent a new address, until the node closes.
 func (h *Host) keepEtcdPeers() {
 	for stored := h.etcdPeers; ; {
 		select {

@@ -47,7 +47,7 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) er
 	switch {
 	case shared && applied > 0 && (!held || unwritten || ahead):
 		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s", ErrSharedMachine, m, id, unshare)
-	case shared: // its state was judged for the first group
+	case shared: // its state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
 		if err := h.callMachine(id, "HasState", func() error { has = reporter.HasState(); return nil }); err != nil {
@@ -62,8 +62,8 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) er
 		}
 		return h.copyState(id, m, applied, true)
 	case unwritten || restored || ahead:
-		// The origin of these states is in doubt, but refusing them would stop sound programs and repairs. One that is ahead of
-		// the log may be so because the disk has lost writes.
+		// The origin of these states is uncertain, but refusing them would stop correct programs and repairs. One that is ahead
+		// of the log may be so because the disk has lost writes.
 		return h.copyState(id, m, applied, false)
 	}
 	if !taken { // a full disk must not stop the replica: without the record, less is erased and never more
@@ -74,7 +74,7 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) er
 	return nil
 }
 
-// refuseState returns ErrForeignState with advice. It gives up custody, so that no later replica erases the state as a leftover.
+// refuseState returns ErrForeignState with advice. It gives up ownership, so that no later replica erases the state as a leftover.
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	err := fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
 		"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied)
@@ -99,7 +99,7 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	return true
 }
 
-// copyState keeps a copy of m's state, and takes the machine into custody. If a required copy fails, the machine is refused.
+// copyState keeps a copy of m's state, and takes ownership of the machine. If a required copy fails, the machine is refused.
 func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
 	owned := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string

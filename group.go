@@ -89,8 +89,8 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	return elsewhere(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
-// proposeAt has node to propose data. No replica here tells when that node is replaced as the leader, so a proposal that takes long
-// asks it. As at a replica, a former leader has two election timeouts to tell the outcome.
+// proposeAt has the node to propose data. No local replica notices when that node is replaced as the leader, so a proposal that
+// takes long asks it. As at a replica, a former leader has two election timeouts to report the outcome.
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -139,7 +139,7 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 // QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
-// if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is sick or still replays.
+// if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is unhealthy or still replays.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.inService() {
 		defer g.noteAnswered()
@@ -226,8 +226,8 @@ func worthAnotherMember(err error) bool {
 	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)
 }
 
-// TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node
-// that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry.
+// TransferLeader hands the leadership of a group to another of its voters. It is cluster administration: a node that
+// has heard of an epoch it has not applied refuses with *epoch.BehindError, which is retryable.
 func (g *Group) TransferLeader(ctx context.Context, to NodeID) error {
 	return g.host.Admin().TransferLeader(ctx, g.id, to)
 }
@@ -287,7 +287,7 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 	return nil
 }
 
-// sleep waits for d. If ctx ends first, the error includes obstacle.
+// sleep waits for d. If ctx ends first, the error includes lastErr.
 func (g *Group) sleep(ctx context.Context, d time.Duration, obstacle error) error {
 	select {
 	case <-time.After(d):

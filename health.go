@@ -19,7 +19,7 @@ type Health struct {
 	Disk error
 	// SlowDisk is set while one write to the log after another is slow. The node serves, and leaves leading to others.
 	SlowDisk bool
-	// Filling is set while the disk has little room for the size of the replicas on it. They move away if other nodes have more.
+	// Filling is set while the disk has little free space for the size of the replicas on it. They move away if other nodes have more.
 	Filling bool
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
@@ -27,8 +27,8 @@ type Health struct {
 	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind), since its start or for ten election timeouts.
 	// Do not stop another node while there are any.
 	Behind []GroupID
-	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. That includes the
-	// time in which the peer reads its state, the rebuilding after the transfer, and the pause after one that broke halfway.
+	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching that of a peer. That includes
+	// the time in which the peer reads its state, the rebuilding after the transfer, and the pause after one that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID
@@ -45,11 +45,11 @@ type Health struct {
 	Reverted []NodeID
 	// Flapping are the peers that keep restarting or losing their connection. This node hands them no leadership until they stay up.
 	Flapping []NodeID
-	// Diverged are the groups whose replica on this node has differed from a majority, and is or was made anew (see Comparable).
-	// A group is listed until its files are removed from the directory "diverged" in Config.Dir.
+	// Diverged are the groups whose replica on this node has differed from a majority, and is or was rebuilt (see Comparable). A
+	// group is listed until its files are removed from the directory "diverged" in Config.Dir.
 	Diverged []GroupID
-	// Spared are the groups whose replica on this node differs from a majority and still serves, because it cannot safely be discarded.
-	// The log says why, and docs/reference/recovery.md what to do.
+	// Spared lists the groups whose replica on this node differs from a majority and still serves, because it cannot safely be
+	// discarded. The log says why, and docs/reference/recovery.md what to do.
 	Spared []GroupID
 	// Disputed are the groups with a replica on this node whose replicas differ, while no majority of them agrees.
 	Disputed []GroupID

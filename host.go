@@ -75,7 +75,7 @@ type Host struct {
 	removed   birth.Verdict // peers say that this node was removed
 	engine    *multiraft.Engine
 	steward   *steward.Steward
-	changed   *multiraft.Feed // the replicas that the steward must look at again
+	changed   *multiraft.Feed // the replicas that the steward must check again
 	scrub     *scrub.Scrubber
 	checker   *hashcheck.Checker
 	restores  *machinestate.RestoreNotes
@@ -86,7 +86,7 @@ type Host struct {
 	events    syncutil.Topic[Event]
 	views     syncutil.Topic[*catalog.View]
 
-	// life is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
+	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	life, health context.Context
 	end, fail    context.CancelCauseFunc
 	tasks        sync.WaitGroup
@@ -99,7 +99,7 @@ type Host struct {
 	machineUsers machineUsers
 	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
 	initialStates sync.Map
-	// alarms is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
+	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
 	alarms *slog.Logger
 
 	givenUp sync.Once
@@ -107,7 +107,7 @@ type Host struct {
 	successor wire.Generation
 	ready     chan struct{}
 	closing   atomic.Bool
-	// founding is set while a newborn node waits for the other listed nodes.
+	// founding is set while a newly bootstrapped node waits for the other listed nodes.
 	founding atomic.Bool
 	// founder is set if this start has founded the cluster. split carries the evidence of an earlier one.
 	founder bool
@@ -331,7 +331,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// expose gives this module's tests what the public API keeps from them.
+// expose gives this module's tests what the public API hides from them.
 func (h *Host) expose(p *probe.Node) {
 	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
 	p.ScrubPass, p.ResetKey, p.Quarantine, p.FetchFailed = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.FetchFailed
@@ -400,7 +400,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 	return err
 }
 
-// openSocket comes before the birth, which may need to know the port. Open closes it until the transport owns it.
+// openSocket comes before bootstrap, which may need to know the port. Open closes it until the transport owns it.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
 		if h.cfg.Conn, err = h.names.ListenUDP(ctx, h.cfg.Listen); err != nil {
@@ -489,8 +489,8 @@ func (h *Host) startUp(context.Context) error {
 }
 
 // Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.
-// Then it tells the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later calls
-// return the first call's error.
+// Then it notifies the peers, waits for its goroutines and closes its files. The directory can be opened again at once. Later
+// calls return the first call's error.
 func (h *Host) Close(ctx context.Context) error { return h.stop(ctx, false) }
 
 // Kill stops the node abruptly, as kill -9 would, and closes its files. For tests.

@@ -26,7 +26,7 @@ func (h *Host) rehearse(ctx context.Context) error {
 		return err
 	}
 	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		return nil // it joins anew
+		return nil // it rejoins
 	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // no first start, or something that the next steps name
@@ -105,14 +105,14 @@ func (h *Host) bear(ctx context.Context) error {
 	return h.catalog.Bootstrap(b)
 }
 
-// A node that is born from a list cannot tell a new cluster from an old one whose disk it has lost. Two such nodes of three would be
-// a majority, and found a second cluster over the first. So a newborn node takes no part in elections until every listed node has
-// accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
+// A node that bootstraps from a list cannot tell a new cluster from an old one whose disk it has lost. Two such nodes of three would
+// be a majority, and found a second cluster over the first. So a newly bootstrapped node takes no part in elections until every
+// listed node has accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
 
-// foundingReminder is how often a newborn node logs which nodes it waits for.
+// foundingReminder is how often a newly bootstrapped node logs which nodes it waits for.
 const foundingReminder = 5 * time.Second
 
-// correctFirstStart is the advice for nodes that were born with different lists or authorities, from which a cluster's id is derived.
+// correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
 // HandleMessages keeps Raft messages from the engine while the node waits for listed nodes.
@@ -170,8 +170,8 @@ func (h *Host) registration(peer NodeID) wire.Registration {
 	return h.catalog.View().Registration(peer)
 }
 
-// undoBirth lets a directory join if it was born from a list and has never taken part. It replaces the catalog by an empty one.
-// That is the state which a crash during a first start leaves, and joining drops the untouched logs.
+// undoBirth lets a directory join if it bootstrapped from a list and has never taken part. It replaces the catalog by an empty
+// one. That is the state which a crash during a first start leaves, and joining drops the untouched logs.
 func (h *Host) undoBirth(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.newborn() {
 		return nil
@@ -194,8 +194,8 @@ func (h *Host) undoBirth(ctx context.Context) error {
 }
 
 // giveUp fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
-// one, it is marked, and the next Open empties it and joins. The steward ends, because no news reaches the catalog here any more: it
-// would never see a task done, and repeat it without a pause.
+// one, it is marked, and the next Open empties it and joins. The steward ends, because no update reaches the catalog here any more:
+// it would never see a task done, and repeat it without any backoff.
 func (h *Host) giveUp(why error) {
 	h.givenUp.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
@@ -223,7 +223,7 @@ func (h *Host) startOver(context.Context) error {
 	return err
 }
 
-// joiner is this node's way into the cluster.
+// joiner returns the steward.Joiner with which this node joins the cluster.
 func (h *Host) joiner() *steward.Joiner {
 	return &steward.Joiner{
 		Node: h.cfg.NodeID, Cluster: h.cfg.Cluster, Generation: birth.NewGeneration(), Addr: cmp.Or(h.cfg.Advertise, h.cfg.Listen),
@@ -274,7 +274,7 @@ func (h *Host) checkAddress() {
 	}
 	ctx, cancel := context.WithTimeout(h.life, h.cfg.ElectionTimeout)
 	defer cancel()
-	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is all there is to go by
+	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
 	if h.life.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,

@@ -15,7 +15,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their files. If a node joins anew, Open
+// KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their files. If a node rejoins, Open
 // removes it with the logs.
 const KeyspaceDir = "keyspaces"
 
@@ -36,7 +36,7 @@ type (
 	EtcdFiles = steward.EtcdFiles
 	// Imported is the result of Admin.ImportKeyspace.
 	Imported = steward.Imported
-	// RestoreOptions are those of Admin.RestoreKeyspace.
+	// RestoreOptions are the options of Admin.RestoreKeyspace.
 	RestoreOptions = steward.RestoreOptions
 	// StateHash is the result of Admin.HashKeyspace.
 	StateHash = steward.StateHash
@@ -108,8 +108,8 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// hurries reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica borrows.
-// A rate below the default may stand for a narrow link, so it always holds.
+// hurries reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica fetches
+// from a peer. A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) hurries(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate

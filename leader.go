@@ -12,7 +12,7 @@ import (
 // WaitLeader blocks until the group has a leader, and returns it. It works with or without a replica on this node, and
 // right after Admin.CreateGroup. A leader can fail at any moment, so the next request may still get a retryable error.
 //
-// Errors are *Error: CodeNoLeader when ctx ends, with the last obstacle as a cause; CodeUnknownGroup; CodeStopped.
+// Errors are *Error: CodeNoLeader when ctx ends, with the last failure as a cause; CodeUnknownGroup; CodeStopped.
 func (g *Group) WaitLeader(ctx context.Context) (NodeID, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		leader, err := g.leader(ctx)

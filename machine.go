@@ -27,10 +27,10 @@ import (
 // its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
 // everything that was acknowledged.
 type StateMachine interface {
-	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be
-	// nil. Commands of one entry share its index and come in one batch, so never skip a command because its index was seen.
-	// The batch is valid during the call, its commands' data for ever.
-	// That data is shared with the log and must never be changed. Results are copied, so they may be part of the state.
+	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be nil.
+	// Commands of one entry share its index and come in one batch, so never skip a command because its index was seen. The
+	// batch is valid during the call, its commands' data forever. That data is shared with the log and must never be
+	// changed. Results are copied, so they may be part of the state.
 	Apply(batch []Command) (results [][]byte, err error)
 	// Query answers a request from the present state and changes nothing. An error or a panic is its caller's alone.
 	// The answer is copied, so it may be part of the state.
@@ -69,8 +69,8 @@ type Snapshotter interface {
 //   - When Freeze returns, all of the state is durable: the log that led to it may be discarded.
 //   - Restore is one transaction with the index at, and durable when it returns.
 //   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
-//     node, and removes what it keeps; made anew, it begins at 0. Host.Close does not close it, and a machine may be made
-//     and never used. So the program should own the files, and close them after Host.Close.
+//     node, and removes what it keeps; rebuilt, it begins at 0. Host.Close does not close it, and a machine may be made and never
+//     used. So the program should own the files, and close them after Host.Close.
 //   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState and StateReporter.
 //   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrReopen,
 //     ErrDamaged and Host.ReportDamage.
@@ -124,7 +124,7 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		if misused(err) && h.alarms != h.log { // a program with a Logger is told by the engine
+		if misused(err) && h.alarms != h.log { // a program with a Logger gets this from the engine
 			h.alarms.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
 		return err

@@ -8,13 +8,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node tells the outcome of a forwarded command before its own replica has applied it, and it may answer one query from another
-// node's replica and the next from its own. So a query that accepts an old state can show less than its caller has seen already.
+// A node reports the outcome of a forwarded command before its own replica has applied it, and it may answer one query from another node's
+// replica and the next from its own. So a query that accepts an old state can show less than its caller has seen already.
 //
 // A monotonic handle remembers the highest index and term behind its results. Commands pay nothing for that. Only a query that
 // would fall below the index waits for the replica, or goes to another.
 
-// seen is the memory of a monotonic handle. Other handles have a nil one, which remembers nothing.
+// seen is what a monotonic handle has observed. Other handles have a nil one, which remembers nothing.
 type seen struct{ index, term atomic.Uint64 }
 
 func (s *seen) note(index Index, term Term) {
@@ -48,8 +48,8 @@ func (g *Group) Term() Term {
 	return Term(g.seen.term.Load())
 }
 
-// reached reports whether the replica here has applied floor. It waits a moment for one that serves,
-// since the news of a commit is usually under way.
+// reached reports whether the replica here has applied floor. It waits a moment for one that serves, since the notice
+// of a commit is usually under way.
 func (g *Group) reached(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
@@ -89,7 +89,7 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	if err != nil || g.seen == nil {
 		return result.Value, err
 	}
-	if result.Term == 0 { // version 0.2 does not tell where it stands unless it is asked
+	if result.Term == 0 { // version 0.2 does not report its position unless it is asked
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}

@@ -7,7 +7,7 @@ import (
 	"flotilla/internal/format/record"
 )
 
-// Position is how far one replica has come. Leader is 0 if it knows none.
+// Position is the progress of one replica. Leader is 0 if it knows none.
 type Position struct {
 	Leader          NodeID
 	Term            Term

@@ -17,7 +17,7 @@ import (
 const (
 	// remindInterval is how often the log repeats which groups keep a node from being ready.
 	remindInterval = 30 * time.Second
-	// stoppedElections is after how many election timeouts a replica that is out of service and hears no leader takes its group for
+	// stoppedElections is after how many election timeouts a replica that is out of service and hears no leader considers its group
 	// stopped. The other voters have had time to elect one by then.
 	stoppedElections = 5
 )
@@ -80,16 +80,16 @@ func (h *Host) catalogLeaderless() bool {
 // voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.
 type voteCount struct {
 	view  *catalog.View
-	held  map[GroupID]bool // the node holds or owes a vote
+	held  map[GroupID]bool // the node votes, or is expected to
 	again []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
-	// unlent reports whether no peer has lent a group's state when all were last asked.
+	// unlent reports whether no peer could serve a group's state when all were last asked.
 	unlent func(GroupID) bool
 }
 
-// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node owes
-// only votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
+// update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node counts as
+// missing only the votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
 func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
 	ids := slices.Concat(changed, c.again)
 	for g := range view.ChangedSince(c.view) {
@@ -133,15 +133,15 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 	case !slices.Contains(g.Voters, self):
 		return false
 	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
-		return false // its machine failed, and waiting does not mend that
+		return false // its machine failed, and waiting does not fix that
 	case !votes:
 		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.
 		intact := slices.DeleteFunc(slices.Clone(g.Members.Voters), func(n NodeID) bool { return slices.Contains(g.Lost, n) })
 		return len(intact) < len(g.Voters)
 	case replica.Err != nil:
-		return view.DecidesWithout(g, self, func(NodeID) bool { return true }) // otherwise it is never made anew
+		return view.DecidesWithout(g, self, func(NodeID) bool { return true }) // otherwise it is never rebuilt
 	}
-	// A new replica replays old memberships, so its own word counts only from the index at which it was added.
+	// A new replica replays old memberships, so its own view of the membership counts only from the index at which it was added.
 	since := g.SinceOf(self)
 	return since != 0 && (replica.Applied < since || !replica.Members.IsVoter(self))
 }

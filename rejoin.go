@@ -17,7 +17,7 @@ import (
 	"flotilla/raft/logstore"
 )
 
-// replaceWait bounds how long Open waits for the cluster to take this node in anew, when its log cannot be opened at all.
+// replaceWait bounds how long Open waits for the cluster to readmit this node, when its log cannot be opened at all.
 const replaceWait = time.Minute
 
 // replaceDisk asks the cluster to give up this node's data, then marks the directory so that the next Open empties it and joins.
@@ -51,7 +51,7 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 }
 
 // ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
-// seen it store. It comes with an *UnsafeError if the node cannot join anew by itself.
+// seen it store. It comes with an *UnsafeError if the node cannot rejoin by itself.
 var ErrReverted = starts.ErrReverted
 
 // openStarts adds this start to the directory's record, before any peer can hear of it.
@@ -95,16 +95,16 @@ func (h *Host) standStill(why error) {
 	}
 }
 
-// heedRefusal acts on refusals that concern this node's identity: it was removed, replaced or cloned.
+// heedRefusal handles refusals that concern this node's identity: it was removed, replaced or cloned.
 func (h *Host) heedRefusal(e quictransport.Event) {
 	if h.noteSplit(e) {
 		return
 	}
-	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
+	switch self := h.identity.NodeID; { // one peer's report is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.giveUp(birth.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut:
-		// Here one member's word must do. The lost nodes may be the majority, and would go on as a second cluster.
+		// Here one member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
 		if n, known := h.meta.View().Topology.Find(e.Peer); known && n.State != catalog.NodeRemoved {
 			h.fail(fmt.Errorf("node %d says that group 0 was recovered without node %d: %w", e.Peer, self, ErrRemoved))
 		}

@@ -56,8 +56,8 @@ type Transfer = courier.Transfer
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
-// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file lapses if that is rewritten before the
-// export has opened it. The header is empty then, and nothing has been written.
+// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file becomes invalid if that is rewritten
+// before the export has opened it. The header is empty then, and nothing has been written.
 const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;

@@ -9,13 +9,13 @@ import (
 )
 
 // A node that founds a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
-// of that cluster dials it. Once the new cluster has a second node, such a caller is taken for stale and stops nothing.
+// of that cluster dials it. Once the new cluster has a second node, such a caller is treated as stale and stops nothing.
 
 // alone reports whether the cluster has never had another node.
 func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
 
 // noteSplit passes e to watchSplit if it shows an earlier cluster, and reports whether it does. A caller with another cluster id
-// counts only until a newborn node serves, because the old nodes also dial a node that was restored at its address.
+// counts only until a newly bootstrapped node serves, because the old nodes also dial a node that was restored at its address.
 func (h *Host) noteSplit(e quictransport.Event) bool {
 	foreign := closedFor(e.Err).Reason == quictransport.ReasonWrongCluster && h.founder && !h.hasServed()
 	if !h.alone() || !foreign && e.Said() != quictransport.ReasonGeneration {
@@ -28,7 +28,7 @@ func (h *Host) noteSplit(e quictransport.Event) bool {
 	return true
 }
 
-// watchSplit lets the node settle, after Config.FoundingWait if that applies. It fails the node when an earlier cluster shows.
+// watchSplit lets the node register and serve, after Config.FoundingWait if that applies. It fails the node when an earlier cluster shows up.
 func (h *Host) watchSplit() {
 	var waited <-chan time.Time
 	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {

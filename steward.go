@@ -85,7 +85,7 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 // preferences slowly, and never during an election.
 const settledElections = 3
 
-// startingElections is for how many election timeouts after its start a node takes new leaders for the result of that start.
+// startingElections is for how many election timeouts after its start a node attributes new leaders to that start.
 const startingElections = 10
 
 // electionsToSettle is settledElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it

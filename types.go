@@ -86,8 +86,8 @@ var (
 	ErrNotBorn = birth.ErrNotBorn
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
 	ErrRemoved = birth.ErrRemoved
-	// ErrSuperseded says that the cluster does not count on the data in this directory. Open it again: the node empties it and
-	// joins anew.
+	// ErrSuperseded says that the cluster does not rely on the data in this directory. Open it again: the node empties it and
+	// rejoins.
 	ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
 	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing because the disk is too full. The
 	// call is repeated later.
@@ -99,7 +99,7 @@ var (
 )
 
 type (
-	// ConfigError is one fault of a Config by itself.
+	// ConfigError is one error in a Config, found without reading the data directory.
 	ConfigError = birth.ConfigError
 	// ContradictionError says that a Config and the data directory disagree. Nothing was changed.
 	ContradictionError = birth.ContradictionError

@@ -13,12 +13,12 @@ import (
 // UpgradeStatus is the result of Admin.UpgradeStatus.
 type UpgradeStatus = steward.UpgradeStatus
 
-// profile returns what a node that knows the levels up to top tells its peers of its program.
+// profile returns what a node that knows the levels up to top advertises to its peers about its program.
 func (c *Config) profile(top level.Level) framing.Profile {
 	return framing.Profile{Keyspaces: c.Keyspaces, EtcdAddr: c.EtcdAddr, Upgraded: top >= level.Tenants, Level: uint8(top)}
 }
 
-// profileOf returns what n said of its program when it last connected from its registered data directory.
+// profileOf returns what n advertised about its program when it last connected from its registered data directory.
 func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	if profile, generation := h.transport.Profile(n.ID); n.Generation == 0 || n.Generation == generation {
 		return profile
@@ -26,7 +26,7 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	return framing.Profile{}
 }
 
-// vetMetadata is the Vet of group 0. It hands the engine a refusal that may pass in the form that the engine knows.
+// vetMetadata is the Vet of group 0. It hands the engine a refusal that is transient in the form that the engine knows.
 func (h *Host) vetMetadata(command []byte) error {
 	err := h.steward.Vet(command)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {

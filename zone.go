@@ -12,7 +12,7 @@ import (
 // zoneElections is after how many election timeouts a node says that its zone is not registered yet. One attempt may take as long.
 const zoneElections = 10
 
-// registerZone tells the cluster Config.Zone. It keeps trying, because in a rolling upgrade that is refused until the last node has its turn.
+// registerZone records Config.Zone in the catalog. It keeps trying, because in a rolling upgrade that is refused until the last node is upgraded.
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Access says who may come into a keyspace besides the holders of the cluster's own certificates. The zero value lets nobody in.
-// It is part of the keyspace's group, so it ends with the keyspace, and a later one of the same name starts without it.
+// Access says who may access a keyspace besides the holders of the cluster's own certificates. The zero value lets nobody in. It
+// is part of the keyspace's group, so it ends with the keyspace, and a later one of the same name starts without it.
 type Access struct {
 	// Open lets callers without a certificate in while the keyspace has Auth off.
 	Open bool
@@ -26,7 +26,7 @@ type Access struct {
 	Former []string `max:"former" binary:"name" record:",optional"`
 }
 
-// Authority is the certificate of an authority, in DER. The catalog never parses it, because replicas that were built with different
+// Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that were built with different
 // versions of Go must agree on what a command does.
 type Authority string
 
@@ -50,14 +50,14 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 
 // The commands below name the keyspace by its group, so one that is delayed never reaches a later keyspace of the same name.
 
-// Trust adds authorities to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and Result.Value is that
-// limit: MaxAuthorities or MaxTrustBytes.
+// Trust adds CAs to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and Result.Value is that limit:
+// MaxAuthorities or MaxTrustBytes.
 type Trust struct {
 	ID          wire.GroupID
 	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
-// Distrust takes the authorities with these fingerprints from a keyspace. Without a fingerprint it takes all.
+// Distrust takes the CAs with these fingerprints from a keyspace. Without a fingerprint it takes all.
 type Distrust struct {
 	ID           wire.GroupID
 	Fingerprints [][32]byte `max:"authorities"`

@@ -43,8 +43,8 @@ func wantResults(t *testing.T, got []Result, want ...Result) {
 	}
 }
 
-// A term counts once, terms that win again count again, and a bump that reaches the log in
-// another term than it was meant for counts nothing.
+// Each term counts once, a node that wins again counts again, and a bump that reaches the log in another term than it
+// was proposed for does not count.
 func TestEpochCountsTerms(t *testing.T) {
 	c, _ := born(t)
 	wantResults(t, apply(t, c, 3, EpochBump{3}, EpochBump{3}), Result{Done, 1}, Result{Unchanged, 1})
@@ -56,7 +56,7 @@ func TestEpochCountsTerms(t *testing.T) {
 	}
 }
 
-// As many epochs as acquisitions, over restarts.
+// The epoch equals the number of leaderships, across restarts.
 func TestEpochEqualsAcquisitions(t *testing.T) {
 	c, path := born(t)
 	for term := wire.Term(1); term <= 100; term++ {
@@ -177,7 +177,7 @@ func TestConcurrentChanges(t *testing.T) {
 	}
 }
 
-// What is well understood and not wanted is a result, never an error: every replica refuses it alike.
+// A command that parses but is not allowed gives a refusal as its result, never an error: every replica refuses it alike.
 func TestRefusals(t *testing.T) {
 	c, _ := born(t)
 	long := strings.Repeat("x", maxText+1)
@@ -214,8 +214,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// What a version does not know stops it, before anything of the batch is applied, so that it can go
-// on from there when a version that knows it is started.
+// An unknown command stops the catalog before anything of the batch is applied, so that a newer version can resume from
+// there.
 func TestUnknownCommandStops(t *testing.T) {
 	bump := EpochBump{1}.Append(nil)
 	for name, bad := range map[string][]byte{

@@ -23,8 +23,8 @@ type Backup struct {
 	EverySeconds int64 `max:"seconds" json:"every_seconds"`
 	// Series changes when what was shipped so far no longer counts, as after a change of To. Every keyspace then gets a new base.
 	Series uint64 `json:"series,string"`
-	// Life names the cluster's folder at that place, in 32 hexadecimal digits. If it is empty, the cluster's id does. It is set when
-	// that folder has another history, such as that of a lost cluster with the same id.
+	// Life identifies the backup's history: it names the cluster's folder at that place, in 32 hexadecimal digits. If it is empty,
+	// the cluster's id does. It is set when that folder has another history, such as that of a lost cluster with the same id.
 	Life string `max:"text" record:",optional" json:"life,omitzero"`
 }
 

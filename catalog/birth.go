@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Birth is a node's identity and the cluster's initial state. All nodes of a new cluster must get the same Settings, Topology,
-// Groups and Routing, because group 0's log is applied on top of them.
+// Birth is what a node is bootstrapped with: its identity and the cluster's initial state. All nodes of a new cluster must get
+// the same Settings, Topology, Groups and Routing, because group 0's log is applied on top of them.
 type Birth struct {
 	Identity Identity
 	Settings Settings
@@ -20,13 +20,13 @@ type Birth struct {
 	Routing  Routing
 }
 
-// Validate reports every fault, joined.
+// Validate reports every error, joined.
 func (b *Birth) Validate() error {
 	s := b.view()
 	return s.validate()
 }
 
-// validate returns all faults of s, joined.
+// validate returns all errors of s, joined.
 func (s *View) validate() error {
 	var errs []error
 	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -52,7 +52,7 @@ func (s *View) validateShared() error {
 		validAccess(s), validPlacing(s), validSwaps(s), validBackup(s))
 }
 
-// view is the state right after birth. It shares nothing with b.
+// view is the state right after bootstrap. It shares nothing with b.
 func (b *Birth) view() View {
 	s := View{
 		Born: true, Identity: b.Identity, Settings: b.Settings, Groups: slices.Clone(b.Groups), Routing: b.Routing,

@@ -45,7 +45,7 @@ func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(c.Since)}
 }
 
-// ReplaceNode is AdmitNode for a node that gives up a partly readable disk with all its replicas. If some group has no quorum
+// ReplaceNode is AdmitNode for a node that discards a partly readable disk with all its replicas. If some group has no quorum
 // without the node, the outcome is RefusedQuorum.
 type ReplaceNode struct{ AdmitNode }
 

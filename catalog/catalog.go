@@ -22,7 +22,7 @@ type Options struct {
 	// LockTimeout is how long to wait for another process to let go of the file. Default 2 s.
 	LockTimeout time.Duration
 
-	// FreeBytes tells the free space of the file's directory. Default: what the operating system says.
+	// FreeBytes returns the free space of the file's directory. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
 
 	// beforeCommit is called within each transaction, before its commit; an error aborts it. Tests only.
@@ -35,10 +35,10 @@ type Catalog struct {
 	opts Options
 	view atomic.Pointer[View]
 
-	mu struct { // serialises changes; reads go by view
+	mu struct { // serialises changes; reads rely on view
 		sync.Mutex
 		db     *bbolt.DB // nil after Close
-		file   *os.File  // that of db
+		file   *os.File  // the file of db
 		stored stored
 		table  []Group // draft.table of the last Apply
 		halted error   // set by the first commit that failed
@@ -116,8 +116,8 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Bootstrap settles identity, settings, topology, groups and routing in one transaction. It
-// refuses with ErrBorn if there is an identity.
+// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses with ErrBorn if
+// there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)
@@ -224,8 +224,8 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// foundNoRoom reports whether transaction id failed in a write for lack of room, before its meta page changed. Until then bbolt
-// touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
+// foundNoRoom reports whether transaction id failed in a write for lack of space, before its meta page changed. Until then
+// bbolt touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
 func (c *Catalog) foundNoRoom(id int, err error) bool {
 	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false

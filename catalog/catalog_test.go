@@ -57,7 +57,7 @@ func open(t testing.TB, path string, opts Options) *Catalog {
 	return c
 }
 
-// born returns an open catalog with an identity.
+// born returns an open catalog that is bootstrapped.
 func born(t testing.TB) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
@@ -84,7 +84,7 @@ func checkFile(t testing.TB, path string) {
 	must(t, db.Close())
 }
 
-// All that a birth settles is there after a restart, to the last byte.
+// Everything that Bootstrap stores is there after a restart, byte for byte.
 func TestBootstrapSurvivesRestart(t *testing.T) {
 	c, path := born(t)
 	if n, err := c.NextIncarnation(); n != 1 || err != nil {
@@ -168,7 +168,7 @@ func TestBirthValidated(t *testing.T) {
 	}
 }
 
-// Versions that a node is given when it joins are kept, not begun anew.
+// Versions that a node is given when it joins are kept, not reset.
 func TestVersionsKeptAtBirth(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
@@ -271,7 +271,7 @@ func TestFileMode(t *testing.T) {
 	}
 }
 
-// A creation that was cut short leaves a temporary file: the next start is not troubled, and removes it.
+// A creation that was cut short leaves a temporary file: the next start succeeds, and removes it.
 func TestLeftoversRemoved(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, os.WriteFile(path+tmpInfix+"123", []byte("half"), 0o600))
@@ -281,7 +281,7 @@ func TestLeftoversRemoved(t *testing.T) {
 	}
 }
 
-// Of many that create at once each ends with the one file, or finds it in use.
+// Of many concurrent creators, each either opens the same file or finds it in use.
 func TestRacingCreators(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	var wg sync.WaitGroup

@@ -126,7 +126,7 @@ func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	if s.Groups[i].Until == 0 { // the passing names of a restore were never a tenant's
+	if s.Groups[i].Until == 0 { // the temporary names of a restore were never a tenant's
 		s.rememberTenant(s.Groups[i].Name)
 	}
 	s.putGroup(Group{ID: c.ID, Deleted: true})
@@ -167,7 +167,7 @@ func (c ReportMembers) apply(s *draft, _ wire.Term) Result {
 		return Result{Unchanged, uint64(g.Members.Index)}
 	}
 	g = g.report(c.Members)
-	for _, left := range g.Left { // a removed node tells nothing any more, and is never added again
+	for _, left := range g.Left { // a removed node reports nothing any more, and is never added again
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
 			g = g.ended(left.Node)
 		}

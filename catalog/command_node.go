@@ -71,8 +71,8 @@ func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(n.Generation)}
 }
 
-// SetNodeState drains a node, ends its drain, or removes it for good. IfVersion, when not 0, is the topology
-// version it was decided on; it is refused on another. Result.Value is the topology's version.
+// SetNodeState drains a node, ends its drain, or removes it permanently. IfVersion, when not 0, is the topology version
+// it was decided on; it is refused on another. Result.Value is the topology's version.
 type SetNodeState struct {
 	ID        wire.NodeID
 	State     NodeState

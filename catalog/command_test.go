@@ -22,8 +22,8 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 	return g
 }
 
-// A node that comes back with another disk is admitted by the generation it was known by, once; all its replicas count as lost
-// until a report says that they were taken out, and none of the reports before does.
+// A node that returns with a new disk is admitted once, by naming its previous generation. All its replicas count as lost
+// until a report shows that they were removed; earlier reports do not count.
 func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
 	c, _ := born(t)
 	wiped := AdmitNode{ID: 3, Generation: 78, Old: 77, Addr: "a:3"}
@@ -53,7 +53,7 @@ func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
 	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}), Result{RefusedGeneration, 78})
 }
 
-// A node that was removed by force before it was taken out of its groups has no replica that anybody waits for.
+// A node that was removed by force before it was removed from its groups has no replica that anybody waits for.
 func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 	c, _ := born(t)
 	without := ReportMembers{ID: 1, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}}
@@ -111,8 +111,8 @@ func TestReportsRise(t *testing.T) {
 	}
 }
 
-// A member that was taken out is not at home again before it has ended the replica that it had, whatever groups report and
-// however late that is told.
+// A removed member does not host the group again before it has destroyed its old replica, whatever the group reports and
+// however late that is confirmed.
 func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	c, _ := born(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
@@ -138,7 +138,7 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 13 || len(g.Left)+len(g.Lost) != 0 {
 		t.Errorf("taken out again, and added: %+v", g)
 	}
-	// Taken out once more, it is told late of the first time; then its disk is lost, or it goes for good.
+	// The node is removed again, and confirms the first removal late. Then it loses its disk, or leaves the cluster.
 	apply(t, c, 1, report(14, nodes(1, 2)), ended(10))
 	if g := group(t, c, 1); g.LeftAt(3) != 14 {
 		t.Errorf("told of an earlier time: %+v", g)
@@ -157,8 +157,8 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	}
 }
 
-// A replica made anew that is to be ended before it has learned anything is forgotten in the list of members. Started once more before
-// it is ended, it must not count for more than before.
+// A rebuilt replica that is due for deletion before it has caught up loses its index in the list of members. If it restarts before it
+// is deleted, it must not count for more than before.
 func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
 	c, _ := born(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
@@ -182,7 +182,7 @@ func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
 	since(1, 3, wire.MaxNumber)
 	apply(t, c, 1, CreateGroup{ID: 4, Voters: nodes(1, 2)}, DeleteGroup{ID: 4})
 	since(4, 1, wire.MaxNumber)
-	since(0, 9, 0) // group 0's replicas are never ended
+	since(0, 9, 0) // group 0's replicas are never destroyed
 	if unknown := (Group{ID: 77}); unknown.ReplicaSince(1) != 0 {
 		t.Error("a group that the catalog has not heard of is none that is to be ended")
 	}
@@ -226,7 +226,7 @@ func TestNextGroup(t *testing.T) {
 	}
 }
 
-// A state that no command leaves behind is no state: neither a file nor a peer may bring it.
+// A state that no command can produce is invalid, whether it comes from a file or from a peer.
 func TestSharedValidated(t *testing.T) {
 	for name, damage := range map[string]func(*View){
 		"no group 0":           func(s *View) { s.Groups = s.Groups[1:] },
@@ -275,7 +275,7 @@ func TestSharedValidated(t *testing.T) {
 	}
 }
 
-// maxShared's claim, measured.
+// This measures the claim in the comment of maxShared.
 func TestSharedHasRoom(t *testing.T) {
 	s := busy()
 	s.Groups = nil
@@ -304,7 +304,7 @@ func TestMoveNodeKeepsItsState(t *testing.T) {
 	}
 }
 
-// Tokens are good once and for a while, and no more than a few are kept.
+// A token is valid once and until it expires, and the number of tokens is bounded.
 func TestTokens(t *testing.T) {
 	c, path := born(t)
 	hash := func(i int) [32]byte { return [32]byte{byte(i)} }
@@ -368,7 +368,7 @@ func unborn(t *testing.T) (*Catalog, string) {
 	return open(t, path, Options{}), path
 }
 
-// What a joiner is told is a peer's bytes: bounded, and never a state that could not be kept.
+// The state that a joiner receives is untrusted input: it is bounded, and refused unless it is valid.
 func FuzzReadShared(f *testing.F) {
 	s := busy()
 	b := s.AppendShared(nil)
@@ -386,8 +386,8 @@ func FuzzReadShared(f *testing.F) {
 	})
 }
 
-// A damaged replica is lost, and to be ended before its node is a member again; what is told of another one, or late, changes nothing; and
-// where the others decide nothing it is kept.
+// A damaged replica counts as lost, and must be destroyed before its node is a member again. A late report, or one about another replica,
+// changes nothing. If the other voters have no quorum, the replica is kept.
 func TestBrokenReplica(t *testing.T) {
 	c, path := born(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
@@ -434,7 +434,7 @@ func TestBrokenReplica(t *testing.T) {
 	}
 }
 
-// A node whose disk can be read in part is replaced only where nothing depends on what it has.
+// A node whose disk is partly readable is replaced only if every group has a quorum without it.
 func TestReplaceNode(t *testing.T) {
 	c, _ := born(t)
 	for n := wire.NodeID(1); n <= 3; n++ {

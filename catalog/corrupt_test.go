@@ -38,13 +38,13 @@ func corrupt(err error) bool {
 	return errors.As(err, &bad) && bad.File != ""
 }
 
-// Any flipped bit is found, or lies where nothing is. It never kills the process,
-// and never yields another state, an earlier one included.
+// Any flipped bit is detected, or lies in unused space. It never kills the process, and never yields another state, an
+// earlier one included.
 func TestFlippedBits(t *testing.T) {
 	file, want := fileOf(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	found, tries := 0, 0
-	path := filepath.Join(t.TempDir(), "catalog.db") // one for all: what is refused must let go of the file
+	path := filepath.Join(t.TempDir(), "catalog.db") // one path for all tries: a failed Open must release the file
 	must(t, os.WriteFile(path, file, 0o600))
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	must(t, err)
@@ -70,7 +70,7 @@ func TestFlippedBits(t *testing.T) {
 			try(off+i, 1<<rng.IntN(8))
 		}
 	}
-	for page := metaPageCount * 4096; page < len(file); page += 4096 { // and of what bbolt trusts without looking
+	for page := metaPageCount * 4096; page < len(file); page += 4096 { // and of what bbolt trusts without checking
 		for i := range 32 {
 			try(page+i, 1<<rng.IntN(8))
 		}
@@ -87,7 +87,7 @@ func TestFlippedBits(t *testing.T) {
 	t.Logf("%d flips, %d found, the others harmless", tries, found)
 }
 
-// A file cut anywhere is refused, not mapped; the empty one too, for it once had an identity.
+// A file cut anywhere is refused, not mapped; the empty one too, because it once had an identity.
 func TestTruncated(t *testing.T) {
 	file, want := fileOf(t)
 	for n := 0; n < len(file); n += 512 {
@@ -140,7 +140,7 @@ func edit(t *testing.T, file []byte, change func(*bbolt.Bucket)) []byte {
 	return b
 }
 
-// Records that are each good, and yet not those that were written together, are found by the seal.
+// The seal detects records that are each valid but were not written together.
 func TestRecordsOfDifferentTimes(t *testing.T) {
 	file, s := fileOf(t)
 	older := *s
@@ -159,7 +159,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// All of it gone must not look like a new node.
+	// A catalog without any record must not look like a new node.
 	if _, err := opened(t, edit(t, file, func(b *bbolt.Bucket) {
 		must(t, b.ForEach(func(k, _ []byte) error { return b.Delete(bytes.Clone(k)) }))
 	})); !corrupt(err) {
@@ -167,7 +167,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 	}
 }
 
-// What is found is named: the record, and both checksums.
+// The error names the record and both checksums.
 func TestRotIsNamed(t *testing.T) {
 	file, _ := fileOf(t)
 	for name, value := range map[string][]byte{
@@ -182,7 +182,7 @@ func TestRotIsNamed(t *testing.T) {
 	}
 }
 
-// Records with good checksums that make no sense are refused: the inside trusts what was opened.
+// Records with valid checksums and invalid contents are refused, because the rest of the package trusts an opened catalog.
 func TestStateValidatedAtOpen(t *testing.T) {
 	_, s := fileOf(t)
 	for name, damage := range map[string]func(*View){
@@ -200,7 +200,7 @@ func TestStateValidatedAtOpen(t *testing.T) {
 	}
 }
 
-// A newer format is refused by name, with what to do, whatever its other records are; the file is not touched.
+// A newer format is refused with an error that names it and the next step, whatever its other records are; the file is not touched.
 func TestNewerFormatRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, createFile(path, newestFormat()+1))

@@ -122,7 +122,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 	t.Logf("%d kills", total)
 }
 
-// A birth that was killed can be repeated and ends in the same state.
+// A bootstrap that was killed can be repeated and ends in the same state.
 func TestBirthRepeatedAfterKill(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	killed := errors.New("killed")
@@ -139,8 +139,8 @@ func TestBirthRepeatedAfterKill(t *testing.T) {
 	must(t, c.Bootstrap(someBirth()))
 }
 
-// Killed at any write of a join, the catalog is unborn or has all of it; an unborn one joins again, with
-// what the cluster's state is by then, and ends where it would have without the kill.
+// Killed at any write of a join, the catalog is empty or has the whole state; an empty one joins again, with the
+// cluster's current state, and ends where it would have without the kill.
 func TestJoinKilledAtEveryWrite(t *testing.T) {
 	c, _ := born(t)
 	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, PutToken{[32]byte{1}, 100, 10})
@@ -184,8 +184,8 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	}
 }
 
-// After a commit that failed nothing more is taken, memory shows what was known to be on
-// disk, and a restart goes on from there.
+// After a commit that failed no change is accepted, memory shows what was known to be on disk, and a restart goes on
+// from there.
 func TestFencedAfterFailedCommit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	var fail error

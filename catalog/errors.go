@@ -16,7 +16,7 @@ var (
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
 	// ErrUnborn says that the catalog has no identity yet.
 	ErrUnborn = errors.New("data directory belongs to no cluster yet: bootstrap or join first")
-	// ErrNotAdmitted says that a joiner was told a state that does not know it by this data directory. It asks again.
+	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data directory. It asks again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")
 	// ErrFenced says that the catalog is halted: an earlier commit failed with unknown outcome. Restart the node to find out.
 	// Despite its name, it has nothing to do with the fence of epochs.
@@ -27,7 +27,7 @@ var (
 	ErrClosed = errors.New("catalog closed")
 )
 
-// InUseError names the process that holds the file, as far as the operating system tells.
+// InUseError names the process that holds the file, as far as the operating system reports it.
 type InUseError struct {
 	Path string
 	// PID is the process that holds the lock, 0 when unknown. It may be this one.

@@ -115,8 +115,8 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	return nil, nil, err
 }
 
-// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks then, and its Close would wait for
-// ever. The mapping stays until the process ends.
+// abandon frees the file of a database in which bbolt has panicked. bbolt may still hold its locks then, and its Close would wait
+// forever. The mapping stays until the process ends.
 func abandon(file *os.File) error { return errors.Join(unlock(file), file.Close()) }
 
 // guard runs f, which may read damaged pages. Where bbolt trusts a flipped bit it panics, or

@@ -23,7 +23,7 @@ type Group struct {
 	Members wire.Membership
 	// Since has, for each member added after Origin, the index of the first reported membership that included it. Sorted by node.
 	Since []Since `max:"members"`
-	// Lost are members whose disk is gone, sorted: they are taken out before they are placed again.
+	// Lost are members whose disk is gone, sorted: they are removed before they are placed again.
 	Lost []wire.NodeID
 	// Left are nodes that were removed or reported damage (ReplicaBroken) and may still hold their old replica, sorted by node.
 	// Index is that of the reported membership. A node is not added again before it has deleted that replica (ReplicaEnded).
@@ -36,11 +36,11 @@ type Group struct {
 	Name string `max:"name" record:",optional"`
 	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
 	Spreading bool `record:",optional"`
-	// Access is who else may come into a keyspace or, in group 0, whose certificates are revoked.
+	// Access is who else may access a keyspace or, in group 0, whose certificates are revoked.
 	Access Access `record:",optional"`
-	// Wishes are those of a keyspace or, in group 0, of the whole cluster.
+	// Wishes are the operator's settings of a keyspace or, in group 0, of the whole cluster.
 	Wishes Wishes `record:",optional"`
-	// Until is when a keyspace that stands aside for a Swap is deleted, in Unix seconds. It is 0 for all others.
+	// Until is when a keyspace that is set aside for a Swap is deleted, in Unix seconds. It is 0 for all others.
 	Until int64 `record:",optional"`
 	// Backup is set only in group 0.
 	Backup Backup `record:",optional"`
@@ -112,7 +112,7 @@ func (g Group) report(members wire.Membership) Group {
 		case at != 0:
 			since = append(since, Since{n, at})
 		}
-		// Added again before its replica was ended: that one may be ended at any time.
+		// Added again before its replica was destroyed: that one may be destroyed at any time.
 		early := !g.Members.Contains(n) && g.LeftAt(n) != 0
 		if slices.Contains(g.Lost, n) || early {
 			lost = append(lost, n)

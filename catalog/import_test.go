@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// An import holds an id that nobody else gets, and is no group; ended, it becomes one with its node as the only voter, or a tombstone.
+// An import reserves an id, and is not a group yet. When it ends, it becomes a group with its node as the only voter, or a tombstone.
 func TestImports(t *testing.T) {
 	c, path := born(t)
 	begin := BeginImport{Kind: "queue", Node: 1, Token: 7}
@@ -49,7 +49,7 @@ func TestImports(t *testing.T) {
 	wantResults(t, apply(t, c, 1, CreateGroup{Voters: nodes(1)}), Result{Done, 6}) // 4 never comes back
 }
 
-// An import ends with the disk that it is made on, and with its node; and when an operator deletes it.
+// An import ends when its node loses its disk or is removed, and when an operator deletes it.
 func TestImportsEndWithTheirNode(t *testing.T) {
 	for name, end := range map[string]Change{
 		"removed":  SetNodeState{ID: 1, State: NodeRemoved},

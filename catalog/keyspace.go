@@ -56,8 +56,8 @@ func (s *View) NameHolder(name string) (wire.GroupID, bool) {
 	return s.Keyspace(name)
 }
 
-// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the voters that a group is due.
-// It must take no command then, because too few disks would hold it.
+// AwaitsVoters reports whether g is an imported keyspace that has yet to reach a majority of the voters that a group should
+// have. It must take no command then, because too few disks would hold it.
 func (s *View) AwaitsVoters(g *Group) bool {
 	if !g.Spreading {
 		return false
@@ -117,7 +117,7 @@ func validName(name, kind string) error {
 	return CheckKeyspaceName(name)
 }
 
-// validNames checks that no name is used twice, and that s admits to what it uses.
+// validNames checks that no name is used twice, and that s sets UsesKeyspaces if it has any.
 func validNames(s *View) error {
 	var names []string
 	for _, k := range namesOf(s.Groups) {

@@ -83,7 +83,7 @@ func TestKeyspaces(t *testing.T) {
 	wantCarried(t, c, path)
 }
 
-// Deleted keyspaces use up no room, and their ids still never come back.
+// Deleted keyspaces use up no capacity, and their ids still never come back.
 func TestTombstonesAreSwept(t *testing.T) {
 	c, path := born(t)
 	const far = wire.GroupID(maxGroups + 500)

@@ -23,24 +23,24 @@ const (
 	maxSpent = 1 << 62
 	// maxTokens bounds the join tokens that can be spent at a time: a person asks for each.
 	maxTokens = 64
-	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and a
-	// tombstone stays for ever.
+	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and a tombstone stays
+	// forever.
 	maxNodes = 4096
 	// maxGroups bounds the group table, tombstones of deleted groups included: 10,000 groups are tested.
 	maxGroups = 1 << 14
 	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
-	// maxShared bounds what a joiner is told of group 0's state. 10,000 groups of seven on 64 nodes take a fifth of it
+	// maxShared bounds what a joiner receives of group 0's state. 10,000 groups of seven on 64 nodes take a fifth of it
 	// (TestSharedHasRoom); a transport's reply has to hold it and a little more.
 	maxShared = 8 << 20
 	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
 	// that every snapshot can be restored.
 	MaxState = 64 << 20
-	// MaxAuthorities bounds the authorities that one keyspace trusts: two chains during a rotation, with room to spare.
+	// MaxAuthorities bounds the CAs that one keyspace trusts: two chains during a rotation, with a margin.
 	MaxAuthorities = 16
 	// MaxAuthorityBytes bounds the certificate of one. That of an RSA key of 4096 bits has 1.4 KiB.
 	MaxAuthorityBytes = 8 << 10
-	// MaxTrustBytes bounds the authorities of all keyspaces together, so that the state stays within maxShared.
+	// MaxTrustBytes bounds the CAs of all keyspaces together, so that the state stays within maxShared.
 	MaxTrustBytes = 4 << 20
 	// MaxRevocations bounds the revocations, so that they fit one reply to a client, and the state stays within maxShared.
 	MaxRevocations = 10_000
@@ -59,9 +59,9 @@ const (
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
-	// A recovery moves the counters by these leaps, which must exceed what the lost nodes did without any survivor hearing of it.
-	// That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing well
-	// below the lead by which clients recognize a restored cluster.
+	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did without any survivor hearing of
+	// it. That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing
+	// well below the lead by which clients recognize a restored cluster.
 	recoveryEpochLeap    = 10_000
 	recoveryGroupLeap    = 1_000_000
 	recoveryTopologyLeap = 100_000

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holderOf returns the process that holds the lock on path, 0 when it cannot be told. The kernel is asked
-// rather than a file with a number in it, which would outlive its writer. See proc_locks(5).
+// holderOf returns the process that holds the lock on path, 0 when it cannot be determined. The kernel is asked rather
+// than a file with a number in it, which would outlive its writer. See proc_locks(5).
 func holderOf(path string) int {
 	file, err := os.Stat(path)
 	if err != nil {

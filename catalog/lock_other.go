@@ -2,5 +2,5 @@
 
 package catalog
 
-// holderOf returns 0: this system does not tell which process holds a lock.
+// holderOf returns 0: this system does not report which process holds a lock.
 func holderOf(string) int { return 0 }

@@ -57,8 +57,8 @@ func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) b
 	return s.QuorumWithout(g, n, Wiped, alive)
 }
 
-// VotersDue returns a function that says how many voters a group needs in order not to be short. That is the replication factor, or
-// the number of nodes in a smaller cluster. Draining nodes count, although placement has stopped using them.
+// VotersDue returns a function that says how many voters a group needs in order not to be under-replicated. That is the replication
+// factor, or the number of nodes in a smaller cluster. Draining nodes count, although placement has stopped using them.
 func (s *View) VotersDue() func(*Group) int {
 	var nodes uint64
 	for _, n := range s.Topology.Nodes {

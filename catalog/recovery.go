@@ -50,8 +50,8 @@ func (s *View) Recovery() Recovery {
 	return Recovery{}
 }
 
-// Recover is the first command after group 0 has lost its majority for good. It removes the lost nodes, and moves each counter far
-// beyond what they can have used. Result.Value is the epoch after it.
+// Recover is the first command after group 0 has lost its majority permanently. It removes the lost nodes, and moves each counter
+// far beyond what they can have used. Result.Value is the epoch after it.
 //
 // It also takes the cluster to upgrade level 4, which nothing else could do without a majority. So every survivor must know that level.
 type Recover struct {

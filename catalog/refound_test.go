@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A catalog that begins with the state of another cluster holds all of it, now and after a restart; one that has an identity,
-// and a state that is still the other cluster's, are refused.
+// A catalog that is initialized from another cluster's state holds all of it, also after a restart. Refound refuses a catalog
+// with an identity, and a state that was not prepared for a new cluster.
 func TestRefound(t *testing.T) {
 	source, _ := born(t)
 	history(t, source)
@@ -54,7 +54,7 @@ func TestRefound(t *testing.T) {
 	}
 }
 
-// FuzzReadState: no bytes make ReadState panic, and what it takes survives a round.
+// FuzzReadState: no bytes make ReadState panic, and what it accepts survives a round trip.
 func FuzzReadState(f *testing.F) {
 	source, _ := born(f)
 	history(f, source)

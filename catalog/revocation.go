@@ -14,8 +14,8 @@ import (
 const (
 	// RevokedSerial is the certificate of the cluster whose serial is Name, in hexadecimal without leading zeros.
 	RevokedSerial = "serial"
-	// RevokedForeign is a certificate of another authority. Name is the SHA-256 of its signed part, in hexadecimal. Its serial would
-	// not do, because many authorities count from 1.
+	// RevokedForeign is a certificate of another CA. Name is the SHA-256 of its signed part, in hexadecimal. Its serial would not
+	// do, because many CAs count from 1.
 	RevokedForeign = "foreign"
 	// RevokedKeyspace stands for all certificates of the cluster for the keyspace Name that were issued at At or before.
 	RevokedKeyspace = "keyspace"

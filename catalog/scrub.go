@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Scrub makes sure that the next start can read the file, and reports whether it had to mend it for that. A running node reads
+// Scrub makes sure that the next start can read the file, and reports whether it had to repair it for that. A running node reads
 // the catalog only from memory, so nothing else would notice damage. wait is called with the size of each piece that was read from
 // the disk, and may sleep without delaying changes.
 func (c *Catalog) Scrub(wait func(bytes int) error) (mended bool, err error) {

@@ -30,7 +30,7 @@ func stateOf(t testing.TB, s *View) []byte {
 	return b.Bytes()
 }
 
-// bornAs returns a catalog of the same cluster as born's, of another node that has started twice.
+// bornAs returns the catalog of another node of the test cluster, which has started twice.
 func bornAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
@@ -45,7 +45,7 @@ func bornAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 	return c, path
 }
 
-// history applies something of everything.
+// history applies a command of every kind.
 func history(t testing.TB, c *Catalog) {
 	t.Helper()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 2, Generation: 2, Addr: "a:1", Version: "v1"}, ListNode{4, "n:4"})
@@ -54,8 +54,8 @@ func history(t testing.TB, c *Catalog) {
 		ReportMembers{ID: 7, Members: wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(9)}}, DeleteGroup{ID: 2})
 }
 
-// A restored catalog is group 0's as of there and this node's own in the rest, now and after a restart, and goes on as the
-// one that the state was taken of.
+// After a restore the catalog has the snapshot's shared state and keeps the node's own records, also after a restart. It
+// then applies commands as the snapshot's source does.
 func TestRestoreReplacesTheState(t *testing.T) {
 	source, _ := born(t)
 	history(t, source)
@@ -86,7 +86,7 @@ func TestRestoreReplacesTheState(t *testing.T) {
 	}
 }
 
-// Nodes that applied the same write the same, whatever their identity and however each counts entries without a command.
+// Nodes that applied the same commands write the same bytes, whatever their identity and however each counts entries without a command.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
 	a, _ := born(t)
 	b, _ := bornAs(t, 3)
@@ -99,7 +99,7 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 	}
 }
 
-// What only rises never falls by a snapshot, and neither the file nor the view has changed after a refusal.
+// A snapshot never lowers a monotonic counter, and a refusal changes neither the file nor the view.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	c, path := born(t)
 	history(t, c)
@@ -173,7 +173,7 @@ func (f frozen) WriteTo(w io.Writer) (int64, error) { return f.s.WriteState(w) }
 
 func (f frozen) Close() error { return nil }
 
-// The machine is what the loop takes it for, each on another node here.
+// The machine passes the engine's contract tests, with each instance on a different node.
 func TestContract(t *testing.T) {
 	id := wire.NodeID(0)
 	machinetest.Run(t, machinetest.Harness{
@@ -205,7 +205,7 @@ func TestContract(t *testing.T) {
 }
 
 // Killed at any write of a restore, the catalog is the old one or the new one with its applied index; the old one
-// takes the state again.
+// accepts the state again.
 func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	source, _ := born(t)
 	history(t, source)
@@ -309,7 +309,7 @@ func TestStatesOfOldFormats(t *testing.T) {
 	}
 }
 
-// No bytes make a restore panic; what is taken is a state that could be opened again.
+// No bytes make a restore panic; an accepted state could be opened again.
 func FuzzRestore(f *testing.F) {
 	c, _ := born(f)
 	history(f, c)

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestNoSpaceHeals: without room every change is refused by name and nothing is attempted; what there is can be read, and
-// the same changes are taken when there is room.
+// Without free space every change is refused with ErrNoSpace before any write. Reads still work, and the same changes
+// succeed once there is space.
 func TestNoSpaceHeals(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	free, fault := int64(1<<40), error(nil)

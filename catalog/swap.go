@@ -9,16 +9,16 @@ import (
 
 // A keyspace is replaced by building its successor under another name, and then swapping the names. Whichever of the two does not have the
 // real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died. It is also suspended: its
-// users' passwords would open it otherwise, and its leases would run out and take their keys along.
+// users' passwords would open it otherwise, and its leases would expire and delete their keys.
 //
-// PrepareSwap gives the successor ID, which EndImport has made, the wishes of the keyspace called Name, if there is one.
+// PrepareSwap gives the successor ID, which EndImport has made, the settings of the keyspace called Name, if there is one.
 type PrepareSwap struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
 }
 
 // Swap gives Name to the successor ID. Old is the group that has the name, or 0 if it is free; otherwise the outcome is RefusedVersion. That
-// group is called OldName from then on, until Until. Its access and wishes go with the name.
+// group is called OldName from then on, until Until. Its access and settings go with the name.
 type Swap struct {
 	ID, Old wire.GroupID
 	Name    string `max:"name"`
@@ -26,7 +26,7 @@ type Swap struct {
 	Until   int64
 }
 
-// Discard deletes the keyspace ID if it stands aside under Name. So one that is late, or was decided on an old view, spares a successor
+// Discard deletes the keyspace ID if it is set aside under Name. So one that is late, or was decided on an old view, keeps a successor
 // that has got the real name meanwhile. The outcome is then RefusedVersion.
 type Discard struct {
 	ID   wire.GroupID
@@ -62,7 +62,7 @@ func (c PrepareSwap) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// aside returns g as it stands aside under a passing name.
+// aside returns g set aside under a temporary name.
 func (g Group) aside(name string, until int64) Group {
 	g.Name, g.Access, g.Until = name, Access{Suspended: true}, until
 	return g

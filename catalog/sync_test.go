@@ -12,7 +12,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestNeverUnsynced: bbolt is told to sync each commit; where there is no strace, this is all that is known of it.
+// TestNeverUnsynced: bbolt is configured to sync each commit; where there is no strace, this is all that is known of it.
 func TestNeverUnsynced(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	if c.mu.db.NoSync || c.mu.db.NoGrowSync {

@@ -41,7 +41,7 @@ func (s *View) RoomForGroups() int {
 
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
 
-// makeRoom reports whether the table takes one more group. It sweeps the table if that helps.
+// makeRoom reports whether the table has capacity for one more group. It sweeps the table if that helps.
 func (s *draft) makeRoom() bool {
 	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
 		s.Spent = s.freeGroup()

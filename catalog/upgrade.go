@@ -49,8 +49,8 @@ func LevelOf(c Change) (needed Level, what string) {
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
-// Doubtful returns the nodes for which fit is false. It leaves out those that apply no log: removed nodes, and nodes that an
-// operator has only announced, which are checked when they join.
+// Doubtful returns the nodes that may be too old for an upgrade: those for which fit is false. It leaves out those that
+// apply no log: removed nodes, and nodes that an operator has only announced, which are checked when they join.
 func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	for _, n := range s.Topology.Nodes {
 		mustJoin := n.State == NodeListed && !s.Eligible(n)
@@ -61,8 +61,8 @@ func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	return ids
 }
 
-// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among Seen, the nodes that have told the proposer so
-// themselves. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
+// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among Seen, the nodes that have confirmed it to the
+// proposer directly. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
 type Upgrade struct{ Seen []wire.NodeID }
 
 // Append implements Change.
@@ -84,7 +84,7 @@ func (c Upgrade) apply(s *draft, _ wire.Term) Result {
 // outcome is RefusedVersion, and Result.Value is such a node.
 type RaiseLevel struct {
 	To Level `max:"level"`
-	// Founders are the nodes that have told the proposer themselves that they know To. They count only while no node has registered,
+	// Founders are the nodes that have confirmed directly to the proposer that they know To. They count only while no node has registered,
 	// and so none has served. A command that has them and comes later is Unchanged: from then on only the operator raises the level.
 	Founders []wire.NodeID
 }

@@ -20,7 +20,7 @@ const (
 	upgradedMark = "+c5"
 )
 
-// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make room for the marks.
+// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make space for the marks.
 func MarkVersion(version string) string {
 	return Node{Version: version, Upgraded: true, TopLevel: level.Top}.Registered()
 }

@@ -18,13 +18,13 @@ type Identity struct {
 	Generation wire.Generation
 }
 
-// Settings are chosen when the cluster is born and the same on all nodes.
+// Settings are chosen when the cluster is bootstrapped and the same on all nodes.
 type Settings struct {
-	// Groups is the number of data groups, Replication that of voters of each until a wish replaces it (View.Replication).
+	// Groups is the number of data groups, Replication that of voters of each until a setting in Wishes replaces it (View.Replication).
 	Groups, Replication uint64
 }
 
-// NodeState is what the cluster thinks of a node. Values never change.
+// NodeState is a node's state in the topology. Values never change.
 type NodeState uint8
 
 // The states of a node. 0 is no state.

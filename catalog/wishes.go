@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Wishes are what an operator asks of placement (ADR 0022). Those of group 0 hold for the whole cluster, and those of a keyspace take
-// their place for it. A zero field asks for nothing.
+// Wishes are the settings that an operator can change at run time, mostly for placement (ADR 0022). Those of group 0 hold for the
+// whole cluster, and those of a keyspace override them for it. A zero field is not set.
 type Wishes struct {
 	// Replication is the number of voters of a data group.
 	Replication uint64 `max:"members"`
@@ -19,7 +19,7 @@ type Wishes struct {
 	LeaderZones []string `max:"zones" binary:"zone"`
 	// ReadReplicas is the number of learners that a keyspace keeps.
 	ReadReplicas uint64 `max:"members"`
-	// ReplaceAfter is the seconds for which a node may be down before its replicas grow again elsewhere, or Never. Only group 0 has it.
+	// ReplaceAfter is the seconds for which a node may be down before its replicas are rebuilt elsewhere, or Never. Only group 0 has it.
 	ReplaceAfter uint64 `max:"seconds"`
 	// Maintenance are the nodes that are not replaced however long they are down, sorted. Only group 0 has them.
 	Maintenance []wire.NodeID
@@ -40,17 +40,17 @@ const (
 	defaultReplaceAfter = 15 * time.Minute
 )
 
-// IsZero reports whether w asks for nothing.
+// IsZero reports whether no field of w is set.
 func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
 
-// Equal reports whether w and o ask for the same.
+// Equal reports whether w and o have the same settings.
 func (w Wishes) Equal(o Wishes) bool {
 	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter && w.CountOnly == o.CountOnly &&
 		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance) && w.AuditWrites == o.AuditWrites &&
 		w.HistorySeconds == o.HistorySeconds && w.HistoryRevisions == o.HistoryRevisions
 }
 
-// Wishes returns those for the whole cluster.
+// Wishes returns the settings for the whole cluster.
 func (s *View) Wishes() Wishes {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
 		return s.Groups[i].Wishes
@@ -64,14 +64,14 @@ func (s *View) AuditsWrites(id wire.GroupID) bool {
 	return found && s.Groups[i].Wishes.AuditWrites
 }
 
-// Replication returns how many voters a data group is to have unless it has a wish of its own.
+// Replication returns how many voters a data group is to have unless it has a setting of its own.
 func (s *View) Replication() uint64 { return cmp.Or(s.Wishes().Replication, s.Settings.Replication) }
 
 // ReplicationOf returns how many voters the data group g is to have.
 func (s *View) ReplicationOf(g *Group) uint64 { return cmp.Or(g.Wishes.Replication, s.Replication()) }
 
-// ReplaceAfter returns how long a node may be down before its replicas grow again elsewhere, or 0 for never.
-// The default is never in a cluster that version 0.2 or older has founded, because its operators do not expect it.
+// ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0 for never. The
+// default is never in a cluster that version 0.2 or older has founded, because its operators do not expect it.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
@@ -95,7 +95,7 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// SetWishes replaces the wishes of group 0 or of a keyspace. If they are no longer Was, the outcome is RefusedVersion.
+// SetWishes replaces the settings of group 0 or of a keyspace. If they are no longer Was, the outcome is RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID
 	Was, Wishes Wishes
@@ -150,7 +150,7 @@ func (c SetZone) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// validPlacing checks the zones of all nodes and the wishes of all groups.
+// validPlacing checks the zones of all nodes and the settings of all groups.
 func validPlacing(s *View) error {
 	for _, n := range s.Topology.Nodes {
 		if err := s.validZone(n); err != nil {

@@ -13,7 +13,7 @@ import (
 // maxNodes is the largest tested cluster.
 const maxNodes = 64
 
-// CheckNodes reports everything that is wrong with a list of nodes by itself, each fault a *ConfigError.
+// CheckNodes reports everything that is wrong with a list of nodes by itself, each error a *ConfigError.
 func CheckNodes(nodes map[wire.NodeID]string) (faults Faults) {
 	faults.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}
@@ -44,7 +44,7 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	return nil
 }
 
-// Elsewhere reports whether registered plainly differs from listen: the ports differ, or the hosts are different IP addresses. It
+// Elsewhere reports whether registered clearly differs from listen: the ports differ, or the hosts are different IP addresses. It
 // resolves no names and knows nothing of port forwarding.
 func Elsewhere(listen, registered string) bool {
 	host, port, errListen := net.SplitHostPort(listen)

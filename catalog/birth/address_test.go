@@ -2,7 +2,7 @@ package birth
 
 import "testing"
 
-// TestElsewhere: only what the texts show for certain counts, as a wrong warning at each start is one that nobody reads.
+// Only a difference that is certain from the addresses alone counts, because a false warning at each start would be ignored.
 func TestElsewhere(t *testing.T) {
 	for _, c := range []struct {
 		listen, registered string

@@ -11,10 +11,10 @@ import (
 var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap; " +
 	"to enter a cluster that exists, also after a lost disk, join it")
 
-// ConfigError is one fault of a configuration by itself.
+// ConfigError is one error in a configuration, found without reading the data directory.
 type ConfigError struct{ Text string }
 
-// Error returns the fault.
+// Error returns the message.
 func (e *ConfigError) Error() string { return e.Text }
 
 // Faults collects what is wrong with a configuration.

@@ -16,7 +16,7 @@ type Logs interface {
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs makes the logs of self's groups in one commit. Untouched logs of a birth that a crash cut short are
+// CreateLogs makes the logs of self's groups in one commit. Untouched logs of a bootstrap that a crash cut short are
 // replaced; touched ones mean that the catalog was lost, an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate

@@ -39,7 +39,7 @@ func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs,
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
-	// The first list is often left in place. It acts again only after another list, at a node that is plainly back.
+	// The first list is often left in place. It acts again only after another list, at a node that is clearly back at its first address.
 	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
@@ -60,7 +60,7 @@ func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs,
 	return &Move{dir: dir, nodes: g.Nodes, before: view}, nil
 }
 
-// namesMembers reports whether list names every node of t and no stranger. Removed nodes may be left out.
+// namesMembers reports whether list names every node of t and no unknown node. Removed nodes may be left out.
 func namesMembers(list map[wire.NodeID]string, t *catalog.Topology) bool {
 	named := 0
 	for _, n := range t.Nodes {

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// markFile marks a data directory that must be emptied and join anew. It has one address per line, the node's own first, then a
+// markFile marks a data directory that must be emptied and rejoin. It has one address per line, the node's own first, then a
 // line in the form of markedNode.
 const (
 	markFile   = "superseded"

@@ -9,8 +9,8 @@ import (
 	"flotilla/catalog"
 )
 
-// A marked directory is emptied of what it began with, as often as it takes, until it is unmarked; the mark names the members to ask. One
-// that is not marked, or whose mark says nothing, is left alone.
+// A marked directory is emptied at each call until it is unmarked, and the mark names the members to ask. A directory without a mark, or
+// with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()
 	catalogPath, logPath := filepath.Join(dir, "catalog.db"), filepath.Join(dir, "log")

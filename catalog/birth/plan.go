@@ -1,6 +1,6 @@
 // Package birth computes the initial state of a cluster: its id, the placement of groups and the routing. Each node writes that
 // state on its own, so the same Plan gives the same bytes everywhere (ADR 0002). The package also checks restarts, registers a
-// node, and marks a directory that must join anew.
+// node, and marks a directory that must rejoin.
 //
 //	plan := birth.Plan{Name: "flotilla", Nodes: map[wire.NodeID]string{1: "a:7400"}, Groups: 4, Replication: 3, Authority: ca}
 //	err := catalog.Bootstrap(plan.Of(1))
@@ -26,7 +26,7 @@ import (
 // metaVoters bounds the voters of group 0: it survives two failures, more voters only slow it down.
 const metaVoters = 5
 
-// Plan says what a cluster is born with. It is the same at each of its nodes.
+// Plan says what a cluster is bootstrapped with. It is the same at each of its nodes.
 type Plan struct {
 	// Name is the cluster's, as in the certificates; Authority signed them.
 	Name      string
@@ -72,7 +72,7 @@ func ListText(nodes map[wire.NodeID]string) string {
 	return strings.Join(parts, ",")
 }
 
-// ClusterID derives the id from name, list and authority. If one differs between nodes, they refuse each other at the handshake.
+// ClusterID derives the id from name, list and CA. If one differs between nodes, they refuse each other at the handshake.
 func (p *Plan) ClusterID() wire.ClusterID {
 	return p.clusterID([]byte("flotilla-cluster"))
 }
@@ -86,7 +86,7 @@ func (p *Plan) clusterID(kind ...[]byte) wire.ClusterID {
 	return wire.ClusterID(h.Sum(nil)[:16])
 }
 
-// AuthorityOf returns the authority that signed c; a bundle may hold others too.
+// AuthorityOf returns the CA that signed c; a bundle may hold others too.
 func AuthorityOf(c *pki.Credentials) *x509.Certificate {
 	leaf := c.Certificate.Leaf
 	i := slices.IndexFunc(c.CAs, func(ca *x509.Certificate) bool {

@@ -52,7 +52,7 @@ func TestEveryNodeIsBornAlike(t *testing.T) {
 	}
 }
 
-// TestClusterID: every part of a birth changes the id, so that nothing that differs becomes one cluster.
+// TestClusterID: every part of a plan changes the id, so that nodes with different plans never form one cluster.
 func TestClusterID(t *testing.T) {
 	p := planOf(t)
 	_, other := newAuthority(t)
@@ -135,7 +135,7 @@ func TestResetKey(t *testing.T) {
 	}
 }
 
-// fakeLogs is a log store as a birth sees it.
+// fakeLogs is a log store with the methods that bootstrap needs.
 type fakeLogs struct {
 	groups  map[wire.GroupID]wire.GroupState
 	commits int
@@ -164,7 +164,7 @@ func (f *fakeLogs) Commit(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// TestCreateLogs: a birth cut short leaves untouched logs, which are replaced; a touched one means a lost catalog.
+// TestCreateLogs: a bootstrap cut short leaves untouched logs, which are replaced; a touched one means a lost catalog.
 func TestCreateLogs(t *testing.T) {
 	p := planOf(t)
 	store := &fakeLogs{groups: map[wire.GroupID]wire.GroupState{}}
@@ -178,7 +178,7 @@ func TestCreateLogs(t *testing.T) {
 			t.Errorf("group %d: a log here %v, a member %v", g.ID, here, member)
 		}
 	}
-	p.Groups = 2 // the operator has thought again
+	p.Groups = 2 // the operator has changed the list
 	if err := CreateLogs(store, 10, p.Of(10).Groups); err != nil {
 		t.Fatalf("second birth: %v", err)
 	}
@@ -198,7 +198,7 @@ func TestCreateLogs(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeStaysAway: a tombstone in the catalog ends every start.
+// TestRemovedNodeStaysAway: a tombstone in the catalog refuses every start.
 func TestRemovedNodeStaysAway(t *testing.T) {
 	p := planOf(t)
 	b := p.Of(1)

@@ -45,8 +45,8 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 }
 
 // ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
-// same list and authority. The epoch counts because nodes restored with different epochs would take each other for stale.
-// BumpRevision counts because replicas restored with different ones would differ.
+// same list and CA. The epoch counts because nodes restored with different epochs would take each other for stale. BumpRevision
+// counts because replicas restored with different ones would differ.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
 	if r.BumpRevision != 0 {
@@ -62,7 +62,7 @@ func (r *Refounding) Groups() []catalog.Group {
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
-	out[0].Access = meta.Access // the new cluster may have the same authority
+	out[0].Access = meta.Access // the new cluster may have the same CA
 	out[0].Recovery.FirstFree = meta.Recovery.FirstFree
 	for _, f := range meta.Recovery.Forks { // the ids stay skipped, but the nodes and the log are new
 		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{FirstSkipped: f.FirstSkipped, FirstFree: f.FirstFree})

@@ -51,7 +51,7 @@ func (g *Given) Check(view *catalog.View) error {
 	compare(g.Groups != 0, "groups", strconv.Itoa(g.Groups), strconv.FormatUint(view.Settings.Groups, 10), fixed)
 	compare(g.Replication != 0 && uint64(g.Replication) != view.Replication(), "replication", strconv.Itoa(g.Replication), strconv.FormatUint(view.Settings.Replication, 10),
 		fixed+"; to change the replication of a running cluster, use: flotilla cluster set replication N")
-	// If the list has the advertised address too, Move judges it.
+	// If the list has the advertised address too, Move checks it.
 	compare(g.Advertise != "" && g.Advertise != g.Nodes[self.ID], "advertise", g.Advertise, self.Addr,
 		"the other nodes dial the registered address: start the node there again; if the nodes have moved, give each the new list as its initial cluster; "+
 			"if its address was replaced while it was down, start it there once without advertise, and it learns the new one")

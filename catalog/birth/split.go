@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// splitFile marks a data directory that has founded a cluster in the place of a member of another one. Its text names the witness.
+// splitFile marks a data directory that has founded a cluster in the place of a member of another one. Its text names the peer that reported it.
 const splitFile = "split"
 
 // MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster. It returns the *UnsafeError

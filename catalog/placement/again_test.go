@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica that votes is not ended because its node hears late that it was taken out once. Node 3 is taken out and wanted again
-// while it is behind in group 0's log, so that its first replica is added again and votes; then it hears of both.
+// A voting replica is not destroyed because its node learns late of an earlier removal. Node 3 is removed and wanted again while
+// it lags in group 0's log, so that its first replica is added again and votes. Then it learns of both changes.
 func TestAddedAgainBeforeItWasEnded(t *testing.T) {
 	report := func(at wire.Index, voters ids, learners ...wire.NodeID) catalog.Change {
 		return catalog.ReportMembers{ID: 1, Members: wire.Membership{Index: at, Voters: voters, Learners: learners}}
@@ -37,7 +37,7 @@ func TestAddedAgainBeforeItWasEnded(t *testing.T) {
 	if _, ends := placement.Replicas(at[1], 3, here); votes && slices.Contains(ends, 1) {
 		t.Error("node 3 ends a replica that votes, and will make one that knows of no vote")
 	}
-	// It hears, ends its replica, tells so, and is added.
+	// The node catches up, destroys its replica, confirms that, and is added.
 	if told := placement.Ended(now, 3, here); len(told) != 0 {
 		t.Errorf("with its replica here node 3 tells %+v", told)
 	}

@@ -52,7 +52,7 @@ func BenchmarkPlan(b *testing.B) {
 	}
 }
 
-// Every leader looks at each of its groups whenever something happens.
+// Every leader checks each of its groups whenever something happens.
 func BenchmarkNext(b *testing.B) {
 	v := metropolis()
 	b.ReportAllocs()

@@ -24,7 +24,7 @@ func (c Conditions) NewChooser(v *catalog.View) *Chooser {
 	return &Chooser{p, c}
 }
 
-// Fits reports whether v has the nodes that c chooses from, and the same wishes.
+// Fits reports whether v has the nodes that c chooses from, and the same settings.
 func (c *Chooser) Fits(v *catalog.View) bool {
 	return slices.Equal(v.Topology.Nodes, c.p.v.Topology.Nodes) && v.Wishes().Equal(c.p.v.Wishes())
 }

@@ -12,12 +12,12 @@ import (
 
 type ids = []wire.NodeID
 
-// states are the letters by which tests write nodes down: "1a 2d" is an active node and a draining one.
+// states are the letters by which tests describe nodes: "1a 2d" is an active node and a draining one.
 var states = map[byte]catalog.NodeState{
 	'l': catalog.NodeListed, 'a': catalog.NodeActive, 'd': catalog.NodeDraining, 'v': catalog.NodeLeaving, 'r': catalog.NodeRemoved,
 }
 
-// city is a catalog of the nodes, with groups; each node but a listed one has registered.
+// city returns a catalog with the given nodes, with groups; each node but a listed one has registered.
 func city(replication uint64, nodes string, groups ...catalog.Group) *catalog.View {
 	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: replication}, Topology: catalog.Topology{Version: 10}, Groups: groups}
 	for word := range strings.FieldsSeq(nodes) {
@@ -48,7 +48,7 @@ func moving(id wire.GroupID, leader wire.NodeID, voters ids, members wire.Member
 
 func text(list ids) string { return strings.Trim(fmt.Sprint(list), "[]") }
 
-// changes writes down what Plan returned, a line each.
+// changes formats what Plan returned, a line each.
 func changes(plan []catalog.Change) string {
 	var out []string
 	for _, c := range plan {
@@ -71,7 +71,7 @@ func changes(plan []catalog.Change) string {
 	return strings.Join(out, "; ")
 }
 
-// words writes down what Next returned.
+// words formats what Next returned.
 func words(s placement.Step) string {
 	switch s.Kind {
 	case placement.Transfer:

@@ -10,8 +10,8 @@ import (
 // Conditions are what the planning node knows beside the catalog. They are never stored: each node keeps its own, so a new leader of
 // group 0 has them at once. The zero value says that all is well.
 type Conditions struct {
-	// Down are the nodes that it is not connected to, and Full those without room for more. They keep their replicas, and get
-	// further ones only if a group needs a voter and no other node can be that.
+	// Down are the nodes that it is not connected to, and Full those without disk space for more. They keep their replicas,
+	// and get further ones only if a group needs a voter and no other node can be that.
 	Down, Full []wire.NodeID
 	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are replaced, unless they are Held.
 	Overdue []wire.NodeID
@@ -45,10 +45,10 @@ func Down(v *catalog.View, alive func(wire.NodeID) bool) (down []wire.NodeID) {
 	return down
 }
 
-// Held returns the nodes that are down and not to be replaced, because they seem to share a cause that will pass. Copying their
-// replicas would load the others just when the cluster is weakest, and could fill their disks. That holds if all nodes of a zone of
-// two or more are down. It also holds for two or more that are a third of the cluster, not counting those that have been replaced already
-// or are in maintenance.
+// Held returns the nodes that are down and not to be replaced, because they seem to share a cause that is temporary. Copying their
+// replicas would load the others just when the cluster is weakest, and could fill their disks. That holds if all nodes of a zone of two
+// or more are down. It also holds for two or more that are a third of the cluster, not counting those that have been replaced already or
+// are in maintenance.
 func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	if len(c.Down) < 2 {
 		return nil
@@ -81,7 +81,7 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 }
 
 // absent reports whether node n is to lose its vote in group 0. Every node has a replica of that group, so a vote moves without a copy,
-// and there is no reason to spare the Held nodes.
+// and there is no reason to exempt the Held nodes.
 func (c Conditions) absent(v *catalog.View, n wire.NodeID) bool {
 	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) && !slices.Contains(v.Wishes().Maintenance, n)
 }

@@ -17,6 +17,6 @@
 //   - A replica is created only after the change that adds it was reported.
 //   - A new voter is a learner first.
 //   - An unwanted voter is removed only when all wanted voters vote and the remaining ones have a quorum.
-//   - At rest, each group's voters are spread over the zones as evenly as the nodes allow.
+//   - Once nothing moves, each group's voters are spread over the zones as evenly as the nodes allow.
 //   - Planning converges: in the end Plan returns nothing, and under a constant load neither does Relieve.
 package placement

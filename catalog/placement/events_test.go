@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// birth makes a world of one to six nodes and up to ten data groups, placed anyhow.
+// birth makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
 func birth(seed uint64, tally map[string]int, trace func(string, ...any)) *world {
 	w := &world{
 		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, tally: tally, trace: trace,
@@ -72,7 +72,7 @@ func (w *world) admit(n wire.NodeID) {
 	}
 }
 
-// expendable reports whether every group has its quorum without the replicas of n, and the cluster somebody to turn to.
+// expendable reports whether every group has its quorum without the replicas of n, and the cluster another eligible node.
 func (w *world) expendable(n wire.NodeID) bool {
 	for id, t := range w.groups {
 		if g, _ := w.now().FindGroup(id); g.Deleted {
@@ -99,7 +99,7 @@ func (w *world) othersEligible(n wire.NodeID) bool {
 	return false
 }
 
-// event has something happen.
+// event injects one random event.
 func (w *world) event() {
 	nodes := w.now().Topology.Nodes
 	n := nodes[w.r.IntN(len(nodes))]
@@ -154,7 +154,7 @@ func (w *world) event() {
 	}
 }
 
-// rot damages a replica of node n on disk. It is out of service, and there until it is ended.
+// rot damages a replica of node n on disk. It is out of service, and stays until it is destroyed.
 func (w *world) rot(n wire.NodeID) {
 	for _, id := range w.ids() {
 		t := w.groups[id]

@@ -19,8 +19,8 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// lead gives each data group at rest a preferred leader among its eligible voters. An eligible leader is replaced by one of a better
-// standing, or by one that leads fewer groups, unless that would make their work uneven.
+// lead gives each data group that is not moving a preferred leader among its eligible voters. An eligible leader is replaced by one
+// with a lower penalty, or by one that leads fewer groups, unless that would make their work uneven.
 func (p *planner) lead() {
 	moved := 0
 	for i := range p.data {
@@ -56,7 +56,7 @@ func (p *planner) wantsRemoved(g *placed) bool {
 // standing is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
 func (p *planner) standing(g *placed, s *seat) int { return 2*one(s.dead) + one(!p.mayLead(g, s)) }
 
-// bestLeader returns g's eligible voter of the best standing that leads the fewest groups, or nil. The lowest id wins a tie.
+// bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or nil. The lowest id wins a tie.
 func (p *planner) bestLeader(g *placed) (best *seat) {
 	var lowest rank
 	for _, n := range g.voters {

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Whether a node may leave is asked of those that really decide.
+// Whether a node may leave depends on the actual voters, not the wanted ones.
 func TestCanRemove(t *testing.T) {
 	three := group(1, 1, ids{1, 2, 3})
 	for _, test := range []struct {

@@ -24,7 +24,7 @@ const (
 	maxBulkChanges = 2048
 )
 
-// Limits of weighing and relieving. Work is in requests a minute.
+// Limits of measuring and rebalancing load. Work is in requests a minute.
 const (
 	// A group's work is the median of weighedRounds rounds of readings. It is busy once it has had minGroupWork, which keeps it awake,
 	// in the last steadyRounds.
@@ -48,7 +48,7 @@ const (
 	// A node reports the sizes from minBytes on, and while it is close to filling, those from minShedBytes on.
 	minBytes     = 1 << 20
 	minShedBytes = 64 << 10
-	// minCushion is the room below which any node is filling.
+	// minCushion is the free space below which any node is filling.
 	minCushion = 256 << 20
 	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for garbage
 	// and a rewrite.

@@ -28,7 +28,7 @@ type Load struct {
 
 // Disk is how full a node is.
 type Disk struct {
-	// Room is by how many bytes its files may grow before it refuses growth. It is negative once they have grown beyond that.
+	// Room is the free space: by how many bytes its files may grow before it refuses growth. It is negative once they have grown beyond that.
 	Room int64 `max:"any"`
 	// Held is the size of all its replicas.
 	Held int64
@@ -40,12 +40,12 @@ func (d Disk) Filling() bool { return d.spare() < 0 }
 // tight reports whether the node is too close to filling to be given replicas by choice.
 func (d Disk) tight() bool { return d.spare() < d.cushion()/2 }
 
-// cushion returns the room that the node is to keep. It does not depend on the size of the disk, which other programs may share.
+// cushion returns the free space that the node is to keep. It does not depend on the size of the disk, which other programs may share.
 func (d Disk) cushion() int64 { return minCushion + d.Held/2 }
 
 func (d Disk) spare() int64 { return d.Room - d.cushion() }
 
-// with returns d after replicas of so many bytes have come, or gone if that is negative.
+// with returns d after replicas of the given number of bytes have come, or gone if that is negative.
 func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
 
 // Reading is what one node says of its load. It travels between nodes, so its fields keep their order.
@@ -61,7 +61,7 @@ type GroupReading struct {
 	Work, Bytes int64
 }
 
-// NewReading makes a node's reading from its room, and the work and sizes of its replicas. It leaves out sizes that do not matter.
+// NewReading makes a node's reading from its free space, and the work and sizes of its replicas. It leaves out sizes that do not matter.
 func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
 	r := Reading{Disk: Disk{Room: room}}
 	for _, size := range sizes {
@@ -83,8 +83,8 @@ func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
 	return r
 }
 
-// Scales turn the readings that come at regular intervals into a Load. They keep the recent work of each group, because a burst must not
-// move anything. The zero value is ready for use.
+// Scales is an aggregator that turns the readings that come at regular intervals into a Load. It keeps the recent work of each group,
+// because a burst must not move anything. The zero value is ready for use.
 type Scales struct {
 	recent map[wire.GroupID]rounds
 	load   *Load
@@ -99,8 +99,8 @@ func (r rounds) weight(bytes int64) Weight {
 	return Weight{Work: r[weighedRounds/2], Bytes: bytes, Busy: busy}
 }
 
-// Weigh takes one round of readings. It returns the load, which is nil if there is nothing to go by, and Conditions.Tight. While little
-// changes it returns the same load, so that nothing is planned again.
+// Weigh takes one round of readings. It returns the load, which is nil if there is no data, and Conditions.Tight. While little changes
+// it returns the same load, so that nothing is planned again.
 //
 // complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look
 // idle, and it would be given more.

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file chooses the members of one group. Every choice goes by the same ranks, so no plan undoes another: first whether a node is
-// up, then the cost of its zone, then its room and its number of replicas.
+// This file chooses the members of one group. Every choice relies on the same ranks, so no plan undoes another: first whether a node
+// is up, then the cost of its zone, then its free space and its number of replicas.
 
 // cost says how badly s fits among the voters of g, leaving out the voter without. Each other voter in the zone of s costs 2. If g has
 // leader zones, and neither s nor another voter is in one of them, that costs 1.
@@ -79,8 +79,8 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 	return best
 }
 
-// weakness ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is mended
-// when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
+// weakness ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is
+// corrected when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
 func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.roster.find(n)
 	return rank{one(s.deadFor(g)), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.replicasOn(s), one(n != g.leader)}
@@ -138,7 +138,7 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 	}
 }
 
-// readers returns the learners that the data group g should have beside voters. Without a wish for a number, those that were placed by
+// readers returns the learners that the data group g should have beside voters. Without a configured number, those that were placed by
 // hand stay. Below upgrade level 3 none does, because the next leader of group 0 might be of a version that removes them.
 func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)

@@ -67,7 +67,8 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	return size
 }
 
-// canSurviveZone reports whether so many voters can be spread over r in such a way that the loss of any one zone leaves their majority.
+// canSurviveZone reports whether the given number of voters can be spread over r in such a way that the loss of any one zone leaves their
+// majority.
 func (r roster) canSurviveZone(voters int) bool {
 	perZone, room := map[string]int{}, 0
 	for _, s := range r {

@@ -16,7 +16,7 @@ type View struct {
 	Members wire.Membership
 	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Unfit are the followers that decline the leadership, or have yet to earn it back.
+	// Unfit are the followers that decline the leadership, or are on probation after failures.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID
@@ -107,7 +107,7 @@ func (d *duty) takeOutLost() Step {
 	return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
 
-// takeOutRemoved removes a member whose node is gone for good.
+// takeOutRemoved removes a member whose node is gone permanently.
 func (d *duty) takeOutRemoved() Step { return d.takeOut(d.removed) }
 
 // takeOut removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
@@ -235,7 +235,7 @@ func (d *duty) fit(n wire.NodeID) bool {
 
 func (d *duty) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Alive(n) }
 
-// current reports whether n is alive and holds what is due. The leader has the whole log.
+// current reports whether n is alive and has caught up. The leader has the whole log.
 func (d *duty) current(n wire.NodeID) bool {
 	return n == d.w.Self || d.alive(n) && !slices.Contains(d.w.Behind, n)
 }

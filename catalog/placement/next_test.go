@@ -141,7 +141,7 @@ func TestPromotable(t *testing.T) {
 		{1, 1, true},
 		{1, 2, false}, // wanted as a learner
 		{1, 3, false}, // removed
-		{1, 4, true},  // until it is planned anew
+		{1, 4, true},  // until it is planned again
 		{2, 1, true},
 		{2, 2, false}, // lost
 		{3, 1, false},

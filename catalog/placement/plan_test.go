@@ -151,7 +151,7 @@ func TestMotionIsBounded(t *testing.T) {
 	}
 }
 
-// The worst first: members that are gone for good, then those of nodes that leave, then those that drain.
+// The worst first: members that are gone permanently, then those of nodes that leave, then those that drain.
 func TestUrgency(t *testing.T) {
 	v := pair(20)
 	v.Topology.Nodes = append(v.Topology.Nodes,
@@ -185,7 +185,7 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 	}
 }
 
-// A group that wants a node which is gone gets no leader before it is placed anew: the catalog would refuse
+// A group that wants a node which is gone gets no preferred leader before it is placed again: the catalog would refuse
 // it, and all that comes after it.
 func TestLeadersOfBereftGroupsWait(t *testing.T) {
 	v := city(2, "1a 2a 3r", group(0, 0, ids{1, 2}))

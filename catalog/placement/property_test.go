@@ -13,13 +13,12 @@ import (
 
 const (
 	topologies = 10_000
-	// timeout bounds the rounds that a cluster in which nothing fails any more needs to come to rest.
+	// timeout bounds the rounds that a cluster in which nothing fails any more needs to converge.
 	timeout = 120
 )
 
-// In random clusters whose nodes join, drain, leave, die, come back with other disks, lose
-// replicas to rot and are removed by force, and whose groups come and go, every step is a safe one, and when nothing happens any more the
-// cluster comes to rest where it should be, and stays there.
+// In random clusters, nodes join, drain, leave, die, return with new disks, lose replicas to corruption and are removed by force, while
+// groups come and go. Every step must be safe. Once the faults stop, the cluster must converge on the right placement and stay there.
 func TestRandomTopologies(t *testing.T) {
 	n := topologies
 	if testenv.Quick() {
@@ -48,7 +47,7 @@ func TestRandomTopologies(t *testing.T) {
 	}
 }
 
-// live lets a world live, and says what was wrong.
+// live runs one simulation, and returns the first violation.
 func live(seed uint64, tally map[string]int, trace func(string, ...any)) error {
 	w := birth(seed, tally, trace)
 	for range w.r.IntN(40) {
@@ -104,7 +103,7 @@ func (w *world) plan() {
 	}
 }
 
-// eligible are the nodes of v that may be wanted for more, by the rule as it is told.
+// eligible are the nodes of v that may be wanted for more, by the documented rule.
 func eligible(v *catalog.View) (out ids) {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	for _, n := range v.Topology.Nodes {
@@ -184,7 +183,7 @@ func spread(v *catalog.View) (low, high int, good bool) {
 	return low, high, good
 }
 
-// rest checks that a cluster at rest is as it should be.
+// rest checks that a cluster that has converged is as it should be.
 func (w *world) rest() {
 	v := w.now()
 	if plan := placement.Plan(v); len(plan) > 0 {

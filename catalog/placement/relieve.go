@@ -56,11 +56,12 @@ type Shift struct {
 	Leads    int `max:"any"`
 }
 
-// Relief is one round of moves for load or room.
+// Relief is one round of moves for load or disk space.
 type Relief struct {
 	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts before the next plan.
 	Commands []catalog.PlaceGroup
-	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason. Leaders counts the leaderships that move for work.
+	// ForRoom, ForWork and ForBytes count the replicas that move, by their reason: disk space, work or size. Leaders counts the leaderships
+	// that move for work.
 	ForRoom, ForWork, ForBytes, Leaders int
 
 	from   *catalog.View
@@ -70,7 +71,7 @@ type Relief struct {
 // Relieve moves replicas off nodes that are filling, and evens out the work and bytes of the nodes. Only the former wakes a sleeping group.
 // Call it once for each round of readings, when Plan has nothing to do. Its result is bounded, so the rounds bound the rate of moves.
 //
-// While a node with replicas is down, it only sheds. The others have their load for a while only, and a move takes a group's last reserve.
+// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and a move takes a group's last reserve.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
 	countOnly := v.Wishes().CountOnly
@@ -94,7 +95,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 }
 
 // Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed. Those that have had no effect do not
-// count. Nor do those for room: a node is to get its replicas back once it has room for them.
+// count. Nor do those for space: a node is to get its replicas back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
 	seats := newRoster(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
@@ -123,7 +124,7 @@ func (l *Load) anyBusy() bool {
 	return false
 }
 
-// shed moves replicas off the nodes that are filling, until they will have a little to spare, and returns how many. The node that lacks
+// shed moves replicas off the nodes that are filling, until they will have a small margin, and returns how many. The node that lacks
 // most comes first. A move that is under way counts as done.
 func (p *planner) shed() (moved int) {
 	filling := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return s.down || !s.disk().Filling() })
@@ -163,7 +164,7 @@ func (p *planner) toShed(from *seat, lack int64) (g *placed, to *seat) {
 	return g, to
 }
 
-// roomiest returns the node with the most room that can take the place of from in g, or nil. It must have said how much room it has.
+// roomiest returns the node with the most space that can take the place of from in g, or nil. It must have said how much space it has.
 func (p *planner) roomiest(g *placed, from *seat) (best *seat) {
 	for i := range p.roster {
 		s := &p.roster[i]
@@ -193,7 +194,7 @@ func (p *planner) even(m measure, limit int) (moved int) {
 }
 
 // nextRelief returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
-// It adds the ways on which it has found nothing to hopeless, and does not search them again.
+// It adds the pairs of nodes for which it has found nothing to exhausted, and does not search them again.
 func (p *planner) nextRelief(m measure, hopeless map[move]bool) (g *placed, way move) {
 	seats := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return s.down })
 	slices.SortStableFunc(seats, func(a, b *seat) int { return cmp.Compare(a.load[m], b.load[m]) })

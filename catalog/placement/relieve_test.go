@@ -23,12 +23,12 @@ type market struct {
 	weights map[wire.GroupID]placement.Weight
 	random  bool
 	r       *rand.Rand
-	// disks has the room of a node without replicas, if that is not ample.
+	// disks has the free space of a node without replicas, if that is not ample.
 	disks map[wire.NodeID]int64
 
 	scales     placement.Scales
 	conditions placement.Conditions
-	// moved counts how often each group was placed anew.
+	// moved counts how often each group was placed again.
 	moved map[wire.GroupID]int
 }
 
@@ -82,7 +82,7 @@ func (m *market) reading(n wire.NodeID) placement.Reading {
 	return placement.NewReading(room, work, sizes)
 }
 
-// count returns the rate that ten seconds show of so many requests a minute.
+// count returns the rate that ten seconds show of the given number of requests a minute.
 func (m *market) count(work int64) int64 {
 	if !m.random {
 		return work
@@ -91,7 +91,7 @@ func (m *market) count(work int64) int64 {
 	return 6 * max(int64(mean+m.r.NormFloat64()*math.Sqrt(mean)+0.5), 0)
 }
 
-// rounds does what the leader of group 0 does in so many rounds of readings, and returns in how many of them something moved.
+// rounds does what the leader of group 0 does in the given number of rounds of readings, and returns in how many of them something moved.
 func (m *market) rounds(count int) (moving int) {
 	for range count {
 		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
@@ -220,7 +220,7 @@ func TestMovesThatFailLeaveNoShifts(t *testing.T) {
 	}
 }
 
-// The groups are too small to be listed by a node with ample room.
+// The groups are too small to be listed by a node with ample space.
 func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 	m := newMarket(t, region(3, "-----", 500))
 	for id := range wire.GroupID(500) {
@@ -333,7 +333,7 @@ func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
 	}
 }
 
-// Under any constant load, the moves for zones, numbers, work, bytes and room end, and every wish is still met.
+// Under any constant load, the moves for zones, numbers, work, bytes and space end, and every setting is still met.
 func TestRandomLoads(t *testing.T) {
 	worlds := 2000
 	if testenv.Quick() {

@@ -18,7 +18,7 @@ func TestReplicas(t *testing.T) {
 		group(2, 1, ids{2}, 1),          // a learner: create
 		moving(3, 1, ids{1, 2}, gone),   // wanted, not reported: not yet
 		moving(4, 1, ids{1, 2}, gone),   // the same, and an old replica is here: destroy
-		lost(group(5, 1, ids{1, 2}), 1), // lost: not before it is taken out
+		lost(group(5, 1, ids{1, 2}), 1), // lost: not before it is removed
 		lost(group(6, 1, ids{1, 2}), 2), // somebody else's loss: create
 		catalog.Group{ID: 7, Deleted: true},
 		moving(8, 2, ids{2}, wire.Membership{Index: 5, Voters: ids{1, 2}}), // wanted no more, still a member: stays

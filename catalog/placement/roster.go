@@ -25,14 +25,14 @@ type seat struct {
 	replicas, leads int
 	load            [measures]int64
 	shift           Shift
-	// bare is the node's disk as it would be without the replicas whose sizes are known. It is valid if measured is set.
+	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. It is valid if measured is set.
 	bare     Disk
 	measured bool
 	// shedding counts the replicas that the node has but is not to keep.
 	shedding int
 }
 
-// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has ample room.
+// disk returns the disk of s as it will be with its wanted replicas. One that was not measured has ample space.
 func (s *seat) disk() Disk {
 	if !s.measured {
 		return Disk{Room: 1 << 60}

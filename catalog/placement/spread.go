@@ -15,11 +15,11 @@ const (
 	content urgency = iota
 	// misplaced: a draining node, too few voters or too many, or other read replicas than it should have.
 	misplaced
-	// crowded: its voters could be spread better over the zones.
+	// poorlySpread: its voters could be spread better over the zones.
 	crowded
 	// leaving: the group is wanted on a leaving node.
 	leaving
-	// bereft: the group is wanted on a removed node, or on a dead one that can be replaced.
+	// memberLost: the group is wanted on a removed node, or on a dead one that can be replaced.
 	bereft
 	// imported: the keyspace takes no writes until it has voters, so it does not wait for other moves.
 	imported
@@ -140,7 +140,7 @@ func (p *planner) nextMove() (g *placed, from, to *seat) {
 	return nil, nil, nil
 }
 
-// movable returns a group at rest that can move between the two nodes, or nil. It prefers a group with another leader than from.
+// movable returns a group that is not moving and can move between the two nodes, or nil. It prefers a group with another leader than from.
 func (p *planner) movable(from, to *seat) *placed {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
@@ -168,7 +168,7 @@ func (p *planner) votingOn(n wire.NodeID) []*placed {
 	return p.voting[n]
 }
 
-// move is a voter's way between two nodes. led says that from is the group's preferred leader.
+// move is a voter's move between two nodes. led says that from is the group's preferred leader.
 type move struct {
 	from, to *seat
 	led      bool
@@ -181,7 +181,7 @@ func (p *planner) allows(m move, g *placed) bool {
 		p.harmless(replicaWork, g, m.from, m.to) && p.harmless(replicaBytes, g, m.from, m.to)
 }
 
-// canMove reports whether g is at rest and has a majority, and is spread no worse with its replica on to instead of from.
+// canMove reports whether g is not moving and has a majority, and is spread no worse with its replica on to instead of from.
 func (p *planner) canMove(g *placed, from, to *seat) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&

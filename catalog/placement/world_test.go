@@ -12,7 +12,7 @@ import (
 )
 
 // world is a small cluster in which plans are made and carried out: catalogs that lag, leaders that die, disks that are lost.
-// Consensus is given: a change takes effect at once where a majority of the voters is up and has its replica. It checks
+// Consensus is assumed: a change takes effect at once where a majority of the voters is up and has its replica. It checks
 // what is done at each step; the first thing that is wrong stays in err.
 type world struct {
 	r *rand.Rand
@@ -23,7 +23,7 @@ type world struct {
 	// generation is that of each node's disk, 0 for one that has not come yet.
 	generation map[wire.NodeID]wire.Generation
 	groups     map[wire.GroupID]*truth
-	// calm: nothing fails, nobody lags, leaders are settled.
+	// faultFree: nothing fails, no node lags, leaders are settled.
 	calm  bool
 	busy  bool // something happened in this round
 	trace func(string, ...any)
@@ -236,7 +236,7 @@ func (w *world) promote(t *truth) {
 	}
 }
 
-// tend has node n make and end its replicas, as far as it has come in the log.
+// tend has node n create and destroy its replicas, as far as it has come in the log.
 func (w *world) tend(n wire.NodeID) {
 	if w.chance(70) {
 		w.applied[n] = len(w.log) - 1
@@ -289,7 +289,7 @@ func (w *world) create(t *truth, n wire.NodeID) {
 	t.replicas[n], w.busy = true, true
 }
 
-// lose ends n's replica.
+// lose destroys n's replica.
 func (w *world) lose(t *truth, n wire.NodeID) {
 	if t.replicas[n] && t.members.Contains(n) {
 		t.counted[n] = true
@@ -299,7 +299,7 @@ func (w *world) lose(t *truth, n wire.NodeID) {
 	w.busy = true
 }
 
-// round does once what everybody does all the time.
+// round runs one iteration of every node's control loop.
 func (w *world) round() {
 	w.busy = false
 	w.plan()

@@ -76,7 +76,7 @@ func maxInOneZone(v *catalog.View, voters ids) (most int) {
 	return most
 }
 
-// bestSpread tries all sets of so many nodes, and returns the lowest maxInOneZone.
+// bestSpread tries all sets of the given number of nodes, and returns the lowest maxInOneZone.
 func bestSpread(v *catalog.View, voters int) int {
 	best := voters
 	for set := range 1 << len(v.Topology.Nodes) {
@@ -96,8 +96,8 @@ func votesOn(v *catalog.View, n wire.NodeID) (groups int) {
 	return groups
 }
 
-// In random clusters with random wishes, planning ends under any conditions and copies nothing to a node that is down. When all nodes are
-// back, it ends at the best spread, with every wish met that can be.
+// In random clusters with random settings, planning ends under any conditions and copies nothing to a node that is down. When all nodes
+// are back, it ends at the best spread, with every setting met that can be.
 func TestRandomZonesAndWishes(t *testing.T) {
 	worlds := 3000
 	if testenv.Quick() {

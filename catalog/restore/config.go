@@ -28,8 +28,7 @@ type Config struct {
 	Nodes map[wire.NodeID]string
 	// Cluster is the new cluster's name, as in the certificates; default the archive's.
 	Cluster string
-	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The authority is part of the cluster's
-	// id.
+	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is part of the cluster's id.
 	TLS    *pki.Source
 	TLSDir string
 	// CADir replaces both, as in flotilla.Config. It is made if it does not exist, and all nodes need the same.
@@ -40,7 +39,7 @@ type Config struct {
 	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted there. It should exceed the
 	// number of revisions since the save. It is part of the cluster's id, so it must be the same at each node.
 	BumpRevision int64
-	// Progress, when not nil, is told now and then how many bytes of the archive were read, of how many.
+	// Progress, when not nil, is called periodically with how many bytes of the archive were read, of how many.
 	Progress func(done, total int64)
 	// Free says how many bytes are free in a directory; nil asks the operating system.
 	Free func(dir string) (int64, error)

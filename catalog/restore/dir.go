@@ -28,7 +28,7 @@ var (
 	parts = []string{"snap", "recv", "log"}
 	// folders may be in the target directory if they are empty.
 	folders = append([]string{"keyspaces"}, parts...)
-	// guests are allowed in an otherwise empty target directory.
+	// guests are the entries that are allowed in an otherwise empty target directory.
 	guests = []string{"tls", lostFound}
 )
 
@@ -65,7 +65,7 @@ func Check(dir string) error {
 type directory struct {
 	path, building string
 	lock           *os.File
-	made           bool // by us
+	made           bool // by this restore
 	published      bool
 }
 

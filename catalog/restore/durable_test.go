@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A power cut finds a data directory whole or not at all: what was made before the catalog is durable under its name before the
-// catalog has its own, and that is durable when Run returns.
+// After a power cut the data directory is either complete or absent. Everything else is durable under its name before the
+// catalog is renamed into place, and that rename is durable when Run returns.
 func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {
 		cfg := newSite(t, 1).config(t, 1)

@@ -23,14 +23,14 @@ const (
 	alwaysCopied = 16 << 20
 )
 
-// room is what the node will need at its first start, when it builds the file of each keyspace from the snapshot.
+// room is the disk space that the node will need at its first start, when it builds the file of each keyspace from the snapshot.
 type room struct {
 	files int64
-	// spared is the bytes of the snapshots that can go once their file is built, and largest those of the largest among them.
+	// reclaimable is the bytes of the snapshots that can go once their file is built, and largest those of the largest among them.
 	spared, largest int64
 }
 
-// keyspace copies the state of a keyspace, and notes the room that it will need.
+// keyspace copies the state of a keyspace, and notes the space that it will need.
 func (m *maker) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {

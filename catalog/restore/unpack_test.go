@@ -193,9 +193,9 @@ func look(t *testing.T, dir string) made {
 	return m
 }
 
-// Every node of a list makes the same cluster of an archive, whatever its size: same id and state, its own generation, the
-// contents that were saved on Replication nodes each, in logs that begin after them; nobody and nothing of the old
-// cluster's but settings, groups, kinds and routing; above its epoch.
+// Every node of a list restores the same cluster from an archive, whatever the list's size. The nodes have the same id and
+// state, and each its own generation. Each group's contents are on Replication nodes, in logs that begin after the
+// snapshot. Only settings, groups, kinds and routing are kept of the old cluster, and the epoch is higher.
 func TestRestore(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
 		s := newSite(t, n)
@@ -291,7 +291,7 @@ func checkNode(t *testing.T, m *made, self wire.NodeID) {
 	}
 }
 
-// What cannot become a cluster is refused with its reason, and leaves nothing behind: neither do a damaged archive and an interrupt.
+// An invalid config is refused with its reason and leaves nothing behind. Nor does a damaged archive or an interrupt.
 func TestRefusals(t *testing.T) {
 	s := newSite(t, 3)
 	raw, err := os.ReadFile(s.archive)
@@ -346,7 +346,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// A directory that holds anything of somebody's is left alone; certificates may be there before.
+// A directory that holds other files is left alone; certificates may be there before.
 func TestNotEmpty(t *testing.T) {
 	s := newSite(t, 1)
 	for _, entry := range []string{catalogName, "log", "snap", "notes.txt"} {
@@ -406,8 +406,8 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	}
 }
 
-// Cut off in front of any of its steps, a restore is not taken for a data directory, and the next one makes a whole one. Two at a time
-// do not meet.
+// A restore that is interrupted before any of its steps is not mistaken for a data directory, and the next restore completes. Two
+// concurrent restores exclude each other.
 func TestCutOff(t *testing.T) {
 	s := newSite(t, 1)
 	parts := append(slices.Clone(parts), catalogName) // version 0.2 built them all in the building directory

@@ -33,7 +33,7 @@ type Config struct {
 	Incarnation wire.Incarnation
 	// Commits returns how many commits the log has made durable. It must not block.
 	Commits func() uint64
-	// Trouble is told of a damaged file, and of the first of a series of saves that fail.
+	// Trouble is the error callback. It is called for a damaged file, and for the first of a series of saves that fail.
 	Trouble func(error)
 }
 
@@ -53,7 +53,7 @@ type File struct {
 }
 
 // Open reads the record of a directory and adds this start, durably. A missing or damaged file counts as an empty record: if
-// peers remember an earlier start, the directory is taken for reverted, which is the safe side.
+// peers remember an earlier start, the directory is treated as reverted, which is the safe side.
 func Open(cfg Config) (*File, error) {
 	f := &File{cfg: cfg, path: filepath.Join(cfg.Dir, FileName), urgent: make(chan struct{}, 1), reverted: make(chan struct{})}
 	b, err := os.ReadFile(f.path)
@@ -152,7 +152,7 @@ func (f *File) Save() error {
 	return nil
 }
 
-// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections go by the record in memory.
+// Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections rely on the record in memory.
 func (f *File) Run(ctx context.Context) {
 	tick := ticks.NewTicker(saveInterval)
 	defer tick.Stop()

@@ -1,7 +1,7 @@
 // Package starts finds out that a data directory went back in time: a restored disk image, a reverted virtual machine, a clone.
 //
 // Such a directory has forgotten votes and entries that other nodes count on, and nothing inside it looks wrong. So every node
-// keeps its own starts, and the latest point at which it has seen each peer. When two nodes connect, each tells the other that
+// keeps its own starts, and the latest point at which it has seen each peer. When two nodes connect, each sends the other that
 // point. A directory whose own history lacks the point is reverted, and takes no further part.
 //
 // Record holds the rules and does no I/O. File keeps a Record in a data directory. docs/internals/adr/0009-reverted-directories.md has the
@@ -38,7 +38,7 @@ type Record struct {
 func (r *Record) Begin(now wire.Start) {
 	switch last := r.Own(); {
 	case last.Generation != now.Generation:
-		*r = Record{} // the directory was emptied and has joined anew
+		*r = Record{} // the directory was emptied and has rejoined
 	case now.Incarnation <= last.Incarnation:
 		r.Revert(fmt.Sprintf("its catalog knows of %d starts, but there were %d", now.Incarnation-1, last.Incarnation))
 	case now.Commits < last.Commits:
@@ -57,7 +57,7 @@ func (r *Record) Own() wire.Start {
 	return r.own[len(r.own)-1]
 }
 
-// Reached notes that the log has made so many commits durable. Begin must have been called.
+// Reached notes that the log has made the given number of commits durable. Begin must have been called.
 func (r *Record) Reached(commits uint64) {
 	own := &r.own[len(r.own)-1]
 	own.Commits = max(own.Commits, commits)

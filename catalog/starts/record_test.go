@@ -128,7 +128,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestFileOutlivesAKill: notes and a verdict reach the disk without a call of Save, and damage is told.
+// TestFileOutlivesAKill: notes and the reverted mark reach the disk without a call of Save, and damage is reported.
 func TestFileOutlivesAKill(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var trouble error

@@ -62,7 +62,7 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 
 // noteReturns forgets the absences that have ended. The nodes of a zone never return at the same moment, and the first one ends the hold
 // on the others (placement.Conditions.Held). So the time for which they were down together does not count towards their replacement.
-// Their time is not simply started again, or a neighbour in a crash loop would put off the replacement of a dead node for ever.
+// Their time is not simply started again, or a neighbour in a crash loop would put off the replacement of a dead node forever.
 func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
@@ -91,7 +91,7 @@ func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, no
 	}
 }
 
-// full returns the nodes that are known to have no room for a new replica.
+// full returns the nodes that are known to have no space for a new replica.
 func (s *Steward) full() []wire.NodeID {
 	if s.cfg.Full == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// KeyspaceAccess returns who may come into a keyspace besides the holders of the cluster's certificates. It sees every change that
+// KeyspaceAccess returns who may access a keyspace besides the holders of the cluster's certificates. It sees every change that
 // was acknowledged before the call.
 func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access, error) {
 	id, err := a.FindKeyspace(ctx, name)
@@ -24,11 +24,11 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 	return g.Access, nil
 }
 
-// TrustAuthorities makes a keyspace accept the client certificates of further authorities at the etcd port. pki.ParseAuthorities reads
-// them from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such
-// nodes cannot take part afterwards.
+// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port. pki.ParseAuthorities reads them
+// from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such nodes
+// cannot take part afterwards.
 //
-// Clients that name no keyspace land in this one only if no other has trusted their authority before. MoveClients changes that.
+// Clients that name no keyspace land in this one only if no other has trusted their CA before. MoveClients changes that.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	if len(authorities) == 0 || len(authorities) > catalog.MaxAuthorities {
 		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(authorities), catalog.MaxAuthorities)
@@ -60,8 +60,8 @@ func (a *Admin) vetAuthority(c *x509.Certificate) error {
 	return nil
 }
 
-// DistrustAuthorities takes back a keyspace's trust in the authorities with these fingerprints, or in all if none is given. Each node
-// cuts the connections concerned when it learns of it. The call is safe to repeat.
+// DistrustAuthorities takes back a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node cuts
+// the connections concerned when it learns of it. The call is safe to repeat.
 func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	if len(fingerprints) > catalog.MaxAuthorities {
 		return badRequest("%d authorities: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
@@ -74,8 +74,8 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 	})
 }
 
-// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that hear such callers
-// are concerned. Opening is refused like TrustAuthorities, and closing cuts connections like DistrustAuthorities.
+// SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that accept such
+// callers are concerned. Opening is refused like TrustAuthorities, and closing cuts connections like DistrustAuthorities.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {

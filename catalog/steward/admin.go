@@ -19,8 +19,8 @@ import (
 // Admin administers the cluster from any node. If a method returns nil, the change is in group 0's log and takes effect even if
 // this node fails. Repeating a change is harmless, but each CreateGroup and JoinToken makes a new group or token.
 //
-// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is worth a retry. Other errors
-// are *wire.Error.
+// A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is retryable. Other errors are
+// *wire.Error.
 type Admin struct{ s *Steward }
 
 // Admin returns the administration of s's cluster.
@@ -40,7 +40,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	})
 }
 
-// RemoveNode takes a node out of the cluster for good; its id is never reused.
+// RemoveNode takes a node out of the cluster permanently; its id is never reused.
 //
 // With Gently, the node is "leaving" until its replicas have moved away, which continues after the call returns. If a group
 // would lose its majority, the error is CodeUnsafe. With Force, the node is out at once, and such a group stays without a
@@ -222,7 +222,7 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", &wire.Error{Code: wire.CodeInternal, Cause: err}
 	}
-	if !token.Names(ca.Certificate) { // the joiner would trust one authority and be certified by another
+	if !token.Names(ca.Certificate) { // the joiner would trust one CA and be certified by another
 		return "", &wire.Error{Code: wire.CodeBadRequest, Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first"}
 	}
 	now := time.Now()

@@ -37,7 +37,7 @@ func administered(t *testing.T) (*Steward, *onlyMeta) {
 	return s, m
 }
 
-// What cannot be meant is refused before anything is agreed on, and the answer says what is the matter.
+// A request that makes no sense is refused before anything is proposed, and the error says why.
 func TestRefusedAdministration(t *testing.T) {
 	s, m := administered(t)
 	a, ctx := s.Admin(), t.Context()
@@ -71,7 +71,7 @@ func TestRefusedAdministration(t *testing.T) {
 	}
 }
 
-// What looks alike and makes sense goes through: the same again, the address of a node that is down or was removed.
+// Similar requests that do make sense succeed: a repetition, or the address of a node that is down or was removed.
 func TestAdministrationThatIsFine(t *testing.T) {
 	s, m := administered(t)
 	a, ctx := s.Admin(), t.Context()

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Agenda chooses the groups that Decide looks at, so that a group at rest costs nothing. It is not safe for concurrent use.
+// Agenda chooses the groups that Decide looks at, so that a group that is stable costs nothing. It is not safe for concurrent use.
 type Agenda struct {
 	due     []wire.GroupID // oldest first
 	isDue   map[wire.GroupID]bool

@@ -14,8 +14,8 @@ import (
 var errNoRoomForBinding = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
 	"`flotilla cert unrevoke` those whose certificates have ended; `flotilla keyspace suspend` needs no room", catalog.MaxRevocations)
 
-// MoveClients is TrustAuthorities, and also binds the authorities to this keyspace: their clients that name no keyspace land in this
-// one from then on, wherever they landed before. The call is safe to repeat.
+// MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
+// from then on, wherever they landed before. The call is safe to repeat.
 func (a *Admin) MoveClients(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	if err := a.TrustAuthorities(ctx, name, authorities...); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	return nil
 }
 
-// bindBeforeTrust stores the bindings of authorities that a keyspace is about to trust.
+// bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []*x509.Certificate) error {
 	for _, ca := range authorities {
 		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) }); err != nil {

@@ -37,7 +37,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 }
 
 // CreateGroups creates n groups of a kind, hundreds in one commit, and returns their sorted ids. Replicas and preferred leaders
-// are spread over the nodes. If the cluster has no room for n more, the error is CodeConflict.
+// are spread over the nodes. If the cluster has no space for n more, the error is CodeConflict.
 //
 // It is not atomic. With an error it returns the groups that were created. After CodeUnknownOutcome there may be more.
 func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {

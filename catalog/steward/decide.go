@@ -46,7 +46,7 @@ type Decision struct {
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
 	Balanced uint64
-	// Weighed says that the load was looked at.
+	// Weighed says that the load was evaluated.
 	Weighed bool
 }
 
@@ -113,7 +113,7 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 		here[i] = o.Replicas[i].Group
 	}
 	if len(here) == 1 && here[0] == wire.MetadataGroup && slices.Equal(o.Groups, here) {
-		return nil // a node at rest is spared the copy of the view
+		return nil // an idle node avoids copying the view
 	}
 	scope := o.View
 	if o.Groups != nil {

@@ -6,11 +6,11 @@
 //   - agenda.go: which groups Decide looks at: those that changed or are unfinished.
 //   - task.go, steward.go: tasks, and the loop that runs them.
 //   - admin.go, create.go, import.go, found.go, keyspace.go, restore.go, settings.go: administrative commands.
-//   - rehearsal.go: their checks alone, for a dry run.
+//   - dryrun.go: their checks alone, for a dry run.
 //   - binding.go: keeping clients with their keyspace when trust changes or a keyspace is deleted.
 //   - absences.go: which nodes are down, and for how long. zone.go: telling the cluster this node's zone.
-//   - probation.go: which nodes keep failing, and must earn their leaderships back.
-//   - weighing.go: asking the nodes for their load, and answering that.
+//   - probation.go: which nodes keep failing, and get no leaderships until they stay up.
+//   - loadpoll.go: asking the nodes for their load, and answering that.
 //   - welcome.go: the member's side of a join. joiner.go, enter.go: the joiner's side. replace.go: replacing a disk.
 //
 // A steward stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step

@@ -19,7 +19,7 @@ import (
 // Certify trades a join token for a certificate and writes it to tlsDir. It does nothing if tlsDir has one.
 func (j *Joiner) Certify(ctx context.Context, tlsDir, token string) error {
 	if _, err := os.Stat(filepath.Join(tlsDir, pki.NodeFile)); !errors.Is(err, fs.ErrNotExist) {
-		return nil // loading it will tell what is wrong with it
+		return nil // loading it will report what is wrong with it
 	}
 	t, err := pki.ParseJoinToken(token)
 	if err != nil {

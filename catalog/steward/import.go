@@ -43,7 +43,7 @@ type Staged interface {
 // An error with id 0 means that the import is undone, even after a crash, and leaves at most a tombstone. The one exception is
 // CodeUnknownOutcome. Errors of r are returned unchanged. The codes are:
 //   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the machine cannot restore it.
-//   - CodeStorage: the disk has no room for it.
+//   - CodeStorage: the disk has no space for it.
 //   - CodeConflict: the import was refused, or the group was deleted meanwhile.
 //   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {

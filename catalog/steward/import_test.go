@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// oneView is group 0 that stands still.
+// oneView is a group 0 whose view never changes.
 type oneView struct{ v *catalog.View }
 
 func (o oneView) View() *catalog.View { return o.v }
@@ -20,7 +20,8 @@ func (o oneView) SubmitHere(context.Context, []byte) func() error { return nil }
 
 func (o oneView) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
 
-// A replica that leads before its group is one, as what is imported does, takes no command: it may be taken back, and what was acknowledged with it.
+// The replica of an import leads before its group exists. It must accept no command, because the import may be cancelled, which would lose
+// acknowledged commands.
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
 	v := &catalog.View{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
@@ -47,7 +48,7 @@ func TestGateOpensForGroups(t *testing.T) {
 	}
 }
 
-// What is tried again ends with its caller, with the node, and with an answer that stays.
+// Retries end when the caller's context ends, when the node stops, and on a final error.
 func TestAgainEnds(t *testing.T) {
 	busy := &wire.Error{Code: wire.CodeNoLeader}
 	left, leave := context.WithCancel(t.Context())

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinPause is how long a joiner waits after it has asked all members in vain.
+// joinPause is how long a joiner waits after it has failed at all members.
 const joinPause = 500 * time.Millisecond
 
 // Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate, then Enter.
@@ -34,7 +34,7 @@ type Joiner struct {
 	Conn net.PacketConn
 	// Ask sends one request and returns the reply. A refusal is a *wire.Error; any other error is the network's.
 	Ask func(ctx context.Context, addr string, request []byte) ([]byte, error)
-	// Tell receives the error of a failed attempt, unless it repeats the last one from that address. May be nil.
+	// Tell is a callback that receives the error of a failed attempt, unless it repeats the last one from that address. May be nil.
 	Tell func(addr string, err error)
 }
 
@@ -106,7 +106,7 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certified, 
 }
 
 // try asks the members in rounds until one succeeds, or until all answers of a round are final refusals. One refusal is not
-// enough: another member may hold the authority's key, or know a token that was just made.
+// enough: another member may hold the CA's key, or know a token that was just made.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	told := map[string]string{}
@@ -147,7 +147,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	}
 }
 
-// dialable refuses an address that others cannot dial, and one that would upset the terminals and logs on which it is shown.
+// dialable refuses an address that others cannot dial, and one that would garble the terminals and logs on which it is shown.
 func dialable(addr string) error {
 	host, text, err := net.SplitHostPort(addr)
 	ip, _ := netip.ParseAddr(host)

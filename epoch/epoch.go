@@ -33,7 +33,7 @@ const maxLead = MaxJump / 2
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
 var ErrImplausible = errors.New("epoch implausibly far ahead")
 
-// StaleError says that a frame or an authority was older than the receiver's applied epoch.
+// StaleError says that a frame or its sender's applied epoch was older than the receiver's applied epoch.
 type StaleError struct {
 	// Claimed is what the frame carried, Current what the receiver has applied.
 	Claimed, Current Epoch
@@ -59,7 +59,7 @@ func (e *BehindError) Error() string {
 	return fmt.Sprintf("this node has applied epoch %d but observed %d: retry when it has caught up", e.Applied, e.Observed)
 }
 
-// Stamp is what a frame carries: the sender's observed epoch, and its applied one as authority.
+// Stamp is what a frame carries: the sender's observed epoch, and its applied one which authorizes administration.
 type Stamp struct{ Observed, Applied Epoch }
 
 // Holder keeps a node's two epochs. All methods are safe for concurrent use and none blocks.
@@ -126,7 +126,7 @@ func (h *Holder) Admit(s Stamp) error {
 	return err
 }
 
-// AdmitAuthority is Admit for frames that act with authority: the sender's applied epoch counts too.
+// AdmitAuthority is Admit for administrative frames: the sender's applied epoch counts too.
 func (h *Holder) AdmitAuthority(s Stamp) error {
 	if err := h.Admit(s); err != nil {
 		return err

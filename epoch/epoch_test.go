@@ -40,7 +40,7 @@ func TestRestartForgetsTheObserved(t *testing.T) {
 	}
 }
 
-// The stamp is of the moment it is taken, so a retry carries the present epochs.
+// A stamp has the epochs at the time it is taken, so a retry carries the current ones.
 func TestStampIsTakenAnew(t *testing.T) {
 	h := NewHolder(2)
 	queued := h.Stamp()
@@ -69,7 +69,7 @@ func TestRefusedFrameHealsInOneRoundTrip(t *testing.T) {
 	}
 }
 
-// The boundary is the applied epoch, not the observed one, and equal is young enough.
+// The boundary is the applied epoch, not the observed one, and equal is admitted.
 func TestAdmitBoundary(t *testing.T) {
 	h := NewHolder(5)
 	if _, err := h.Observe(9); err != nil {
@@ -87,7 +87,7 @@ func TestAdmitBoundary(t *testing.T) {
 	}
 }
 
-// Having heard of the new epoch is not enough to act with authority; it must have been applied.
+// Having heard of the new epoch is not enough for an administrative frame; it must have been applied.
 func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	pausedLeader, h := NewHolder(7), NewHolder(8)
 	if _, err := pausedLeader.Observe(8); err != nil {
@@ -138,7 +138,7 @@ func TestImplausibleJump(t *testing.T) {
 		{10, 11 + MaxJump, false},
 		{10, math.MaxUint64, false},
 		{math.MaxUint64 - 1, math.MaxUint64, true},
-		{math.MaxUint64, 0, true}, // old news is no jump
+		{math.MaxUint64, 0, true}, // an old epoch is not a jump
 	} {
 		h := NewHolder(c.from)
 		rose, err := h.Observe(c.claim)
@@ -151,8 +151,8 @@ func TestImplausibleJump(t *testing.T) {
 	}
 }
 
-// A liar that climbs step by step gets no further than with one step, and what a node has been made to observe is
-// plausible to one that has applied less.
+// A lying peer that raises its claim step by step gets no further than with one step, and what a node has been made to
+// observe is plausible to one that has applied less.
 func TestPoisonStaysPlausible(t *testing.T) {
 	poisoned, fresh := NewHolder(20), NewHolder(7)
 	for i := range Epoch(8) {
@@ -247,7 +247,7 @@ func TestConcurrentUse(t *testing.T) {
 	}
 }
 
-// Of many concurrent observers of one epoch exactly one is told that it was news.
+// Of many concurrent observers of one epoch exactly one sees the observed epoch rise.
 func TestOneObserverHearsNews(t *testing.T) {
 	h := NewHolder(0)
 	news := make([]int, 4)

@@ -13,10 +13,10 @@ var errNeedsUpgrade = &wire.Error{
 	Code: wire.CodeConflict, Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
-// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the steward proposes comes by here.
+// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the steward proposes passes through here.
 //
-// A rise cannot be undone, so a command that would fail or change nothing must not cause one. For such a command the result is
-// what group 0 would answer, and there is nothing left to propose. Otherwise the result is zero.
+// Raising the level cannot be undone, so a command that would fail or change nothing must not cause one. For such a command
+// the result is what group 0 would answer, and there is nothing left to propose. Otherwise the result is zero.
 func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
 	if deletion, ok := c.(catalog.DeleteGroup); ok {
 		s.prepareToRemember(ctx, deletion.ID)

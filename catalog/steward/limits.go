@@ -12,22 +12,22 @@ const (
 	maxTasks = 512
 	// maxProposing bounds the commands of one PlaceAll or CreateGroups that are under way.
 	maxProposing = 512
-	// maxPlanned bounds the commands of one plan that are proposed before the plan is made anew.
+	// maxPlanned bounds the commands of one plan that are proposed before the plan is recomputed.
 	maxPlanned = 64
 	// taskTimeout bounds one task. Decide returns an unfinished task again.
 	taskTimeout = 10 * time.Second
-	// restAfterError is the pause before a failed task is tried again.
+	// restAfterError is the backoff before a failed task is tried again.
 	restAfterError = 500 * time.Millisecond
-	// restAfterRefusal is the pause before damage is reported again. The usual obstacle is another repair, which takes a while.
+	// restAfterRefusal is the backoff before damage is reported again. The usual cause is another repair, which takes a while.
 	restAfterRefusal = 2 * time.Second
-	// restAfterTransfer is the pause after transfers that keep failing: a leader takes no proposals while it tries.
+	// restAfterTransfer is the backoff after transfers that keep failing: a leader takes no proposals while it tries.
 	restAfterTransfer = 10 * time.Second
-	// LookEvery is how often a steward looks at unfinished groups again, and how often a large cluster is planned.
+	// LookEvery is the interval at which a steward checks unfinished groups again, and at which a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
-	// WeighEvery is how often the leader of group 0 asks the nodes for their load, and so how often anything moves for that.
+	// WeighEvery is the interval at which the leader of group 0 asks the nodes for their load, and so how often anything moves for that.
 	WeighEvery = 10 * time.Second
-	// gatherPerGroup, times the number of groups, is how long a steward of a large cluster lets changes gather after a look. Each
-	// commit of the catalog copies the table of groups, so a larger table needs larger batches.
+	// gatherPerGroup, times the number of groups, is how long a steward of a large cluster lets changes accumulate after a pass.
+	// Each commit of the catalog copies the table of groups, so a larger table needs larger batches.
 	gatherPerGroup = 4 * time.Microsecond
 
 	// absentAfter is how long a node may be down before it loses its vote in group 0, unless replace-after is shorter.
@@ -46,16 +46,16 @@ const (
 	admitTimeout = 20 * time.Second
 	// joinPoll is how often a member checks on a join that has to wait.
 	joinPoll = LookEvery / 10
-	// aliveSilences is how many times Config.Silence a connection must last to show that its process lives.
+	// aliveSilences is how many times Config.Silence a connection must last to show that its process is alive.
 	aliveSilences = 3
-	// attempts bounds how often a command is decided anew because the topology changed meanwhile. Each group adds one.
+	// attempts bounds how often a command is decided again because the topology changed meanwhile. Each group adds one.
 	attempts = 16
 	// catchUpSilences is how many times Config.Silence a node tries to catch up before it refuses a call: enough for an election.
 	catchUpSilences = 3
 	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that command's next attempt.
 	yieldFor = time.Second
 
-	// tokenLife is how long a join token is good for, long enough to carry it from one terminal to another.
+	// tokenLife is how long a join token is valid, long enough to carry it from one terminal to another.
 	tokenLife = 10 * time.Minute
 	// tokenWait is how long a member waits for an unknown token to appear in its catalog, which may lag by up to an election.
 	tokenWait = time.Second

@@ -41,7 +41,7 @@ type Replica struct {
 	Members wire.Membership
 	// Out says that the replica is out of service. Damaged says that the cause is lost or corrupt data.
 	Out, Damaged bool
-	// Stateless says that it is out of service until it has borrowed a peer's state. It is not Damaged, because its log is intact.
+	// Stateless says that it is out of service until it has fetched a peer's state. It is not Damaged, because its log is intact.
 	Stateless bool
 	// Refusing are the nodes that answer that they do not serve the group.
 	Refusing []wire.NodeID

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// probation finds the peers that keep failing. Each leadership that such a node gets ends in an election, and each new leader gives the
-// leases their time again. So a peer that has failed twice must stay up for a while before this node hands it a leadership.
+// probation finds the peers that keep failing. Each leadership that such a node gets ends in an election, and each new leader resets
+// the TTLs of the leases. So a peer that has failed twice must stay up for a while before this node hands it a leadership.
 //
 // Every node judges by what it sees itself, so this needs no group 0. It is safe for concurrent use.
 type probation struct {
@@ -22,7 +22,7 @@ type conduct struct {
 	incarnation wire.Incarnation
 	up          bool
 	upSince     time.Time
-	// excused says that this node has reached no peer at all since it lost this one. The fault may then have been its own.
+	// excused says that this node has reached no peer at all since it lost this one. The failure may then have been its own.
 	excused bool
 	// failures counts the restarts and lost connections since the peer last stayed up for long.
 	failures int

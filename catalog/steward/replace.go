@@ -13,8 +13,8 @@ import (
 )
 
 // replace admits a new disk for a node that has lost its log of group 0. The node asks for this itself, so it may still be
-// connected. All its replicas are given up, so every group needs a quorum without it. That is checked twice: here against the
-// connected nodes, and by group 0 against the lost replicas when it applies the command.
+// connected. All its replicas are discarded, so every group needs a quorum without it. That is checked twice: here against
+// the connected nodes, and by group 0 against the lost replicas when it applies the command.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(q.Node)

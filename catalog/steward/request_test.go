@@ -42,7 +42,7 @@ func someView(t testing.TB) catalog.View {
 	return *c.View()
 }
 
-// What is said when joining reads as it was written; half of it, or more than it, does not.
+// The messages of a join survive a round trip. Truncated ones, and those with trailing bytes, are refused.
 func TestJoinRequestsRoundTrip(t *testing.T) {
 	for name, b := range someRequests() {
 		q, err := readRequest(b)
@@ -85,7 +85,7 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 	}
 }
 
-// Joiners are strangers: whatever they say is refused or understood.
+// Joiners are unauthenticated, so any input must either parse or be refused.
 func FuzzReadRequest(f *testing.F) {
 	for _, b := range someRequests() {
 		f.Add(b)
@@ -98,7 +98,7 @@ func FuzzReadRequest(f *testing.F) {
 	})
 }
 
-// What a member answers is a peer's word.
+// A member's reply is untrusted input too.
 func FuzzReadAdmitted(f *testing.F) {
 	a := admitted{ClusterID: wire.ClusterID{1}, Cluster: "alpha", Base: Base{Index: 9, Term: 2}, View: someView(f)}
 	f.Add(a.append(nil))

@@ -35,7 +35,7 @@ type RestoreOptions struct {
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
 	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
-	// rises above all that the name has had, so every watcher is told to list again.
+	// rises above every revision that the name has had, so every watcher is told to list again.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
@@ -64,9 +64,9 @@ func (a *Admin) restorer() (Restorer, error) {
 	return a.s.restorer, nil
 }
 
-// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then
-// moves in one step, and the old one is kept for a day, suspended, under a name that Imported.Notes gives. That needs every node to run a version
-// after 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be told is kept until it is deleted.
+// RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then moves
+// in one step, and the old one is kept for a day, suspended, under a name that Imported.Notes gives. That needs every node to run a version after
+// 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be notified is kept until it is deleted.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -116,7 +116,7 @@ func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (re
 	return restorer.ExportRemains(ctx, id, w)
 }
 
-// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be held against it. It does not wake the keyspace.
+// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with it. It does not wake the keyspace.
 func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -209,7 +209,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		oldName, err = a.s.swap(ctx, id, old, name)
 	}
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
-		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name}) // otherwise it goes after a day
+		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name}) // otherwise it is deleted after a day
 	}
 	if err != nil {
 		return 0, "", err
@@ -217,7 +217,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	return id, oldName, nil
 }
 
-// prepareSwap gives the successor id the wishes of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
+// prepareSwap gives the successor id the settings of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
 	_, err := s.insist(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {

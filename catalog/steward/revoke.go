@@ -15,7 +15,7 @@ import (
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
-// cluster, or of an authority that a keyspace trusts. See Revoke for the errors.
+// cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
 		return badRequest("%.100q is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority", c.Subject)
@@ -24,7 +24,7 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 }
 
 // Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
-// A zero Until is the end of the cluster's authority. A certificate that is issued after the call has returned is not concerned.
+// A zero Until is the expiry of the cluster's CA. A certificate that is issued after the call has returned is not concerned.
 //
 // Peers do not check revocations, so the certificate of a node that is not removed is refused with CodeUnsafe, if it is known as
 // such. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older.
@@ -100,7 +100,7 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName }) // the name takes the place of its revocation
 }
 
-// Revocations returns those whose certificates have not ended, sorted. It sees every change that was acknowledged before the call.
+// Revocations returns those whose certificates have not expired, sorted. It sees every change that was acknowledged before the call.
 func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err

@@ -16,11 +16,11 @@ import (
 
 // Limits of settings. With them and checkLength, all settings as text fit one reply of the client protocol.
 const (
-	// maxReplication is that of a cluster's first start: larger quorums only cost.
+	// maxReplication is that of a cluster's first start: larger quorums only add cost.
 	maxReplication  = 9
 	maxReadReplicas = 9
 	maxMaintenance  = 8
-	// minReplaceAfter keeps a pause or a restart from passing for a death. maxReplaceAfter is a year.
+	// minReplaceAfter keeps a pause or a restart from being mistaken for a dead node. maxReplaceAfter is a year.
 	minReplaceAfter = 5 * time.Second
 	maxReplaceAfter = 365 * 24 * time.Hour
 )
@@ -68,7 +68,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //
 //	replication    the voters of each data group, 1 to 9
 //	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
-//	replace-after  how long a node may be down before its replicas grow again elsewhere, such as 15m, or off
+//	replace-after  how long a node may be down before its replicas are rebuilt elsewhere, such as 15m, or off
 //	maintenance    the ids of up to eight nodes that are not replaced however long they are down, or none
 //	balance        load, to even out measured work and bytes too, or count
 //	compaction     the history that keyspaces keep: a duration, a number of revisions, off for all, or unset for the nodes' flags
@@ -153,7 +153,7 @@ func eligibleNodes(v *catalog.View) []catalog.Node {
 	return slices.DeleteFunc(slices.Clone(v.Topology.Nodes), func(n catalog.Node) bool { return !v.Eligible(n) })
 }
 
-// emptyWord is the value of a setting of g that asks for nothing.
+// emptyWord is the value of a setting of g that is not set.
 func emptyWord(g *catalog.Group) string {
 	if g.ID == wire.MetadataGroup {
 		return wordNone

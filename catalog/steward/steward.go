@@ -49,7 +49,7 @@ type Config struct {
 	Upgraded func(catalog.Node) bool
 	// TopLevel returns the highest upgrade level that such a node said it knows, or 0 if it named none. May be nil.
 	TopLevel func(catalog.Node) catalog.Level
-	// Raised is told when a request at this node has raised the cluster's upgrade level. It must not block. May be nil.
+	// Raised is called when a request at this node has raised the cluster's upgrade level. It must not block. May be nil.
 	Raised func(to catalog.Level, cause string)
 	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or NoNode. It may be nil.
 	NodeOfSerial func(serial string) wire.NodeID
@@ -57,13 +57,13 @@ type Config struct {
 	EtcdFiles EtcdFiles
 	// Close ends a data group through its own log, so that it acknowledges nothing more. May be nil.
 	Close func(context.Context, wire.GroupID) error
-	// AdmitKeyspace returns an error if the disks have no room for another keyspace. May be nil.
+	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
-	// Overdue is told of a node that has just been down for catalog.View.ReplaceAfter. It must not block. May be nil.
+	// Overdue is called for a node that has just been down for catalog.View.ReplaceAfter. It must not block. May be nil.
 	Overdue func(wire.NodeID)
-	// Full returns the nodes that had no room for a new replica when they were last asked, sorted. It must not block. May be nil.
+	// Full returns the nodes that had no space for a new replica when they were last asked, sorted. It must not block. May be nil.
 	Full func() []wire.NodeID
-	// Gauge may be nil. Nothing moves for load or room then.
+	// Gauge may be nil. Nothing moves for load or disk space then.
 	Gauge Gauge
 }
 
@@ -117,7 +117,7 @@ func New(cfg Config) *Steward {
 // Wake tells the steward that something has changed, so that it decides again soon.
 func (s *Steward) Wake() { syncutil.Notify(s.woken) }
 
-// touch has the steward look at a group soon.
+// touch has the steward check a group soon.
 func (s *Steward) touch(id wire.GroupID) {
 	s.mu.Lock()
 	s.mu.touched[id] = true
@@ -155,7 +155,7 @@ func (s *Steward) Run(ctx context.Context) {
 	}
 }
 
-// look starts the tasks of the groups that are due, as far as there is room.
+// look starts the tasks of the groups that are due, as far as the schedule has capacity.
 func (s *Steward) look(ctx context.Context) {
 	s.mu.Lock()
 	for id := range s.mu.touched {
@@ -214,8 +214,8 @@ func (s *Steward) observe() *Observation {
 	return o
 }
 
-// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the look began, t may repeat
-// its work, so the group is left to the next look.
+// start runs t in a new goroutine, if the schedule allows it. If a task of the group has ended since the pass began, t may repeat
+// its work, so the group is left to the next pass.
 func (s *Steward) start(ctx context.Context, t *Task) {
 	s.mu.Lock()
 	begun := !s.mu.touched[t.Key.Group] && s.mu.schedule.Begin(t, time.Now())

@@ -16,7 +16,7 @@ type Task struct {
 	Actions []Action
 
 	rest    time.Duration               // how long the key is blocked after a failure
-	maxRest time.Duration               // if set, the rest doubles up to this with each further failure
+	maxRest time.Duration               // if set, the backoff doubles up to this with each further failure
 	refusal func(catalog.Outcome) error // nil if every refusal is harmless
 }
 
@@ -70,7 +70,7 @@ type (
 		From     *catalog.View // what they were planned on
 		Commands []catalog.PlaceGroup
 	}
-	// Relieve is PlaceAll for the commands of a relief. Its shifts are then those of the next Conditions, whatever the outcome.
+	// Relieve is PlaceAll for the commands of a placement.Relief. Its shifts are then those of the next Conditions, whatever the outcome.
 	Relieve struct {
 		PlaceAll
 		Relief *placement.Relief
@@ -93,7 +93,7 @@ func (ReplaceDisk) action()   {}
 type Schedule struct {
 	running   map[TaskKey]bool
 	notBefore map[TaskKey]time.Time
-	rested    map[TaskKey]time.Duration // the last rest, while a key keeps failing
+	rested    map[TaskKey]time.Duration // the last backoff, while a key keeps failing
 }
 
 // NewSchedule returns an empty schedule.
@@ -101,7 +101,7 @@ func NewSchedule() *Schedule {
 	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}, rested: map[TaskKey]time.Duration{}}
 }
 
-// Begin marks t as running. It returns false if t's key is in use or rests after a failure, or if too many tasks run.
+// Begin marks t as running. It returns false if t's key is in use or is backing off after a failure, or if too many tasks run.
 func (s *Schedule) Begin(t *Task, now time.Time) bool {
 	if s.running[t.Key] || now.Before(s.notBefore[t.Key]) || len(s.running) == maxTasks {
 		return false
@@ -125,5 +125,5 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 
-// Room returns for how many data groups a task can start. It leaves places for group 0 and the plan.
+// Room returns the free capacity: for how many data groups a task can start. It leaves slots for group 0 and the plan.
 func (s *Schedule) Room() int { return max(maxTasks-2-len(s.running), 0) }

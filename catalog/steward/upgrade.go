@@ -30,7 +30,7 @@ type UpgradeStatus struct {
 type NodeVersion struct {
 	ID      wire.NodeID
 	Version string
-	// Level is the highest upgrade level that the program knows, or 0 if the node has never told.
+	// Level is the highest upgrade level that the program knows, or 0 if the node has never reported it.
 	Level catalog.Level
 	// Up says that the answering node is connected to it.
 	Up bool
@@ -91,7 +91,7 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 // BeginAtTop takes a new cluster to the top level, if all its founders know that level. Each founder calls it before it registers,
 // so no request is served at a lower level. In any other cluster it does nothing. It fails only if ctx ends.
 //
-// The level cannot be part of the catalog that founders are born with, because they may run different versions.
+// The level cannot be part of the catalog that founders bootstrap with, because they may run different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
 	timeout := founderSilences * s.cfg.Silence
 	for s.isFounding() {
@@ -119,7 +119,7 @@ func (s *Steward) isFounding() bool {
 func (s *Steward) proposeTop(ctx context.Context) (unfit []wire.NodeID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, founderSilences*s.cfg.Silence)
 	defer cancel()
-	// A newborn node hears from a leader only after it has met all founders. If it is late, the others may be serving by then.
+	// A newly bootstrapped node hears from a leader only after it has met all founders. If it is late, the others may be serving by then.
 	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isFounding() {
 		return nil, err
 	}
@@ -191,8 +191,8 @@ func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, dec
 	})
 }
 
-// vetRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that
-// is refused. The leader asks, since the proposer may be cut off from such a node. Like that of vetLevel, the refusal may pass.
+// vetRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that is
+// refused. The leader asks, since the proposer may be cut off from such a node. Like that of vetLevel, the refusal is transient.
 func (s *Steward) vetRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {

@@ -21,36 +21,36 @@ type Gauge interface {
 	Room() (room int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
-	// Relieved is told of the moves that this node has proposed. It must not block.
+	// Relieved is called with the moves that this node has proposed. It must not block.
 	Relieved(placement.Relief)
 }
 
-// bulletin is the request for a node's placement.Reading. It tells what every node needs to know of the last round: to place new groups,
-// and to go on if it becomes the leader of group 0.
+// bulletin is the request for a node's placement.Reading. It carries what every node needs to know of the last round: to place new
+// groups, and to go on if it becomes the leader of group 0.
 type bulletin struct {
 	Tight  []wire.NodeID
 	Shifts []placement.Shift
-	// OnlyNews asks for no reading.
+	// UpdateOnly asks for no reading.
 	OnlyNews bool
 }
 
 var weighingCodec record.Codec
 
-// weighService answers a bulletin with a reading, unless that is OnlyNews. It has no name here, because the node connects
-// Gauge.Ask to ServeWeighing.
+// weighService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here, because the node
+// connects Gauge.Ask to ServeWeighing.
 var weighService = peerrpc.NewService("", peerrpc.Record[bulletin](&weighingCodec), peerrpc.Optional(peerrpc.Record[placement.Reading](&weighingCodec)))
 
 // weighing has what a node knows of the cluster's load.
 type weighing struct {
 	mu sync.Mutex
 	bulletin
-	// load is nil unless this node leads group 0. fresh says that no relief has been planned since it was weighed.
+	// load is nil unless this node leads group 0. fresh says that no rebalancing has been planned since it was measured.
 	load  *placement.Load
 	fresh bool
-	// readAt is when this node last took its work, and filling what it found on its disk then.
+	// readAt is when this node last read its request counters, and filling what it found on its disk then.
 	readAt  time.Time
 	filling bool
-	// measuring is held while this node looks at its disk, so that one which hangs costs one goroutine.
+	// measuring is held while this node measures its disk, so that one which hangs costs one goroutine.
 	measuring sync.Mutex
 }
 
@@ -73,15 +73,15 @@ func (w *weighing) observe(o *Observation) {
 	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.fresh
 }
 
-// Filling reports whether this node's disk had too little room for the size of its replicas at the last reading.
+// Filling reports whether this node's disk had too little space for the size of its replicas at the last reading.
 func (s *Steward) Filling() bool {
 	s.weighing.mu.Lock()
 	defer s.weighing.mu.Unlock()
 	return s.weighing.filling
 }
 
-// relieve proposes the commands of a relief, and tells all nodes the shifts that have come of them. It runs as the plan's task, so no plan
-// sees the moves without their shifts.
+// relieve proposes the commands of a placement.Relief, and sends all nodes the shifts that result from them. It runs as the plan's task,
+// so no plan sees the moves without their shifts.
 func (s *Steward) relieve(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
@@ -128,7 +128,7 @@ func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]
 	return readings, len(readings) == asked
 }
 
-// askAll sends news to the nodes that are up, and returns the replies that come before ctx ends.
+// askAll sends update to the nodes that are up, and returns the replies that come before ctx ends.
 func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.NodeID]*placement.Reading, asked int) {
 	var up []wire.NodeID
 	alive := s.alive()

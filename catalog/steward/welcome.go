@@ -192,7 +192,7 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 // certify trades a token for a certificate. The certificate is returned only after group 0 has marked the token as spent.
 func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 	hash := pki.HashSecret(q.Secret)
-	if !s.tokenKnown(ctx, hash) { // first: strangers learn nothing else of the cluster
+	if !s.tokenKnown(ctx, hash) { // first: callers without a token learn nothing else of the cluster
 		return nil, errNoToken
 	}
 	ca, err := s.cfg.Authority()

@@ -50,7 +50,7 @@ func (m *onlyMeta) count() int {
 	return m.proposed
 }
 
-// member is a steward that keeps the authority's key.
+// member is a steward that keeps the CA's key.
 func member(t *testing.T) (*Steward, *onlyMeta) {
 	t.Helper()
 	ca, err := pki.CreateCA("alpha")
@@ -104,8 +104,8 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 	return key.WriteDir(t.TempDir()+"/tls", tok, got.Certificate, got.Authority)
 }
 
-// A stranger without a token writes nothing to group 0's log; with one it gets one certificate, also when the token was made a
-// moment ago elsewhere, and no place in the cluster.
+// A caller without a token writes nothing to group 0's log. With a token it gets one certificate, even if another member has
+// just made the token, but does not become a member.
 func TestStrangersWriteNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, m := member(t)
@@ -171,7 +171,7 @@ func TestAddressesOfJoiners(t *testing.T) {
 	}
 }
 
-// A cluster has MaxNodes nodes at most. One more is told so; one that is known has its place.
+// A cluster has MaxNodes nodes at most. A further node is refused with that reason, while a known one is still admitted.
 func TestNodesThatAClusterCanHave(t *testing.T) {
 	s, m := member(t)
 	for id := wire.NodeID(2); id <= MaxNodes; id++ {
@@ -196,7 +196,7 @@ func TestNodesThatAClusterCanHave(t *testing.T) {
 	}
 }
 
-// A token is made only where the key kept is that of the authority by which joiners know the members.
+// A node makes a token only if its key is that of the CA by which joiners verify the members.
 func TestTokenOfTheAuthorityKept(t *testing.T) {
 	s, m := member(t)
 	admin := s.Admin()
@@ -226,7 +226,7 @@ func TestRefusalsOfMembers(t *testing.T) {
 	yes := certified{Certificate: []byte("c"), Authority: []byte("a")}
 	for _, row := range []struct {
 		name   string
-		says   map[string][]error // in turn, the last for ever; nil is yes
+		says   map[string][]error // used in turn, and the last one repeats; nil accepts
 		want   error
 		rounds int
 	}{

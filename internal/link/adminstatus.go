@@ -21,7 +21,7 @@ const behindAfter = 30 * time.Second
 // These problems are not a Kind.
 var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
-// problems has the kind and the next step of every finding about a link, the gravest first.
+// problems has the kind and the next step of every finding about a link, the most severe first.
 var problems = []protocol.Finding{
 	emit.Finding(findings.SourceDisarmed, "", "fence the source again with `flotilla keyspace switch NAME`, and stop whatever has disarmed it"),
 	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),

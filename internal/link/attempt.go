@@ -72,8 +72,8 @@ func (a *attempt) run(ctx context.Context) error {
 	return nil
 }
 
-// prepare renews the source's leases, and returns when the attempt must end. A lease that falls due under the alarm cannot be
-// renewed, and would expire after an abort.
+// prepare renews the source's leases, and returns when the attempt must end. A lease that expires under the alarm cannot be
+// renewed, and would be gone after an abort.
 func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()

@@ -79,14 +79,14 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 	return barrierReply{Revision: revision}, nil
 }
 
-// sharedBarrier lets the reads at one node share their questions to the source. One question is under way at a time. It may miss a
+// sharedBarrier lets the reads at one node share their requests to the source. One request is under way at a time. It may miss a
 // write that was acknowledged after it began, so the reads that come meanwhile wait, and share the next.
 type sharedBarrier struct {
 	asking *semaphore.Weighted // a lock that can be waited for with a context
-	begun  atomic.Uint64       // counts the questions
+	begun  atomic.Uint64       // counts the requests
 
 	// Under asking.
-	answered uint64 // the number of the question that gave revision and err
+	answered uint64 // the number of the request that gave revision and err
 	revision int64
 	err      error
 }
@@ -105,7 +105,7 @@ func (b *sharedBarrier) pass(ctx context.Context, ask func(context.Context) (int
 	}
 	number := b.begun.Add(1)
 	revision, err := ask(ctx)
-	if ctx.Err() == nil { // one client's impatience must not fail the others
+	if ctx.Err() == nil { // one client's short deadline must not fail the others
 		b.answered, b.revision, b.err = number, revision, err
 	}
 	return revision, err

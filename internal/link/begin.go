@@ -110,15 +110,15 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 	return client.Identify(ctx)
 }
 
-// fittingQuota returns a quota that the copy does not reach before the source reaches its own. etcd before 3.6 does not tell its
-// quota, so the copy may grow to twice the size of that database, in whole GiB.
+// fittingQuota returns a quota that the copy does not reach before the source reaches its own. etcd before 3.6 does not report
+// its quota, so the copy may grow to twice the size of that database, in whole GiB.
 func fittingQuota(info source.Info) int64 {
 	const gib = 1 << 30
 	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)
 }
 
 // refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster. No cycle can form through other
-// clusters either: a link is pinned for good to a source that existed before its keyspace.
+// clusters either: a link is pinned permanently to a source that existed before its keyspace.
 func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64) error {
 	view := m.host.View()
 	for g := range view.Live() {
@@ -187,7 +187,7 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Trouble of a try that has failed.
+// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed.
 func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID) (none flotilla.Imported, _ error) {
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)

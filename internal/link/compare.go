@@ -96,7 +96,7 @@ type compareProgress struct {
 //   - Leases and users have no revision to read at, and reach the copy by polling. They are brought up to date first, and differ only
 //     if the source has provably stood still.
 //
-// Whatever stays in doubt is an error. That blocks a switch too, but changes nothing.
+// Whatever stays uncertain is an error. That blocks a switch too, but changes nothing.
 type comparer struct {
 	r *runner
 	// live says that the copy follows. Otherwise there is only one revision to compare at.

@@ -57,8 +57,8 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 	return nil, nil
 }
 
-// comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not spare the
-// source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
+// comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not protect
+// the source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
 func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
 	hold := c.r.tenant.Memory.Reservation()
 	defer hold.Close()

@@ -41,7 +41,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
 	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbe) == nil; {
-		// An administrator who asks for another try clears the trouble.
+		// An administrator who asks for another try clears the problem.
 		if f.machine.Summary().Quota != quota || err != nil && f.troubles.all()[copyingSnapshot].Kind == "" {
 			break
 		}
@@ -92,8 +92,8 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	}
 }
 
-// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until
-// they expire, because lineage can miss a restore of the source. It spares a keyspace that a restore has replaced, which may have writes of its own.
+// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until they expire,
+// because lineage can miss a restore of the source. It keeps a keyspace that a restore has replaced, which may have writes of its own.
 func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()

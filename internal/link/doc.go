@@ -9,7 +9,7 @@
 //
 // # Files
 //
-// The frame:
+// The core:
 //
 //	manager.go  Manager: starting and finding runners
 //	leader.go   calls from any node to the runner of a keyspace
@@ -36,7 +36,7 @@
 //
 // Comparing:
 //
-//	compare.go        the steps of a comparison, and telling a difference from a race
+//	compare.go        the steps of a comparison, and distinguishing a difference from a race
 //	comparekeys.go    keys, by ranges
 //	compareleases.go  leases
 //	compareusers.go   users and roles

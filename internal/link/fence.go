@@ -12,7 +12,7 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// The troubles of a fence.
+// The problems of a fence.
 var (
 	// Disarmed means that somebody has lifted the fence after the switch.
 	Disarmed = Kind(findings.SourceDisarmed.Code)
@@ -37,7 +37,7 @@ func (r *runner) watchFence(ctx context.Context) {
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		_ = r.tendFence(ctx) // it has reported the trouble
+		_ = r.tendFence(ctx) // it has reported the problem
 		timer.Stop()
 		if l := r.link(); l.Attempt != 0 || len(l.Unlifted) > 0 {
 			timer.Reset(fenceInterval)
@@ -112,7 +112,7 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 	return err
 }
 
-// findBreach returns the zero Trouble if the source is fenced and unchanged.
+// findBreach returns the zero Problem if the source is fenced and unchanged.
 func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, error) {
 	alarms, err := r.source.Alarms(ctx)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// The works of following. Each has one trouble at most, which ends when that work next succeeds.
+// The activities of following. Each has one problem at most, which ends when that activity next succeeds.
 const (
 	connecting      = "connecting to the source"
 	replaying       = "replaying revisions"
@@ -29,7 +29,7 @@ func (r *runner) wantsCopy(l linkwire.Link) bool {
 // follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of runner.follow.
 type follower struct {
 	*runner
-	// reconnect and recopy are the last pauses after a failure.
+	// reconnect and recopy are the last backoffs after a failure.
 	reconnect, recopy time.Duration
 	// timeout is how long the next watch may be silent.
 	timeout time.Duration

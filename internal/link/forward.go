@@ -18,7 +18,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file is the leader's part of forwarding. All requests pass the leader, so that it can tell them from the source's own writers.
+// This file is the leader's part of forwarding. All requests pass the leader, so that it can distinguish them from the source's own writers.
 
 const (
 	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
@@ -97,7 +97,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 		r.copyGrant(ctx, reply.Response)
 	}
 	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
-		// The wait only spares the calling node from polling, so the reply stands whatever becomes of it.
+		// The wait only saves the calling node from polling, so the reply stands whatever becomes of it.
 		limited, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
@@ -140,7 +140,7 @@ func (r *runner) awaitStream(ctx context.Context) heldError {
 	return ""
 }
 
-// sendWrite waits for the source's answer even if the client has left. Without it, the write would pass for one of a direct writer.
+// sendWrite waits for the source's answer even if the client has left. Without it, the write would be mistaken for one of a direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
 	defer r.writers.sending()()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
@@ -208,7 +208,7 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 	return forwardReply{Held: r.heldBy(result.Err)}
 }
 
-// heldBy returns what a client is told of an error of the source or of the stream.
+// heldBy returns what a client gets for an error of the source or of the stream.
 func (r *runner) heldBy(err error) heldError {
 	s := r.verified.Load()
 	switch kind := troubleOf(err).Kind; {

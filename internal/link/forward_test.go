@@ -196,7 +196,7 @@ func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
 		w.readK(c, getK)
 		w.ok(c.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 60}))
 		defer w.Isolate(old)()
-		// For an election timeout it still takes itself for the leader, and the source still answers it.
+		// For an election timeout it still believes that it is the leader, and the source still answers it.
 		var requests sync.WaitGroup
 		for what, request := range map[string]func() error{
 			"read":       func() error { return errorOf(c.Range(t.Context(), getK)) },

@@ -59,7 +59,7 @@ func (e heldError) GRPCStatus() *status.Status { return status.New(codes.Unavail
 // Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe for concurrent use.
 //
 // Any node may be cut off or paused while the others switch, and that includes the leader, which talks to the source. So the
-// Forwarder takes no node's word for the state of the link, and puts each request between two linearizable reads of the keyspace:
+// Forwarder trusts no node's view of the state of the link, and puts each request between two linearizable reads of the keyspace:
 //
 //  1. The first checks the caller's rights, and that the keyspace follows.
 //  2. The leader sends the request to the source (forward.go). It is sent again only if it has certainly had no effect.

@@ -14,7 +14,7 @@ import (
 )
 
 // An etcd that was restored from a snapshot can have its old cluster id, and may have passed the copy's revision by the time that it
-// is reached again. Then only its contents tell. If both sides still have the copy's last revisions, those must be equal
+// is reached again. Then only its contents show it. If both sides still have the copy's last revisions, those must be equal
 // (checkOverlap). Otherwise the source's keys must be able to stem from those of the copy (checkLineage).
 //
 // The reasons name revisions and no keys, because status is shown to people who may not read the keyspace.

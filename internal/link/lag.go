@@ -13,7 +13,7 @@ import (
 // been written right then. While answers are missing, the lag grows for the same reason.
 type lagMeter struct {
 	mu sync.Mutex
-	// pending has the revisions that the copy had not reached when last looked at, in rising order.
+	// pending has the revisions that the copy had not reached when last checked, in rising order.
 	pending []observation
 	// latest is the last probe that was answered, or the runner's start.
 	latest observation

@@ -60,7 +60,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	}
 	hold := r.tenant.Memory.Reservation()
 	defer hold.Close()
-	hold.Count(24 * int64(len(ids)))                       // each id, and its place among the doubtful
+	hold.Count(24 * int64(len(ids)))                       // each id, and its place among the uncertain
 	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then
 		return err
 	}
@@ -79,7 +79,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	return nil
 }
 
-// diffLeases holds the sorted ids of the source against the copy. The doubtful leases have their TTL here, or 0 if they are missing.
+// diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their TTL here, or 0 if they are missing.
 func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
 	var genuine []int64

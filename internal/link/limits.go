@@ -16,25 +16,25 @@ const (
 	silentWatch    = 5 * time.Second
 	maxSilentWatch = 10 * time.Minute
 
-	// The pause before another connection doubles from minReconnect to maxReconnect.
+	// The backoff before another connection doubles from minReconnect to maxReconnect.
 	minReconnect = 50 * time.Millisecond
 	maxReconnect = 2 * time.Second
-	// recheckRestored is the pause before a restored source is checked again.
+	// recheckRestored is the wait before a restored source is checked again.
 	recheckRestored = 10 * time.Second
-	// The pause after a failed copy doubles from minRecopy to maxRecopy, because each try costs the source a snapshot.
+	// The backoff after a failed copy doubles from minRecopy to maxRecopy, because each try costs the source a snapshot.
 	minRecopy = 2 * time.Second
 	maxRecopy = 10 * time.Minute
-	// discardInterval is the pause before each try to delete replaced copies that were left behind, and bounds that try.
+	// discardInterval is the wait before each try to delete replaced copies that were left behind, and bounds that try.
 	discardInterval = 15 * time.Second
 	// maxSnapshots bounds the snapshots that a node fetches at once.
 	maxSnapshots = 2
 
 	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
 	mirrorInterval = 3 * idleProbe
-	// mirrorRest is how many times its own duration a poll rests, up to maxMirrorRest. So a million leases are listed less often.
+	// mirrorRest is how many times its own duration a poll then sleeps, up to maxMirrorRest. So a million leases are listed less often.
 	mirrorRest    = 10
 	maxMirrorRest = 5 * time.Minute
-	// restPerLease bounds the rest after a list of leases by its length.
+	// restPerLease bounds the sleep after a list of leases by its length.
 	restPerLease = maxMirrorRest / 1_000_000
 	// etcd 3.4 has no Auth revision. Its users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
 	listUsersInterval = 30 * time.Second
@@ -47,7 +47,7 @@ const (
 	maxQueuedResponses = 1024
 	// eventBytes is the memory of a decoded event besides its key and value.
 	eventBytes = 200
-	// replayInterval is the least time between two batches unless clients are forwarded, so that a busy source causes few fsyncs here.
+	// replayInterval is the minimum time between two batches unless clients are forwarded, so that a busy source causes few fsyncs here.
 	replayInterval = 10 * time.Millisecond
 	// replayTimeout bounds one command.
 	replayTimeout = 30 * time.Second
@@ -62,7 +62,7 @@ const (
 	minBump      = 500_000
 	minLossyBump = 100
 
-	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareRest bounds the pause after it.
+	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareRest bounds the sleep after it.
 	comparePageKeys = 500
 	maxCompareRest  = 50 * time.Millisecond
 	// compareTries is how often a step of a comparison is tried while the source changes. A page of keys is cheap, and gets more tries.

@@ -53,7 +53,7 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 	}
 }
 
-// verdict follows the last key.
+// verdict returns the result, after the last key.
 func (l *lineage) verdict() error {
 	unexplained := l.compacted - l.copied - l.puts
 	switch {

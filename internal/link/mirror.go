@@ -15,7 +15,7 @@ import (
 // keepMirroring polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
 // snapshot. A poll that finds no change writes nothing.
 func (s *session) keepMirroring(ctx context.Context) error {
-	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not rest for that.
+	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not back off for that.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * restPerLease }
 	longest := func() time.Duration { return maxMirrorRest }
@@ -26,7 +26,7 @@ func (s *session) keepMirroring(ctx context.Context) error {
 	return polls.Wait()
 }
 
-// poll calls mirror again and again. After a slow call it rests, for maxRest at most.
+// poll calls mirror again and again. After a slow call it backs off, for maxBackoff at most.
 func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, maxRest func() time.Duration) error {
 	defer s.r.setTrouble(work, nil)
 	for failures := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, untilNext(mirrorInterval)) {

@@ -14,10 +14,10 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// Kind names a trouble. It is the code of its finding.
+// Kind names a problem. It is the code of its finding.
 type Kind string
 
-// The troubles of following.
+// The problems of following.
 var (
 	Unreachable = Kind(findings.SourceUnreachable.Code)
 	Credentials = Kind(findings.SourceCredentials.Code)
@@ -27,7 +27,7 @@ var (
 	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
-// byGravity has the gravest first. Kinds that it lacks concern the fence or a difference, and come before all of these.
+// byGravity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
 var byGravity = []Kind{Restored, Replaced, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
@@ -62,13 +62,13 @@ func troubleOf(err error) Problem {
 	return Problem{Stalled, err.Error()}
 }
 
-// troubles has the present trouble of each work of a runner.
+// troubles has the current problem of each activity of a runner.
 type troubles struct {
 	mu sync.Mutex
 	of map[string]Problem
 }
 
-// swap replaces the trouble of a work. The zero Trouble stands for none.
+// swap replaces the problem of an activity. The zero Problem stands for none.
 func (ts *troubles) swap(work string, t Problem) (old Problem) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -85,7 +85,7 @@ func (ts *troubles) all() map[string]Problem {
 	return maps.Clone(ts.of)
 }
 
-// setTrouble notes the outcome of a work, and logs it if it is of another kind than the last. nil ends the trouble.
+// setTrouble notes the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
 func (r *runner) setTrouble(work string, err error) {
 	var t Problem
 	if err != nil {
@@ -100,7 +100,7 @@ func (r *runner) setTrouble(work string, err error) {
 	}
 }
 
-// presentTroubles returns one trouble of each kind, the gravest first.
+// presentTroubles returns one problem of each kind, the most severe first.
 func (r *runner) presentTroubles() (list []Problem) {
 	l, all := r.link(), r.troubles.all()
 	if reason := notesOf(l).Restored; reason != "" && l.Follows() {
@@ -124,7 +124,7 @@ func (r *runner) presentTroubles() (list []Problem) {
 	return list
 }
 
-// trusted returns a *Trouble while the source is known to be restored or replaced.
+// trusted returns a *Problem while the source is known to be restored or replaced.
 func (r *runner) trusted() error {
 	for _, t := range r.presentTroubles() {
 		if t.Kind == Restored || t.Kind == Replaced {
@@ -134,7 +134,7 @@ func (r *runner) trusted() error {
 	return nil
 }
 
-// explained adds the gravest trouble to the error of a wait.
+// explained adds the most severe problem to the error of a wait.
 func (r *runner) explained(err error) error {
 	if list := r.presentTroubles(); len(list) > 0 {
 		return fmt.Errorf("%w (%w)", &list[0], err)

@@ -31,7 +31,7 @@ type Report struct {
 	Contact time.Duration
 	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a lower bound.
 	Confirmed bool
-	// Problems has the gravest first.
+	// Problems has the most severe first.
 	Problems []Problem
 }
 

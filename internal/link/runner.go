@@ -48,7 +48,7 @@ type runner struct {
 
 	troubles troubles
 	writers  writerLog
-	overdue  atomic.Int64 // the last revision for which a forwarded write has waited in vain
+	overdue  atomic.Int64 // the last revision for which a forwarded write has timed out waiting
 	lag      lagMeter
 	copying  copyProgress
 	verified atomic.Pointer[session] // the last one whose source continued the copy's history
@@ -56,7 +56,7 @@ type runner struct {
 	users    userMirror
 }
 
-// task is work that has a goroutine for the life of a runner. Its name appears in the report of a panic.
+// task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of a panic.
 type task struct {
 	name string
 	run  func(context.Context)

@@ -32,7 +32,7 @@ type session struct {
 	responses, through atomic.Int64
 	// listening says that the session waits for the watch, and not for this cluster.
 	listening atomic.Bool
-	// stirred rings at each response.
+	// stirred is notified at each response.
 	stirred chan struct{}
 }
 
@@ -85,7 +85,7 @@ func (s *session) offer(ctx context.Context) error {
 	return s.keepMirroring(ctx)
 }
 
-// keepProbing returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than patience.
+// keepProbing returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than timeout.
 func (s *session) keepProbing(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbe)
 	defer idle.Stop()
@@ -129,7 +129,7 @@ func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	return revision, nil
 }
 
-// awaitSession waits for a verified session. It fails at once if the link has a trouble that keeps one from coming.
+// awaitSession waits for a verified session. It fails at once if the link has a problem that keeps one from coming.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
 		if s := r.verified.Load(); s != nil && s.life.Err() == nil {

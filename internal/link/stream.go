@@ -61,7 +61,7 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 			continue
 		}
 		// A watch of etcd that has caught up has one revision in each response. One that has not reads the history, where etcd 3.4
-		// leaves out the deletes at the compact revision without a word.
+		// leaves out the deletes at the compact revision silently.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
 		if gap != 0 || (behind || wasBehind) && !notesOf(s.r.link()).Flotilla {

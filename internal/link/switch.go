@@ -27,7 +27,7 @@ type SwitchOptions struct {
 	SourceLost bool
 	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do not prevent the switch.
 	Quiet time.Duration
-	// Bump is the least amount by which SourceLost raises the revision.
+	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64
 }
 

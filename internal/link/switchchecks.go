@@ -28,7 +28,7 @@ const (
 // Verdict is the outcome of a Check.
 type Verdict string
 
-// The verdicts. Only Failed prevents a switch.
+// The results of a check. Only Failed prevents a switch.
 const (
 	Passed  Verdict = "ok"
 	Warned  Verdict = "warning"
@@ -62,7 +62,7 @@ type preflight struct {
 	leases int
 }
 
-// run returns a verdict for every check, so that an operator sees all obstacles at once.
+// run returns a result for every check, so that an operator sees all obstacles at once.
 func (p *preflight) run(ctx context.Context) (checks []Check) {
 	blocker := ""
 	for _, step := range []struct {

@@ -14,7 +14,7 @@ import (
 const (
 	// maxSightings bounds each list of a writerLog. It exceeds the writes that can await their answers after their events have come.
 	maxSightings = 512
-	// maxSightedKey is how much of a key a sighting keeps.
+	// maxSightedKey is how much of a key an unmatchedWrite keeps.
 	maxSightedKey = 512
 )
 
@@ -32,7 +32,7 @@ type ownRenewal struct {
 	ttl int64
 }
 
-// writerLog holds what the source has done against what this leader has asked of it. The zero value is ready.
+// writerLog compares what the source has done with what this leader has asked of it. The zero value is ready.
 //
 // The events of a forwarded write and its answer come in any order. The first to come is kept, and the second removes it.
 type writerLog struct {
@@ -43,9 +43,9 @@ type writerLog struct {
 	// latest is the last revision whose events have come. early has the later ones that forwarded writes have made.
 	latest int64
 	early  map[int64]struct{}
-	// puts and deletes have the latest sightings, oldest first. A revision without a put may be the expiry of a lease.
+	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may be the expiry of a lease.
 	puts, deletes []sighting
-	// displaced is the last sighting for which puts had no space.
+	// displaced is the last unmatched write for which puts had no space.
 	displaced sighting
 	// unknownAt is when a forwarded write last ended without an answer.
 	unknownAt time.Time
@@ -175,7 +175,7 @@ type sightings struct {
 	puts, deletes    []sighting
 }
 
-// observed returns the sightings since from, up to a revision.
+// observed returns the unmatched writes since from, up to a revision.
 func (w *writerLog) observed(from time.Time, through int64) sightings {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -27,7 +27,7 @@ const (
 type writersFound struct {
 	// Evidence names a write or a renewal that was not forwarded. It is empty if there was none.
 	Evidence string
-	// Observed is how long this leader has looked.
+	// Observed is how long this leader has watched.
 	Observed time.Duration
 }
 
@@ -100,7 +100,7 @@ func (s sighting) describe(what string) string {
 	return fmt.Sprintf("the source took a %s of %.100q (revision %d) %v ago that was not forwarded", what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
-// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the living ones, or whether the copy cannot tell.
+// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live ones, or whether the copy cannot tell.
 func (r *runner) mayBeExpiry(ctx context.Context, s sighting, living []int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
 	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)))

@@ -29,8 +29,8 @@ func (n *Node) ReloadCertificates() error {
 	return err
 }
 
-// compareTrust warns if a reload has replaced every trusted authority. Open connections stay, so a wrong file would otherwise show only
-// at the next restart of a peer. The reload is not refused, because it is the right answer to a stolen key.
+// compareTrust warns if a reload has replaced every trusted CA. Open connections stay, so a wrong file would otherwise show only at the
+// next restart of a peer. The reload is not refused, because it is the right answer to a stolen key.
 func (n *Node) compareTrust(before *pki.Credentials) {
 	before = cmp.Or(n.formerTrust.Load(), before)
 	for _, now := range n.Host.TLS().Current().CAs {

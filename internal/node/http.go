@@ -24,7 +24,7 @@ const (
 	readTimeout        = 30 * time.Second // 1 MiB at 35 kB/s
 	writeTimeout       = 60 * time.Second // a profile of 30 s, a large answer to a slow reader
 	idleTimeout        = 2 * time.Minute
-	handshakeLinePause = 10 * time.Second // strangers cannot fill the log with failed handshakes
+	handshakeLinePause = 10 * time.Second // unauthenticated callers cannot fill the log with failed handshakes
 )
 
 // serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context ends, and joins the serving goroutine.

@@ -55,7 +55,7 @@ type Node struct {
 
 	// reloadFailed says that the last reload of the certificates has failed.
 	reloadFailed atomic.Bool
-	// formerTrust has the credentials from before a reload that replaced every trusted authority, or nil.
+	// formerTrust has the credentials from before a reload that replaced every trusted CA, or nil.
 	formerTrust atomic.Pointer[pki.Credentials]
 	// checksOff is that of the Config.
 	checksOff []string
@@ -222,7 +222,7 @@ func (n *Node) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Kill stops the node as a crash would: it hands nothing over, says goodbye to nobody and cuts its clients off.
+// Kill stops the node as a crash would: it hands nothing over, notifies no peer and cuts its clients off.
 func (n *Node) Kill() error {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

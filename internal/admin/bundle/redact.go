@@ -12,7 +12,7 @@ const redacted = "[redacted]"
 // redactions are applied in order. Messages put what comes from users into quotes. Only the value of a panic and the place of damage
 // in an imported file have no fixed form, so everything after them goes.
 var redactions = []struct {
-	// hint is part of every match. It spares most texts the regular expression.
+	// hint is part of every match. It lets most texts skip the regular expression.
 	hint    string
 	pattern *regexp.Regexp
 	with    string

@@ -41,7 +41,7 @@ type Source struct {
 }
 
 // NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
-// Recordings end with life.
+// Recordings end with ctx.
 func NewSource(life context.Context, host *flotilla.Host, metrics prometheus.Gatherer, documents map[string]func() any) *Source {
 	started := time.Now().UTC()
 	s := &Source{life: life, host: host, files: map[string]func() ([]byte, error){

@@ -23,7 +23,7 @@ const (
 	maxFailures = keyspacesAtOnce
 	// defaultTimeout outlasts several elections.
 	defaultTimeout = 30 * time.Second
-	// quotaPoll is the pause between two questions for a quota that no replica has told.
+	// quotaPoll is the interval between two requests for a quota that no replica has reported.
 	quotaPoll = 250 * time.Millisecond
 )
 
@@ -56,7 +56,7 @@ type step struct {
 type Options struct {
 	// Timeout bounds each change. Zero is 30 seconds.
 	Timeout time.Duration
-	// Done is told of each change that was made, by one goroutine at a time.
+	// Done is called for each change that was made, by one goroutine at a time.
 	Done func(Change)
 }
 
@@ -134,7 +134,7 @@ func (r *run) note(s step, err error) {
 	}
 }
 
-// create also succeeds if the keyspace has come into being meanwhile: by a try whose answer was lost, or by another run.
+// create also succeeds if the keyspace was created meanwhile: by a try whose answer was lost, or by another run.
 func create(ctx context.Context, c *client.Client, name string) error {
 	for {
 		_, err := c.CreateKeyspace(ctx, name)
@@ -152,7 +152,7 @@ func create(ctx context.Context, c *client.Client, name string) error {
 	}
 }
 
-// setUnknownQuota waits until a replica tells the quota, so that a run right after a restart does not set every quota again.
+// setUnknownQuota waits until a replica reports the quota, so that a run right after a restart does not set every quota again.
 func setUnknownQuota(c *client.Client, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)

@@ -12,7 +12,7 @@
 //
 //	file.go    the description, and the checks that need no cluster
 //	parse.go   reads it from YAML or JSON; dump.go writes a cluster's state as one
-//	state.go   asks the cluster for its state, and for its verdict on the declared values
+//	state.go   asks the cluster for its state, and to check the declared values
 //	plan.go    compares the two, as a pure function; trust.go does that for CAs, and costs.go says what is given up
 //	apply.go   carries a plan out
 package declared

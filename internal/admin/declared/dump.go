@@ -16,7 +16,7 @@ import (
 // ControllerOrganization is in the subject of each CA that the controller of the Keyspace resource makes.
 const ControllerOrganization = "flotilla-controller"
 
-// MadeByController tells the CA of a Keyspace resource from those that people have trusted.
+// MadeByController reports whether a CA was made for a Keyspace resource, and not trusted by an operator.
 func MadeByController(ca *x509.Certificate) bool {
 	return slices.Contains(ca.Subject.Organization, ControllerOrganization)
 }

@@ -39,7 +39,7 @@ type parser struct {
 	expanded int
 }
 
-// Parse reads a description in YAML or JSON, as package textfile returns it. Messages begin with name. The paths of CAs are relative
+// Parse reads a description in YAML or JSON, as package textutil returns it. Messages begin with name. The paths of CAs are relative
 // to dir. Every error is ErrInvalid.
 func Parse(name, text, dir string) (File, error) {
 	documents, err := yamlflags.Documents(name, text)

@@ -11,17 +11,17 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// authority is the issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
+// authority is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
 type authority struct {
 	release *Release
 	signer  *pki.Authority
-	// trusted is the whole ca.crt. While one authority replaces another, it has both.
+	// trusted is the whole ca.crt. While one CA replaces another, it has both.
 	trusted []byte
 }
 
 func (r *Release) authorityName() string { return r.Name + "-ca" }
 
-// createAuthority makes one, unless the operator has.
+// createAuthority makes a CA, unless the operator has.
 func (r *Release) createAuthority(ctx context.Context) error {
 	if _, err := r.readSecret(ctx, r.authorityName()); !errors.Is(err, ErrNotFound) {
 		return err
@@ -76,7 +76,7 @@ func (a *authority) order(ctx context.Context, c certificate) error {
 	return a.issue(ctx, c)
 }
 
-// vouchesFor reports whether today's key has signed leaf, and its Secret has today's ca.crt.
+// vouchesFor reports whether the current key has signed leaf, and its Secret has the current ca.crt.
 func (a *authority) vouchesFor(leaf *x509.Certificate, data files) bool {
 	return bytes.Equal(data[pki.CAFile], a.trusted) && leaf.CheckSignatureFrom(a.signer.Certificate) == nil
 }

@@ -34,13 +34,13 @@ type certificate struct {
 
 // issuer fills the Secrets of certificates. One goroutine calls it.
 type issuer interface {
-	// order sees to it that the Secret has such a certificate, now or soon.
+	// order ensures that the Secret has such a certificate, now or soon.
 	order(context.Context, certificate) error
 	// withdraw deletes the Secret, if it is there, and whatever would make it again.
 	withdraw(context.Context, certificate) error
 }
 
-// openIssuer makes an authority only for a fresh release. The nodes of any other would not trust it.
+// openIssuer makes a CA only for a fresh release. The nodes of any other would not trust it.
 func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 	if r.Issuer.Name != "" {
 		return certManager{r}, nil
@@ -121,7 +121,7 @@ func (r *Release) provide(ctx context.Context, from issuer, list ...certificate)
 	return nil
 }
 
-// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with an authority beside it.
+// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with a CA beside it.
 func (c certificate) leafIn(data files) (*x509.Certificate, error) {
 	block, _ := pem.Decode(data[certKey])
 	if block == nil || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {

@@ -41,7 +41,7 @@ func (m certManager) order(ctx context.Context, c certificate) error {
 	}
 	if c.name.Role == pki.RoleNode {
 		spec["dnsNames"], spec["ipAddresses"], spec["usages"] = names, addresses, []string{"digital signature", "client auth", "server auth"}
-	} else { // without a common name, etcd grpc-proxy would take the certificate and lend its rights to every caller
+	} else { // without a common name, etcd grpc-proxy would take the certificate and grant its rights to every caller
 		spec["commonName"] = "flotilla-client"
 	}
 	err := r.API.Apply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})

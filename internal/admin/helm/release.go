@@ -1,5 +1,5 @@
 // Package helm is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla serve". The jobs decide which
-// node each pod is, write that down in the roster, and provide the certificates (ADR 0024).
+// node each pod is, record that in the roster (a ConfigMap), and provide the certificates (ADR 0024).
 //
 // Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls RenewDue, and a release
 // without one has a CronJob that calls Renew. Each may be repeated after it was cut short.
@@ -30,11 +30,11 @@ const (
 	MaxReplicas = 64
 	// answerTimeout is how long a cluster has to answer before it counts as down. That is several elections.
 	answerTimeout = 15 * time.Second
-	// lookInterval is the pause between two looks at something that is awaited.
+	// lookInterval is the interval between two polls of something that is awaited.
 	lookInterval = time.Second
 )
 
-// Nodes is the running cluster, as *client.KubeClient shows it. One goroutine calls it.
+// Nodes is the running cluster, as *client.Client shows it. One goroutine calls it.
 type Nodes interface {
 	Status(context.Context) (client.Status, error)
 	Survey(context.Context) (client.Status, error)
@@ -57,7 +57,7 @@ type Release struct {
 	Hosts []string
 	// Keyspaces are to exist, each with a Secret for its clients.
 	Keyspaces []string
-	// Validity is the life of a certificate.
+	// Validity is the lifetime of a certificate.
 	Validity time.Duration
 	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs make them.
 	Issuer Issuer
@@ -77,7 +77,7 @@ type RefusalError struct{ What, Next string }
 func (e *RefusalError) Error() string { return e.What }
 
 // Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to go, and gives each of the others
-// its id and certificate. If the number of pods stays, the cluster need not answer, because an upgrade may be what mends it.
+// its id and certificate. If the number of pods stays, the cluster need not answer, because an upgrade may be what repairs it.
 func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	list, err := r.readRoster(ctx)
 	if err != nil {
@@ -107,7 +107,7 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	}
 	first := list.Replicas == 0
 	list.setReplicas(replicas)
-	if first { // before any node has a certificate, or recall would take an installation that was cut short for an old cluster
+	if first { // before any node has a certificate, or recoverRoster would take an installation that was cut short for an old cluster
 		list.Founding = true
 		if err := r.writeRoster(ctx, list); err != nil {
 			return err

@@ -121,7 +121,7 @@ func (w *world) secret(name string) files {
 // upgrade does what Helm does: the first job, the start of the pods, and the second job.
 func (w *world) upgrade(replicas int) {
 	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), time.Minute) // the jobs wait for ever for what never comes
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute) // the jobs wait forever for what never comes
 	defer cancel()
 	w.must(w.Prepare(ctx, replicas))
 	list, err := w.readRoster(w.Context())

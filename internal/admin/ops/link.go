@@ -35,7 +35,7 @@ var (
 	})
 )
 
-// Links carries out the commands of this file at a node. Package server calls it, and package linkadmin implements it, so that a program
+// Links carries out the commands of this file at a node. Package server calls it, and package link implements it, so that a program
 // without keyspaces compiles no gRPC client. The methods block, and are called concurrently.
 type Links interface {
 	Follow(context.Context, FollowRequest) (Followed, error)
@@ -126,7 +126,7 @@ type SwitchRequest struct {
 	QuietMS       uint32
 	IgnoreWriters bool
 	SourceLost    bool
-	// Bump is the least rise of the revision with SourceLost.
+	// Bump is the minimum rise of the revision with SourceLost.
 	Bump int64
 }
 

@@ -94,8 +94,8 @@ const (
 	WithValue
 	// Anytime lets a node answer that does not serve, because it has failed or has not heard from group 0 since its start.
 	Anytime
-	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of its own, on which the node gives signs
-	// of life. Closing that connection cancels it.
+	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of its own, on which the node sends
+	// keep-alives. Closing that connection cancels it.
 	Untimed
 )
 

@@ -65,7 +65,7 @@ var (
 
 // No further numbers are given out. Every other operation is a Command: declare it below with NewCommand, beside its records.
 
-// The commands that show and raise the upgrade level. They work at any level, because they are the way to a higher one.
+// The commands that show and raise the upgrade level. They work at any level, because they are needed to reach a higher one.
 var (
 	ShowUpgrade = NewCommand[None, Upgrade](Op{
 		Name: "cluster upgrade", Action: "show the upgrade", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
@@ -106,7 +106,7 @@ type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
 
-// ShowEntry tells a command who gets into a keyspace now, so that it can say what it is about to change.
+// ShowEntry reports who can access a keyspace now, so that it can say what it is about to change.
 var ShowEntry = NewCommand[EntryRequest, Entry](Op{
 	Name: "keyspace entry", Action: "ask who gets into a keyspace", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
 })
@@ -164,7 +164,7 @@ var (
 	})
 )
 
-// Gone names the nodes that are gone for good, sorted.
+// Gone names the nodes that are permanently lost, sorted.
 type Gone struct{ Nodes []wire.NodeID }
 
 // NodeList writes ids as the flag --gone takes them: 1,2,3.
@@ -221,7 +221,7 @@ type GroupRecovery struct {
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewLife says that the backup has begun another life, because it may have been ahead of Source.
+	// NewLife says that the backup has begun a new history, because it may have been ahead of Source.
 	NewLife bool `json:"new_backup_life,omitzero"`
 }
 

@@ -1,11 +1,11 @@
-// Package catalogsync keeps the catalogs of nodes level while they have no leader of group 0 (ADR 0031).
+// Package catalogsync keeps the catalogs of nodes in sync while they have no leader of group 0 (ADR 0031).
 //
-// Nodes tell each other how far they have applied group 0. A node that is further sends a snapshot to a peer that knows no leader. A
-// snapshot holds only what was committed, so any replica may send it. Revocations, the epoch and everything else in the catalog
-// travel that way.
+// Nodes report to each other how far they have applied group 0. A node that is ahead sends a snapshot to a peer that knows no
+// leader. A snapshot holds only what was committed, so any replica may send it. Revocations, the epoch and everything else in the
+// catalog travel that way.
 //
-// The node that is further must act, because the fence refuses the calls of a node whose epoch is behind. So a node calls each peer
-// that it does not know to be level, and all its peers while it knows no leader. An idle, healthy cluster makes no calls.
+// The node that is ahead must act, because the fence refuses the calls of a node whose epoch is behind. So a node calls each peer
+// that it does not know to be in sync, and all its peers while it knows no leader. An idle, healthy cluster makes no calls.
 package catalogsync
 
 import (
@@ -32,7 +32,7 @@ const (
 	sendElections = 60
 )
 
-// Engine is the part of multiraft.Engine that a Relay uses.
+// Engine is the part of multiraft.Engine that a Syncer uses.
 type Engine interface {
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	Totals() multiraft.Totals
@@ -41,7 +41,7 @@ type Engine interface {
 	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
 }
 
-// Config configures a Relay. All fields are required.
+// Config configures a Syncer. All fields are required.
 type Config struct {
 	Self            wire.NodeID
 	ElectionTimeout time.Duration
@@ -53,7 +53,7 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// report is what two nodes tell each other, in the request and in the reply.
+// report is what two nodes send each other, in the request and in the reply.
 type report struct {
 	// Applied is how far the node has applied group 0. CanSend says that it expects to be able to send a snapshot of that.
 	Applied wire.Index
@@ -86,7 +86,7 @@ type Syncer struct {
 	failed  time.Time // when a snapshot could last not be made here
 }
 
-// New returns a Relay that answers its peers at server.
+// New returns a Syncer that answers its peers at server.
 func New(cfg Config, server peerrpc.Server) *Syncer {
 	r := &Syncer{cfg: cfg, heard: map[wire.NodeID]heard{}, sending: map[wire.NodeID]bool{}}
 	reportService.Serve(server, r.answer)

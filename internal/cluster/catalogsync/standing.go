@@ -55,8 +55,8 @@ func (r *Syncer) AwaitLeaderless(ctx context.Context) error {
 
 type bestEffortKey struct{}
 
-// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work goes by the newest catalog
-// in reach, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
+// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work relies on the newest catalog in
+// reach, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
 func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }

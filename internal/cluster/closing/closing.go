@@ -59,9 +59,9 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 // Close is steward.Config.Close.
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
-// is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority.
-// A group is also deleted unclosed if so many voters are out of service for good that the others are no majority, or if
-// no member has a state left to lend.
+// is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority. A group is
+// also deleted unclosed if the given number of voters are out of service permanently that the others are no majority, or if no member
+// has a state left to serve.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -104,11 +104,11 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the voters which are out of service leave no majority, or that no member is left to mend the others.
+	// dead says that the voters which are out of service leave no majority, or that no member is left to repair the others.
 	dead bool
-	// stateless says that a member is out of service until a peer lends it a state.
+	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool
-	// doubt says that a request has an unknown outcome.
+	// uncertain says that a request has an unknown outcome.
 	doubt bool
 	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
 	oldLeader, able wire.NodeID
@@ -149,7 +149,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	// The catalog learns late of a change of the voters, so none may be under way.
 	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(placed.Voters)))
 	noneServes := len(members) > 0 && len(out)+stateless == len(members)
-	// A silent voter is not taken for down: it may be serving behind a partition.
+	// A silent voter is not assumed to be down: it may be serving behind a partition.
 	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: out[n]} })
 	noMajority := len(out) > 0 && settled && !tally.HasQuorum()
 	round.dead = noneServes || noMajority

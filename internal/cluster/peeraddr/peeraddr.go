@@ -1,4 +1,4 @@
-// Package peeraddr keeps a node's dnscache.Cache and Aliases over a restart, and fills the book from the node's peers.
+// Package peeraddr keeps a node's dnscache.Cache and Aliases over a restart, and fills the cache from the node's peers.
 //
 // With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes that have both moved find each
 // other while their names are out of date, if each reaches a third. Every address is only a guess, which the handshake checks.
@@ -52,7 +52,7 @@ type entries struct {
 	Aliases []string         `record:",optional"`
 }
 
-// Keeper looks after the books of one node.
+// Keeper maintains the address caches of one node.
 type Keeper struct {
 	Cache dnscache.Cache
 	// Bucket has the names that the backup dials.
@@ -85,7 +85,7 @@ func Load(ctx context.Context, dir string) *Keeper {
 	return k
 }
 
-// Close ends the look-ups of both books.
+// Close ends the look-ups of both caches.
 func (k *Keeper) Close() {
 	k.Cache.Close()
 	k.Bucket.Close()
@@ -118,7 +118,7 @@ type Exchange interface {
 	peerrpc.Caller
 }
 
-// Run stores the book when it changes, and asks for the peers that are missing, until ctx ends.
+// Run stores the cache when it changes, and asks for the peers that are missing, until ctx ends.
 func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
 	service.Serve(via, func(context.Context, wire.NodeID, peerrpc.None) (entries, error) {
 		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool { return !p.Connected })
@@ -150,7 +150,7 @@ func sortedEntries(b *dnscache.Cache, names []string) []dnscache.Entry {
 }
 
 func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.PeerStatus) {
-	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written anew
+	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written again
 	for {
 		known := entries{
 			fileFormat, sortedEntries(&k.Cache, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names()), k.Aliases.sorted(),
@@ -185,7 +185,7 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 	}
 	ctx, cancel := context.WithTimeout(ctx, askInterval)
 	defer cancel()
-	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{}) // the next turn asks again
+	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{}) // the next round asks again
 	for _, e := range theirs.Of {
 		if slices.Contains(missing, e.Name) {
 			k.Cache.Hint(e.Name, e.Reached)

@@ -34,7 +34,7 @@ type Func = func(ctx context.Context, peer wire.NodeID, request []byte) ([]byte,
 
 // Exchange makes and serves the calls of one node. It is safe for concurrent use.
 type Exchange struct {
-	// Guard hears of the panics of handlers. It may be set before the first call.
+	// Guard handles the panics of handlers. It may be set before the first call.
 	Guard *guard.Guard
 
 	self     wire.NodeID
@@ -62,7 +62,7 @@ func New(self wire.NodeID, forward Func) *Exchange {
 // Handle sets the handler of a service.
 func (x *Exchange) Handle(service string, handler Func) { x.services.Store(service, handler) }
 
-// Call has a service of node to answer request.
+// Call has a service of the node to answer request.
 func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error) {
 	switch {
 	case service == pieceService || len(service) > maxService:

@@ -13,7 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A large reply is parked at the node that made it. The caller gets a ticket, and fetches the reply piece by piece.
+// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets a ticket, and fetches the reply piece
+// by piece.
 const (
 	// MaxWhole is the size above which a reply is worth parking.
 	MaxWhole = 16 << 10
@@ -110,8 +111,8 @@ func (p *parking) piece(from wire.NodeID, request []byte) ([]byte, error) {
 // IsTicket reports whether a reply is for Fetch.
 func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketMark }
 
-// Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome.
-// If ctx carries a hold on a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
+// Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome. If ctx carries a
+// reservation of a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
 func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
 	if !IsTicket(ticket) {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}

@@ -13,7 +13,7 @@ import (
 
 // Service declares a call between nodes: its name, and the encodings of its request and reply. Both ends use the one declaration.
 //
-//	var hashService = calls.NewService("keyspace.hash", calls.GroupID, calls.Record[StateHash](&codec))
+//	var hashService = peerrpc.NewService("keyspace.hash", peerrpc.GroupID, peerrpc.Record[StateHash](&codec))
 //
 //	hashService.Serve(host, serveHash)
 //	hash, err := hashService.Call(ctx, host, node, group)

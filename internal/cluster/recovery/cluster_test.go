@@ -239,7 +239,7 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 			t.Fatalf("the plan is %+v, %v", plan, err)
 		}
 		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
-		for _, id := range plan.Left { // a restart ends the rescue, so the ordinary rules must do from here on
+		for _, id := range plan.Left { // a restart ends the forced election, so the ordinary rules must do from here on
 			c.Kill(id)
 		}
 		for _, id := range plan.Left {

@@ -1,4 +1,4 @@
-// Package recovery brings group 0 back after it has lost its majority for good, while the nodes and all other groups go on (ADR 0032).
+// Package recovery brings group 0 back after it has lost its majority permanently, while the nodes and all other groups go on (ADR 0032).
 //
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
 // that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.
@@ -13,7 +13,7 @@
 //	survivor.go   what a node reports and does when it is asked; it has no clock, so the simulator runs it too
 //	next.go       the checks and the next step, as a pure function
 //	run.go        the calls between nodes, and the loop
-//	summary.go    what the operator is told
+//	summary.go    the summary for the operator
 //	datagroup.go  the same election for a group of kv whose majority was removed
 //	gonefile.go   the stored list of the nodes that are shut out
 package recovery

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// stepInterval is the pause between two steps.
+	// stepInterval is the wait between two steps.
 	stepInterval = 100 * time.Millisecond
 	// callTimeout is how long a node may take to answer before it counts as silent.
 	callTimeout = 5 * time.Second

@@ -110,7 +110,7 @@ func (s *Survivor) shutOut() []wire.NodeID {
 	return s.Gone
 }
 
-// ShutOut has this node refuse some others for ever. It fails if one of them is connected.
+// ShutOut has this node refuse some others forever. It fails if one of them is connected.
 func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	self := s.View().Identity.NodeID
 	if running := common(gone, union(s.Connected(), []wire.NodeID{self})); len(running) > 0 {

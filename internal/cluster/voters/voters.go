@@ -9,17 +9,18 @@
 //     takes it out.
 //  4. The group can survive as many more failures as it has working voters beyond a quorum.
 //  5. A joint configuration needs a quorum of both the old and the new voters, so the smaller of the two margins holds.
-//  6. A voter that lags, is stuck or has not reported is in doubt. It works, but a promise that writes go on must not rely on it.
+//  6. A voter that lags, is stuck or has not reported is uncertain (Facts.InDoubt). It works, but a promise that writes go on must not rely
+//     on it.
 //
 // For example, of five voters one is down and one lags. Four work and a quorum is three, so the group survives one more failure. But
-// nobody is told that another node can be stopped.
+// status does not say that another node can be stopped.
 //
 // The catalog uses Tally.Spare when it applies commands, so all versions must compute the same Spare from the same facts.
 package voters
 
 import "flotilla/raft/wire"
 
-// Facts is what is known against one voter. The zero value is a sound voter.
+// Facts is what is known against one voter. The zero value is a healthy voter.
 type Facts struct {
 	// Removed says that its node was removed from the cluster. Peers refuse such a node even if it still runs.
 	Removed bool
@@ -42,14 +43,14 @@ type Tally struct {
 	Working int
 	// Spare is how many more voters may fail, whichever they are. It is negative if the group has no quorum.
 	Spare int
-	// SureSpare is Spare without the voters that are in doubt.
+	// SureSpare is Spare without the voters that are uncertain.
 	SureSpare int
 }
 
 // HasQuorum reports whether enough voters work to elect a leader and commit.
 func (t Tally) HasQuorum() bool { return t.Spare >= 0 }
 
-// SureOfQuorum is HasQuorum without the voters that are in doubt.
+// SureOfQuorum is HasQuorum without the voters that are uncertain.
 func (t Tally) SureOfQuorum() bool { return t.SureSpare >= 0 }
 
 // Count applies the rule to one set of voters. An empty set has no quorum.

@@ -149,7 +149,7 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	if l.endAttempt(); l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
 		return false
 	}
-	if l.Cause == CauseInherited { // this may be a rehearsal, and the source in production
+	if l.Cause == CauseInherited { // this may be a test of the standby, and the source in production
 		attempt = 0
 	}
 	l.State, l.Attempt, l.Final, l.Promoted, l.Cause, l.Reason = Switched, attempt, revision, true, "", ""

@@ -14,7 +14,7 @@ import (
 // Auth is the state of the source's RBAC.
 type Auth struct {
 	Enabled bool
-	// Revision rises with each change of users or roles. Known is false for etcd 3.4, which does not tell it.
+	// Revision rises with each change of users or roles. Known is false for etcd 3.4, which does not report it.
 	Revision uint64
 	Known    bool
 }

@@ -31,7 +31,7 @@ type connection struct {
 	// answered is the time of the last answer, or nil if the member has failed since.
 	answered atomic.Pointer[time.Time]
 
-	// greeting guards the fields below. isFlotilla does not change once identified is set.
+	// handshakeMu guards the fields below. isFlotilla does not change once identified is set.
 	greeting               turn
 	login                  *login
 	identified, isFlotilla bool
@@ -40,7 +40,7 @@ type connection struct {
 func (c *connection) usable() bool { return c.grpc.GetState() == connectivity.Ready }
 
 func (c *connection) close() {
-	_ = c.tcp.Close() // first, because gRPC and TLS would wait for a hung member to take their last words
+	_ = c.tcp.Close() // first, because gRPC and TLS would wait for a hung member to accept their closing frames
 	_ = c.grpc.Close()
 }
 

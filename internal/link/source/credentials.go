@@ -185,7 +185,7 @@ func readSecrets(dir string, old *secrets) (*secrets, error) {
 	return s, s.readLogin(f)
 }
 
-// readSmall reads a regular file. Opening a pipe could block for ever. An empty path has no content.
+// readSmall reads a regular file. Opening a pipe could block forever. An empty path has no content.
 func readSmall(path string) ([]byte, error) {
 	if path == "" {
 		return nil, nil

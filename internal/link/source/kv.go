@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// firstKey is the least key. As the end of a range it stands for no end.
+// firstKey is the smallest key. As the end of a range it stands for no end.
 const firstKey = "\x00"
 
 // Revision returns the source's revision, linearizably. It also works under the fence.

@@ -33,7 +33,7 @@ const (
 	rereadWait = 500 * time.Millisecond
 	// renewalGrace is how long the old credentials stay in use while the files are invalid, as between a new key and its certificate.
 	renewalGrace = 3 * time.Second
-	// loginPause separates logins that are unlikely to help. Each costs the source a bcrypt hash.
+	// loginPause is the backoff between logins that are unlikely to help. Each costs the source a bcrypt hash.
 	loginPause = 2 * time.Second
 	// maxFileBytes bounds a file of credentials.
 	maxFileBytes = 1 << 20

@@ -56,11 +56,11 @@ type Admission interface {
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
 
-// Arrivals keeps out the snapshots and entries that a disk has no room for.
+// Arrivals keeps out the snapshots and entries that a disk has no space for.
 type Arrivals interface {
 	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots that were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
-	// AdmitEntry fails if the logs of a keyspace's voters have no room for a command.
+	// AdmitEntry fails if the logs of a keyspace's voters have no space for a command.
 	AdmitEntry(ctx context.Context, g wire.GroupID) error
 	// Advance adds an entry without effect to the log of a keyspace, so that a reference can replace its newest snapshot.
 	Advance(ctx context.Context, g wire.GroupID) error
@@ -106,7 +106,7 @@ type Repair interface {
 }
 
 // Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
-// and keep nothing, and the default Gauge asks room.
+// and keep nothing, and the default Gauge asks freeBytes.
 func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
 	d := defaults{room}
 	admission := part[Admission](files, d)

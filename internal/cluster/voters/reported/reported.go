@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Replica returns what a survey says against the replica of g on a node. That is nothing if it lists none there.
+// Replica returns what a survey reports as wrong with the replica of g on a node. That is nothing if it lists none there.
 func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 	i := slices.IndexFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == node })
 	if i < 0 {
@@ -33,7 +33,8 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 // Running says which nodes run. To ask what would happen without a node, delete it.
 type Running map[wire.NodeID]bool
 
-// RunningIn returns the nodes that run according to st. Only a survey, which has a verdict, tells whether a draining or leaving node does.
+// RunningIn returns the nodes that run according to st. Only a survey, which has an overall result, tells whether a draining or leaving
+// node does.
 func RunningIn(st *protocol.Status) Running {
 	running := Running{}
 	for _, n := range st.Nodes {
@@ -48,7 +49,7 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 	if len(g.Replicas) > 0 || g.State == "" || g.State == protocol.GroupOK {
 		return t
 	}
-	// The survey was too large to list replicas. It still says how many voters work, but any of them may be the one in trouble.
+	// The survey was too large to list replicas. It still says how many voters work, but any of them may be the one that fails.
 	t.SureSpare -= max(g.Short, 1)
 	if g.Short > 0 {
 		unnamed := max(t.Working-(cmp.Or(g.VotersDue, len(g.Voters))-g.Short), 0)

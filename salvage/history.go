@@ -16,7 +16,7 @@ import (
 // batchBytes bounds the entries that are in memory at once.
 const batchBytes = 1 << 20
 
-// history is the way to a group's latest state: a base, then stretches of logs that may lie in different directories.
+// history is the path to a group's latest state: a base, then ranges of log entries that may lie in different directories.
 type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
@@ -209,7 +209,7 @@ func (h *history) extend(r *replica, last wire.Index) {
 	h.term, _ = r.term(last)
 }
 
-// walk hands the entries of the stretches to use, in batches.
+// walk hands the entries of the ranges to use, in batches.
 func walk(ctx context.Context, stretches []stretch, use func([]wire.Entry) error) error {
 	for _, s := range stretches {
 		for next := s.first; next <= s.last; {

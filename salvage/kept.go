@@ -18,7 +18,7 @@ type Kept struct {
 	// Index is the last entry that the state includes. Term is that entry's, or 0 if it is not known.
 	Index flotilla.Index
 	Term  flotilla.Term
-	// Doubtful says that the machine had given the state up. It is used only if nothing else leads as far.
+	// Doubtful says that the machine had set the state aside as possibly damaged. It is used only if nothing else leads as far.
 	Doubtful bool
 	// Err, if not nil, says why the state cannot be used.
 	Err error
@@ -65,7 +65,7 @@ func (j *job) listKept(ctx context.Context, d *directory, cluster wire.ClusterID
 }
 
 // startAtKept makes the newest intact state of a machine the base, if it is ahead of the committed entries in h. It reports whether it
-// has done so. It looks either at the doubtful states or at the others.
+// has done so. It considers either the doubtful states or at the others.
 func (j *job) startAtKept(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.kept[h.group]
 	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })

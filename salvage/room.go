@@ -10,8 +10,8 @@ import (
 	"flotilla/internal/sys/fileutil"
 )
 
-// A disk with ampleTimes the input and ampleBytes more needs no trial. A keyspace's file can have a key seven times, a restore has
-// most of that twice, and the spool and the archive have it once each.
+// A disk with ampleTimes the input and ampleBytes more needs no dry run. A keyspace's file can have a key seven times, a restore
+// has most of that twice, and the spool and the archive have it once each.
 const (
 	ampleTimes = 16
 	ampleBytes = 1 << 20
@@ -37,7 +37,7 @@ func (h *history) baseBytes() int64 {
 }
 
 // checkRoom refuses a save that does not fit. One entry of a log can remove most of a state, so an estimate would refuse some that
-// do. It therefore decides only the clear cases, and leaves the others to a trial.
+// do. It therefore decides only the clear cases, and leaves the others to a dry run.
 func (j *job) checkRoom(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil
@@ -75,7 +75,7 @@ func (j *job) checkRoom(ctx context.Context) error {
 }
 
 // measureRoom rebuilds each group, and returns the most that write will have in dir at once: the archive so far, the spool and the
-// machine's files. free is the room before any of those.
+// machine's files. free is the space before any of those.
 func (j *job) measureRoom(ctx context.Context, dir string, free int64) (need int64, _ error) {
 	var archived int64
 	for _, h := range j.histories {

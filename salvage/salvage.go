@@ -104,7 +104,7 @@ type Report struct {
 	Groups []Group
 	// Notes name what was left out, and the damage that Save has met. It does not read the states that it does not need.
 	Notes []string
-	// Unreadable says that a disk has failed a read several times. That may pass, and another Save may then lose less.
+	// Unreadable says that a disk has failed a read several times. That may be transient, and another Save may then lose less.
 	Unreadable bool
 	// Bytes and Sum are the archive's length and checksum; zero if none was written.
 	Bytes uint64
@@ -145,7 +145,7 @@ func (j *job) note(format string, args ...any) {
 	j.report.Notes = append(j.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// survey rebuilds the catalog, then traces and judges each group in it.
+// survey rebuilds the catalog, then traces and classifies each group in it.
 func (j *job) survey(ctx context.Context) error {
 	meta, err := j.trace(ctx, wire.MetadataGroup)
 	if err == nil {

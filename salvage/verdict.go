@@ -48,8 +48,8 @@ func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.To
 	return out, nil
 }
 
-// hasVoter reports whether a log holds all that voter id has acknowledged.
-// The log on a replaced disk does not, nor does a replica that was made anew and has not caught up.
+// hasVoter reports whether a log holds all that voter id has acknowledged. The log on a replaced disk does not, nor
+// does a replica that was rebuilt and has not caught up.
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {

@@ -9,7 +9,7 @@
 //     takes it out.
 //  4. The group can survive as many more failures as it has working voters beyond a quorum.
 //  5. A joint configuration needs a quorum of both the old and the new voters, so the smaller of the two margins holds.
-//  6. A voter that lags, is stuck or has not reported is uncertain (Facts.InDoubt). It works, but a promise that writes go on must not rely
+//  6. A voter that lags, is stuck or has not reported is uncertain (Facts.Uncertain). It works, but a promise that writes go on must not rely
 //     on it.
 //
 // For example, of five voters one is down and one lags. Four work and a quorum is three, so the group survives one more failure. But

@@ -23,7 +23,7 @@ func Level(e any) slog.Level {
 		}
 	case steward.StepFailed:
 		if refused, ok := errors.AsType[*wire.Error](e.Err); ok && refused.Retryable() {
-			return slog.LevelDebug // it is tried again, and most often only early
+			return slog.LevelDebug // it is tried again, and most often it was only too early
 		}
 	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
 		return slog.LevelDebug

@@ -10,7 +10,7 @@ import (
 )
 
 // Fault is the error of work that has panicked. It may reach a tenant, so its text has no stack. It does not wrap the panic's value,
-// so nobody takes a bug for damage or for a full disk.
+// so nobody mistakes a bug for damage or for a full disk.
 type Fault struct {
 	Group wire.GroupID
 	// Keyspace and Work are set when a Guard reports it.

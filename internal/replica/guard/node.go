@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// After a panic, Persist leaves the work alone for firstRest. That doubles with each further panic, up to longestRest.
+	// After a panic, Persist backs off for minBackoff. That doubles with each further panic, up to maxBackoff.
 	firstRest   = time.Second
 	longestRest = time.Minute
 	// logInterval is how often the same work of a group is logged, because clients decide how often a request panics.
@@ -90,8 +90,8 @@ func (g *Guard) Try(id wire.GroupID, work string, f func()) {
 	f()
 }
 
-// Persist is Do for work that the node repeats by itself. While the work rests after a panic, Persist returns that panic's Fault
-// and does not call f.
+// Persist is Do for work that the node repeats by itself. While the work backs off after a panic, Persist returns that panic's
+// Fault and does not call f.
 func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	t := task{id, work}
 	before := g.recordOf(t)
@@ -110,7 +110,7 @@ func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	return err
 }
 
-// Attempt is Persist, but the rest does not end while the keyspace is suspended. Work that brings replicas back must use Persist.
+// Attempt is Persist, but the backoff does not end while the keyspace is suspended. Work that brings replicas back must use Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
@@ -119,7 +119,7 @@ func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 }
 
 // Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
-// pause does not grow.
+// backoff does not grow.
 func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 	for g.Do(NoGroup, work, func() error { loop(); return nil }) != nil && syncutil.Sleep(ctx, firstRest) == nil {
 	}

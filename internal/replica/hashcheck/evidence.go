@@ -49,7 +49,7 @@ const (
 type evidence struct {
 	dir  string
 	free func(dir string) (int64, error) // fileutil.FreeSpace, but for tests
-	// listed is what the directory had at the last look. It is replaced under mu, and read without waiting for the disk.
+	// listed is what the directory had when it was last listed. It is replaced under mu, and read without waiting for the disk.
 	listed atomic.Pointer[listing]
 	// mu is held while the directory changes. So a mark is either set before its replica ends, and then removed before the next
 	// one is made, or not set at all.
@@ -119,8 +119,8 @@ func list(dir string) (*listing, error) {
 	return l, nil
 }
 
-// CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been made
-// anew, sorted. Their logs are sound, but their snapshots and machines' files are not. since is Node.Since for that directory.
+// CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been rebuilt,
+// sorted. Their logs are intact, but their snapshots and machines' files are not. since is Node.Since for that directory.
 func CondemnedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
@@ -140,7 +140,7 @@ func openEvidence(dataDir string) (*evidence, error) {
 		return nil, err
 	}
 	for _, name := range e.listed.Load().unfinished {
-		_ = os.Remove(filepath.Join(e.dir, name)) // it only takes room
+		_ = os.Remove(filepath.Join(e.dir, name)) // it only takes space
 	}
 	return e, nil
 }

@@ -8,9 +8,9 @@
 //  3. poll, until each member has its hash or has stopped making progress, and then once more.
 //  4. end: here are all hashes.
 //
-// The leader only carries hashes. Each member judges its own replica, and acts only if two rounds in a row give the same verdict.
-// The leader repeats a round at once if the hashes differ. A member that cannot safely discard its outvoted replica spares it, and
-// only reports it.
+// The leader only carries hashes. Each member checks its own replica, and acts only if two rounds in a row give the same result.
+// The leader repeats a round at once if the hashes differ. A member that cannot safely discard its outvoted replica keeps it in
+// service, and only reports it.
 //
 // # Files
 //
@@ -18,7 +18,7 @@
 //	messages.go    the requests and replies
 //	round.go       the leader's side
 //	session.go     a member's side
-//	verdict.go     what a set of hashes says of one replica
+//	result.go      what a set of hashes says of one replica
 //	notes.go       remembering at which index each replica was checked
 //	evidence.go    what is kept of a replica that differs, and the mark that keeps it out of service
 package hashcheck
@@ -43,18 +43,18 @@ import (
 )
 
 const (
-	// bytesPerSecond is the pace of hashing on a node that is not busy. It is the default pace of snapshots.
+	// bytesPerSecond is the rate of hashing on a node that is not busy. It is the default rate of snapshots.
 	bytesPerSecond = 32 << 20
-	// firstPass bounds the pause before the first pass, so that a node which restarts often still makes one.
+	// firstPass bounds the delay before the first pass, so that a node which restarts often still makes one.
 	firstPass = 5 * time.Minute
-	// A group rests restShare times as long as its hashing took, so that a large one takes a bounded share of a node's time.
+	// A group is skipped for idleFactor times as long as its hashing took, so that a large one takes a bounded share of a node's time.
 	restShare = 10
 	// A call may wait one election timeout at the member, and is given up after callElections.
 	callElections = 3
 	// timeoutElections is after how many election timeouts a leader gives up on a member that hashes nothing more, and a member on
 	// a leader that does not poll. It leaves time to call nine members in turn.
 	timeoutElections = 30
-	// tidyInterval is how often the notes are written if they have changed, and kept evidence is looked at.
+	// tidyInterval is how often the notes are written if they have changed, and kept evidence is listed again.
 	tidyInterval = 10 * time.Second
 )
 
@@ -95,13 +95,13 @@ type Node interface {
 	Sample(ctx context.Context, g wire.GroupID, after wire.Index, w io.Writer) (Sample, error)
 	// Barrier has a group that is led here commit an entry without commands.
 	Barrier(context.Context, wire.GroupID) error
-	// Alarm tells a group's machine that its replicas differ and that no majority is possible.
+	// Alarm notifies a group's machine that its replicas differ and that no majority is possible.
 	Alarm(context.Context, wire.GroupID) error
-	// Since returns catalog.Group.ReplicaSince for this node. It tells a replica from those that take its place.
+	// Since returns catalog.Group.ReplicaSince for this node. It distinguishes a replica from those that take its place.
 	Since(wire.GroupID) wire.Index
 	// DecidesWithout reports whether a group keeps its majority without this node's replica, if only the given nodes count.
 	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
-	// Condemn takes the sampled replica out of service, to be made anew.
+	// Condemn takes the sampled replica out of service, to be rebuilt.
 	Condemn(s Sample, why error)
 	// Busy reports whether more urgent work waits.
 	Busy() bool
@@ -113,7 +113,7 @@ type Config struct {
 	Generation wire.Generation
 	// Dir is the data directory.
 	Dir string
-	// Interval is the pause between two passes over the groups that are led here. Unless it is positive, the node takes no part.
+	// Interval is the time between two passes over the groups that are led here. Unless it is positive, the node takes no part.
 	Interval        time.Duration
 	ElectionTimeout time.Duration
 	Node            Node
@@ -123,7 +123,7 @@ type Config struct {
 
 // Stats are the counters of a Checker since its start, and what it has found.
 type Stats struct {
-	// Agreed, Outvoted, Disputed and Inconclusive count the rounds that have ended here, by their verdict on this node's replica.
+	// Agreed, Outvoted, Disputed and Inconclusive count the rounds that have ended here, by their result for this node's replica.
 	Agreed, Outvoted, Disputed, Inconclusive uint64
 	// Bytes is how much state was hashed.
 	Bytes uint64
@@ -146,8 +146,8 @@ type Checker struct {
 
 	// rests says until when a group that is led here is left alone. Owner: the goroutine of the passes.
 	rests map[wire.GroupID]time.Time
-	// laggards has the nodes that have stood still in a round of this pass. They are left out until the next pass, or each group
-	// would wait for them in turn. Owner: the goroutine of the passes.
+	// laggards has the nodes that have made no progress in a round of this pass. They are left out until the next pass, or each
+	// group would wait for them in turn. Owner: the goroutine of the passes.
 	laggards map[wire.NodeID]bool
 
 	mu sync.Mutex
@@ -226,7 +226,7 @@ func (c *Checker) tidy() {
 
 func (c *Checker) saveNotes() {
 	if err := c.notes.save(c.isHere); err != nil {
-		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // whatever ails the disk is reported elsewhere
+		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // disk errors are reported elsewhere
 	}
 }
 

@@ -41,7 +41,7 @@ type request struct {
 	Votes []vote `max:"votes"`
 }
 
-// standing is what a member says of itself.
+// standing is the status that a member reports.
 type standing uint8
 
 const (

@@ -22,7 +22,7 @@ const (
 	notesFormat = 1
 )
 
-// note is the last check of a replica that has come to a result, or that was tried in vain.
+// note is the last check of a replica that has come to a result, or that has failed.
 type note struct {
 	Group    wire.GroupID
 	Index    wire.Index
@@ -36,7 +36,7 @@ type notesRecord struct {
 	Notes      []note // by rising groups
 }
 
-// notes spare a node from checking all its groups again after a restart. A note that is lost costs one check, so they are written
+// notes save a node from checking all its groups again after a restart. A note that is lost costs one check, so they are written
 // late. Any goroutine may call the methods, but only one save.
 type notes struct {
 	path       string

@@ -25,7 +25,7 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	}
 }
 
-// lead runs one round for g, if it is due and possible, and returns the verdicts on the replicas that have voted. While a member is
+// lead runs one round for g, if it is due and possible, and returns the results for the replicas that have voted. While a member is
 // busy with another round, it waits.
 func (c *Checker) lead(ctx context.Context, g wire.GroupID) []verdict {
 	for {
@@ -61,12 +61,12 @@ func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
 	return r.call(ctx, to, r.request)
 }
 
-// quorate reports whether the parties are enough for a verdict.
+// quorate reports whether the participants are enough for a result.
 func (r *round) quorate() bool {
 	return len(r.parties) >= 2 && isMajority(&r.members, func(id wire.NodeID) bool { return slices.Contains(r.parties, id) })
 }
 
-// ask finds the parties, and reports whether the round is to go on. So far, nothing is woken or read.
+// ask finds the participants, and reports whether the round is to go on. So far, nothing is woken or read.
 func (r *round) ask(ctx context.Context) bool {
 	wanted := false
 	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
@@ -80,8 +80,8 @@ func (r *round) ask(ctx context.Context) bool {
 	return wanted && r.quorate()
 }
 
-// begin takes the slot of each party, and reports whether none was busy. All leaders take slots in the same order, so no two wait
-// for each other.
+// begin takes the slot of each participant, and reports whether none was busy. All leaders take slots in the same order, so no
+// two wait for each other.
 func (r *round) begin(ctx context.Context) bool {
 	asked := r.parties
 	r.parties = nil
@@ -96,7 +96,7 @@ func (r *round) begin(ctx context.Context) bool {
 	return true
 }
 
-// finish takes a round that has begun to its end, and returns the verdicts.
+// finish takes a round that has begun to its end, and returns the results.
 func (r *round) finish(ctx context.Context) (all []verdict) {
 	var votes []vote
 	if r.quorate() && r.barrier(ctx) == nil {
@@ -115,9 +115,9 @@ func (r *round) barrier(ctx context.Context) error {
 	return r.cfg.Node.Barrier(ctx, r.request.Group)
 }
 
-// collect polls the parties until each has voted, dropped out or stood still for too long. Those that have voted are polled too,
-// so that they keep waiting for the end. When all have voted, they are polled once more, and only those answers count. So no vote
-// is of a replica that has gone out of service while another was hashed.
+// collect polls the participants until each has voted, dropped out or made no progress for too long. Those that have voted are
+// polled too, so that they keep waiting for the end. When all have voted, they are polled once more, and only those answers
+// count. So no vote is of a replica that has gone out of service while another was hashed.
 func (r *round) collect(ctx context.Context) (votes []vote) {
 	type progress struct {
 		bytes uint64
@@ -154,7 +154,7 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 	return votes
 }
 
-// end gives the parties the votes, and so frees their slots.
+// end gives the participants the votes, and so frees their slots.
 func (r *round) end(ctx context.Context, votes []vote) {
 	r.request.Votes = votes
 	for _, id := range r.parties {

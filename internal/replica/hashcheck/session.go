@@ -16,13 +16,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is one member's part in one round. Checker.attend carries it out, and the leader's calls only look at it and signal it.
+// session is one member's part in one round. Checker.runSession carries it out, and the leader's calls only read it and signal it.
 //
 // The invariants:
 //
 //   - A session holds the node's slot from begin until its machine has stopped writing. If that hangs, the node takes no further
 //     part in any check, rather than pile up frozen states.
-//   - The verdict concerns the replica that was sampled, never one that has taken its place.
+//   - The result concerns the replica that was sampled, never one that has taken its place.
 //   - It ends by itself if the leader falls silent.
 type session struct {
 	leader wire.NodeID
@@ -41,7 +41,7 @@ type session struct {
 	sample  Sample // set before waiting is closed
 }
 
-// doubt is a verdict against a replica that has yet to be confirmed.
+// doubt is a difference that has yet to be confirmed.
 type doubt struct {
 	sample   Sample
 	outvoted bool // otherwise there was no majority
@@ -214,7 +214,7 @@ func (c *Checker) noteAttempt(s *session, index wire.Index) {
 	}
 }
 
-// conclude judges the sampled replica, and acts if its previous round had the same verdict.
+// conclude evaluates the sampled replica, and acts if its previous round had the same result.
 func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *stateCopy) {
 	r, _ := c.cfg.Node.Replica(s.group)
 	v := inconclusive
@@ -251,8 +251,8 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 // ErrDiverged says why a replica is out of service that a majority has outvoted.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
-// condemn takes the replica out of service if the group can spare it and its state is kept. The majority may be the wrong ones, and
-// this state the only sound one. Otherwise the replica stays, and is reported.
+// condemn takes the replica out of service if the group can do without it and its state is kept. The majority may be the wrong
+// ones, and this state the only correct one. Otherwise the replica stays, and is reported.
 func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
 	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
 	var others []wire.NodeID

@@ -24,7 +24,7 @@ const (
 	verdicts
 )
 
-// judge returns the verdict on the replica whose vote is own. members are those of the group at own.Index.
+// judge returns the result for the replica whose vote is own. members are those of the group at own.Index.
 //
 // Only votes of the same index and format count, and each member's once. A majority is one of all voters, not of those that have
 // voted, and in a joint configuration one of both sets. It also takes two replicas: a sole voter that differs from its learner is no

@@ -34,14 +34,14 @@ func (r Ownership) create() error {
 	return fileutil.SyncDir(filepath.Dir(r.dir))
 }
 
-// Has reports whether flotilla has taken the state of the group's machine into its care.
+// Has reports whether flotilla owns the state of the group's machine.
 func (r Ownership) Has(id wire.GroupID) bool {
 	_, err := os.Stat(r.path(id))
 	return err == nil
 }
 
 // Take durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
-// machine began with, or Unknown.
+// machine began with, or UnknownSize.
 func (r Ownership) Take(id wire.GroupID, initial int64) error {
 	if was, err := r.Initial(id); err == nil && was == initial {
 		return nil

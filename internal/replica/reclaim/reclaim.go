@@ -1,5 +1,5 @@
-// Package reclaim frees the disk space that a node can spare while its disk is nearly full. Otherwise dead log entries and outdated
-// snapshots go only as later writes push them out, and those writes are the ones that are refused.
+// Package reclaim frees the disk space that a node can do without, while its disk is nearly full. Otherwise dead log entries and
+// outdated snapshots go only as later writes push them out, and those writes are the ones that are refused.
 package reclaim
 
 import (
@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// shortBytes is the free space below which a node gives back what it can spare, whatever it hosts. It is twice the reserve of
-	// the snapshots.
+	// shortBytes is the free space below which a node gives back what it can do without, whatever it hosts. It is twice the
+	// reserve of the snapshots.
 	shortBytes = 256 << 20
-	// A node looks at its room every reclaimInterval. After work it rests reclaimRest times as long as that took, up to maxReclaimRest.
+	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor times as long as that took, up to
+	// maxReclaimRest.
 	reclaimInterval = 500 * time.Millisecond
 	reclaimRest     = 4
 	maxReclaimRest  = 10 * time.Second
@@ -26,7 +27,7 @@ const (
 	minSaving   = 1 << 20
 	savingShare = 4
 	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No further one is begun in a round
-	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no room, hold up nothing else for long.
+	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no space, hold up nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
 )
@@ -88,7 +89,7 @@ func (r *Reclaimer) dropDead(ctx context.Context) {
 }
 
 // shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger than its present size, as after
-// a compaction. It does one at a time, because room is kept for one.
+// a compaction. It does one at a time, because space is kept for one.
 func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]int64) {
 	began := time.Now()
 	for id, size := range sizes { // in random order, so that none is always last
@@ -98,14 +99,14 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		file, fileBytes, _ := r.Shelf.Newest(id)
 		saving := fileBytes + r.Log.LiveBytes(id)
 		refers := r.Engine.WouldRefer(id, size)
-		if !refers { // a reference takes no room
+		if !refers { // a reference takes no space
 			saving -= size
 		}
 		if saving < max(minSaving, size/savingShare) {
 			continue
 		}
 		patient, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
-		// A reference replaces a file only if something has been applied since, and a keyspace at rest applies nothing.
+		// A reference replaces a file only if something has been applied since, and a keyspace that is idle applies nothing.
 		if s, _ := r.Engine.GroupStatus(id); refers && s.Applied == file.Index {
 			_ = r.Advance(patient, id) // the next round tries again
 		}

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MayRefer is multiraft.Config.MayRefer. Snapshots are copies while a node runs version 0.2, which lends nothing, and from the moment
-// at which a keyspace is to have one voter.
+// MayRefer is multiraft.Config.MayRefer. Snapshots are copies while a node runs version 0.2, which cannot serve its state, and from
+// the moment at which a keyspace is to have one voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view, placed := r.cfg.Catalog.View(), r.cfg.Catalog.Placed(id)
 	return r.cfg.Catalog.IsKeyspace(id) && len(placed.Voters) > 1 &&
@@ -29,10 +29,10 @@ func (r *Repairer) Fetching() []wire.GroupID {
 	})
 }
 
-// FetchFailed reports whether this node has asked all peers for the state of group id in vain, and does not expect it.
+// FetchFailed reports whether this node has failed to get the state of group id from any peer, and does not expect it.
 func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.loans.isUnlent(id) }
 
-// Transferring reports whether this node is borrowing or lending the state of group id.
+// Transferring reports whether this node is fetching or serving the state of group id.
 func (r *Repairer) Transferring(id wire.GroupID) bool {
 	_, found := r.loans.of(id)
 	return found
@@ -73,14 +73,14 @@ func (r *Repairer) borrow(ctx context.Context, id wire.GroupID) (attempt failedL
 		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
-	// An offer alone is no progress: this node may have refused it for lack of room, and will do so again.
+	// An offer alone is no progress: this node may have refused it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took, attempt.progressed = time.Since(began), bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
 	attempt.pause = r.loans.fail(id, attempt, r.cfg.ElectionTimeout)
 	return attempt, errors.Join(failures...)
 }
 
-// afterFailedLoan returns the operator's next step. disk is the fault of this node's disk, or nil.
+// afterFailedLoan returns the operator's next step. disk is the error of this node's disk, or nil.
 func afterFailedLoan(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
@@ -97,7 +97,7 @@ func (r *Repairer) borrowFrom(ctx context.Context, x *loan) error {
 	if _, err := lendService.Call(ctx, r.cfg.Peers, x.peer, lendRequest{x.group, x.least}); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout) // the courier tells the sender first
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout) // the courier notifies the sender first
 	defer cancel()
 	select {
 	case <-x.arrived:
@@ -107,7 +107,7 @@ func (r *Repairer) borrowFrom(ctx context.Context, x *loan) error {
 	}
 }
 
-// hasApplied reports whether the replica of group id at peer is in service and has come as far as least.
+// hasApplied reports whether the replica of group id at peer is in service and has come as far as minIndex.
 func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, least wire.Index) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
@@ -135,7 +135,7 @@ func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
 	return r.cfg.Snapshots.OfferSnapshot(ctx, m)
 }
 
-// InstallSnapshot is courier.Config.Install. A borrowed snapshot is restored when its replica starts again.
+// InstallSnapshot is courier.Config.Install. A fetched snapshot is restored when its replica starts again.
 func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
 	if x, _ := r.loans.of(id); x != nil {
 		syncutil.Notify(x.arrived)

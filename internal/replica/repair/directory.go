@@ -35,7 +35,7 @@ type Rejoiner interface {
 	Withdraw(why string) (dialed <-chan struct{})
 	// StandStill takes every replica out of service until the node is opened again.
 	StandStill(why error)
-	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and joins anew at its next start.
+	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and rejoins at its next start.
 	Rejoin(context.Context) error
 	// Fail ends the node, and leaves the directory to the operator.
 	Fail(why error)
@@ -48,7 +48,7 @@ type Directory struct {
 	// Addr is where the node listens.
 	Addr            string
 	ElectionTimeout time.Duration
-	// Starts holds the verdict. The transport gives it evidence too.
+	// Starts holds the reverted mark. The transport gives it evidence too.
 	Starts *starts.File
 	View   func() *catalog.View
 	Node   Rejoiner
@@ -77,7 +77,7 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	}
 }
 
-// watchRefusals detects an image from before the node last joined anew. Peers keep no starts of that generation, so their
+// watchRefusals detects an image from before the node last rejoined. Peers keep no starts of that generation, so their
 // refusal is the only evidence. It counts only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	for refused := 0; refused <= refusedElections; {
@@ -93,7 +93,7 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 }
 
 // watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
-// node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+// node here, it rejoins as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
 func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-d.Starts.Reverted():

@@ -25,8 +25,8 @@ const (
 	copyCheckPiece = 32 << 10
 )
 
-// PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it has that one write or read a copy of
-// its state first. Its file or its copy may have damage that no read has met yet, and that must be found while peers can still mend it.
+// PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it has that one write or read a copy of its
+// state first. Its file or its copy may have damage that no read has met yet, and that must be found while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
 	voters := slices.Clone(s.Members.Voters)
@@ -116,7 +116,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	return c
 }
 
-// close waits for the checks, and allows no further one. Repairer.life must have ended.
+// close waits for the checks, and allows no further one. Repairer.ctx must have ended.
 func (c *copyChecks) close() {
 	c.mu.Lock()
 	c.closed = true

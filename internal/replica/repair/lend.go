@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// lendElections is for how many election timeouts a lender waits for a step of its transfer. A borrower waits as long for a
-	// lender to go on with a broken one.
+	// lendElections is for how many election timeouts a sender waits for a step of its transfer. A receiver waits as long for a
+	// sender to go on with a broken one.
 	lendElections = 30
-	// The lender waits one more second for each slowestSnapshot bytes of the state.
+	// The sender waits one more second for each slowestSnapshot bytes of the state.
 	slowestSnapshot = 8 << 20
 )
 
-// lendRequest asks for a snapshot of Group that includes the entry at Least.
+// lendRequest asks for a snapshot of Group that includes the entry at MinIndex.
 type lendRequest struct {
 	Group wire.GroupID
 	Least wire.Index
@@ -39,7 +39,7 @@ func (r *Repairer) serveLend(ctx context.Context, from wire.NodeID, q lendReques
 }
 
 // lend sends a snapshot of all that the replica here has applied. It gives up if that makes no progress, as on a disk that hangs,
-// so that the borrower can ask another replica.
+// so that the receiver can ask another replica.
 func (r *Repairer) lend(ctx context.Context, x *loan) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -57,7 +57,7 @@ func (r *Repairer) lend(ctx context.Context, x *loan) error {
 	if _, source := r.cfg.Shelf.Referred(x.group); source != nil {
 		size = source.Size()
 	}
-	timeout += time.Duration(size/slowestSnapshot) * time.Second // the borrower verifies the whole at the end
+	timeout += time.Duration(size/slowestSnapshot) * time.Second // the receiver verifies the whole at the end
 	defer r.loans.add(x)()
 	r.cfg.Log.Info("a replica lends its state to a peer, and may first have to read all of it", "group", x.group, "peer", x.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.

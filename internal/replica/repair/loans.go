@@ -9,43 +9,43 @@ import (
 )
 
 const (
-	// An attempt to borrow is long after longLoanElections election timeouts. A peer that will not lend says so sooner.
+	// An attempt to fetch a state is long after longLoanElections election timeouts. A peer that will not serve it says so sooner.
 	longLoanElections = 2
-	// trustedPromises is how many promises in a row may bring nothing. After that only a transfer counts, because the lender's disk
-	// may hang, or the one here may be full.
+	// trustedPromises is how many promises (see fetchStatus) in a row may bring nothing. After that only a transfer counts, because
+	// the sender's disk may hang, or the one here may be full.
 	trustedPromises = 3
-	// promptLoans is how many long attempts may fail and be repeated soon, because the lender may have the only sound replica.
-	// Later ones spare the lender: the pause is reopenShare times what the attempt took, and at most longestLoanPause.
+	// promptLoans is how many long attempts may fail and be repeated soon, because the sender may have the only intact replica. Later ones
+	// go easy on the sender: the backoff is reopenShare times what the attempt took, and at most longestLoanPause.
 	promptLoans      = 2
 	longestLoanPause = 5 * time.Minute
 )
 
-// loan is a snapshot that this node borrows from a peer or lends to it.
+// loan is a snapshot that this node fetches from a peer or serves to it.
 type loan struct {
 	group   wire.GroupID
 	peer    wire.NodeID
 	least   wire.Index
-	arrived chan struct{} // capacity 1; nil at the lender
+	arrived chan struct{} // capacity 1; nil at the sender
 }
 
-// loans lists those that are under way, and what has come of earlier ones. borrow.go and lend.go make them.
+// loans lists those that are under way, and what has come of earlier ones. fetch.go and serve.go make them.
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
-	// prospects has an entry for each group whose state this node has tried to borrow, until its replica needs none any more.
+	// prospects has an entry for each group whose state this node has tried to fetch, until its replica needs none any more.
 	prospects map[wire.GroupID]prospect
 }
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
 //
-// A lender reads its whole state before it offers it, which can take minutes. So an attempt counts as a promise once a peer
+// A sender reads its whole state before it offers it, which can take minutes. So an attempt counts as a promise once a peer
 // that has the state has gone for longLoanElections without refusing.
 type prospect struct {
-	// expected is set when a peer offers the state. An attempt that fails clears it, unless hoped is recent.
+	// expected is set when a peer offers the state. An attempt that fails clears it, unless lastProgress is recent.
 	expected bool
 	// promisedFrom is when the attempt under way turns into a promise, or zero.
 	promisedFrom time.Time
-	// mendingFrom is the same for an attempt to mend the file here.
+	// mendingFrom is the same for an attempt to repair the file here.
 	mendingFrom time.Time
 	// hoped is when the last attempt ended that brought part of the state, or was a promise.
 	hoped time.Time
@@ -62,8 +62,8 @@ func (p *prospect) onItsWay() bool {
 	return p.expected || p.promised() || !p.mendingFrom.IsZero() && !time.Now().Before(p.mendingFrom)
 }
 
-// beginMending records that the file of group id is being mended. A file that is beyond that is tried for ever, so only the first
-// attempts raise hope.
+// beginMending records that the file of group id is being repaired. A file that is beyond repair is tried forever, so only the
+// first attempts make the state count as expected.
 func (l *loans) beginMending(id wire.GroupID, election time.Duration) {
 	l.revise(id, func(p *prospect) {
 		if p.failures <= trustedPromises {
@@ -76,12 +76,12 @@ func (l *loans) endMending(id wire.GroupID) {
 	l.revise(id, func(p *prospect) { p.mendingFrom = time.Time{} })
 }
 
-// failedLoan is what came of an attempt to borrow that did not get the whole state.
+// failedLoan is what came of an attempt to fetch a state that did not get all of it.
 type failedLoan struct {
 	took time.Duration
-	// found is set if a peer had the state and was free to lend it, and progressed if part of it has arrived.
+	// found is set if a peer had the state and was free to serve it, and progressed if part of it has arrived.
 	found, progressed bool
-	// pause is the least time until the next attempt.
+	// pause is the minimum time until the next attempt.
 	pause time.Duration
 }
 
@@ -97,7 +97,7 @@ func (l *loans) ask(id wire.GroupID, election time.Duration) {
 	})
 }
 
-// refused records that the peer that was asked last has not lent the state. If it has refused soon, it has promised nothing.
+// refused records that the peer that was asked last has not served the state. If it has refused soon, it has promised nothing.
 func (l *loans) refused(id wire.GroupID) {
 	l.revise(id, func(p *prospect) {
 		if !p.promised() {
@@ -106,8 +106,8 @@ func (l *loans) refused(id wire.GroupID) {
 	})
 }
 
-// fail records the end of an attempt, and returns the least pause before the next. The state stays expected for lendElections after
-// the last reason for hope, so that a lender can restart.
+// fail records the end of an attempt, and returns the minimum backoff before the next. The state stays expected for lendElections
+// after the last sign of progress, so that a sender can restart.
 func (l *loans) fail(id wire.GroupID, attempt failedLoan, election time.Duration) (pause time.Duration) {
 	l.revise(id, func(p *prospect) {
 		switch {
@@ -145,7 +145,7 @@ func (l *loans) forget(id wire.GroupID) {
 	delete(l.prospects, id)
 }
 
-// isUnlent reports whether this node has failed to borrow the state of group id, and does not expect it.
+// isUnlent reports whether this node has failed to fetch the state of group id, and does not expect it.
 func (l *loans) isUnlent(id wire.GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -178,7 +178,7 @@ func (l *loans) add(x *loan) (end func()) {
 	}
 }
 
-// of returns the loan by which this node borrows the state of group id, or nil, and whether it has any loan of that group.
+// of returns the transfer by which this node fetches the state of group id, or nil, and whether it has any transfer of that group.
 func (l *loans) of(id wire.GroupID) (borrowed *loan, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,12 +9,12 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A lender whose disk hangs promises its state at every attempt. That must not make the borrower unready again and again.
+// A sender whose disk hangs promises its state at every attempt. That must not make the receiver unready again and again.
 func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var l loans
 		attempt := func(progressed bool) (during, after bool) {
-			time.Sleep(time.Minute) // of fake time, until no earlier attempt gives hope
+			time.Sleep(time.Minute) // of fake time, until no earlier attempt counts as progress
 			l.fail(1, failedLoan{}, time.Second)
 			l.ask(1, time.Second)
 			time.Sleep(longLoanElections * time.Second) // of fake time

@@ -17,7 +17,7 @@ import (
 const (
 	// pieceElections is for how many election timeouts a peer may take over one piece. It may have to flush first.
 	pieceElections = 10
-	// maxTestifying bounds the questions that a node answers at once, and so their memory.
+	// maxTestifying bounds the requests for pieces that a node answers at once, and so their memory.
 	maxTestifying = 4
 	// mendStep is how many bytes are read between two calls of the pacer.
 	mendStep = 256 << 10
@@ -48,8 +48,8 @@ func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
 }
 
-// regain gets a state for the replica of group id that its log continues, by the cheapest way that works.
-// If none does, attempt says how far it came.
+// regain gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
+// does, attempt says how far it came.
 func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
 	patching, unpatched := r.mend(ctx, id, repairapi.FileRepairer.Patch)
 	if unpatched == nil {
@@ -67,7 +67,7 @@ func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedL
 	return attempt, errors.Join(unlent, unstitched)
 }
 
-// mend tries one way of repairapi.FileRepairer.
+// mend tries one method of repairapi.FileRepairer.
 func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(repairapi.FileRepairer, repairapi.Job) error) (took time.Duration, _ error) {
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
 		return 0, repairapi.ErrNoRemains
@@ -93,8 +93,8 @@ func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(repairapi
 	return time.Since(began), err
 }
 
-// asker returns a function that puts questions to peer. After a failure it leaves the peer alone for some times as long as that
-// took, so that a silent one does not cost a timeout for each piece.
+// asker returns a function that sends requests to peer. After a failure it leaves the peer alone for a multiple of the time
+// that it took, so that a silent one does not cost a timeout for each piece.
 func (r *Repairer) asker(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
 	var failure error
 	var again time.Time

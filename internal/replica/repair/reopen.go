@@ -19,16 +19,16 @@ import (
 const (
 	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
 	maxReopening = 2
-	// The pause before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
+	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
 	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
-	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
+	// vainAttempts is after how many I/O errors or failures to fetch a state in a row a replica counts as damaged, if its peers can
 	// replace it.
 	vainAttempts = 6
 )
 
-// reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
+// reopening is the record of a replica that is, or lately was, out of service for a cause that may be transient.
 type reopening struct {
 	running bool
 	pause   time.Duration
@@ -39,13 +39,13 @@ type reopening struct {
 // reopened is the end of an attempt.
 type reopened struct {
 	id wire.GroupID
-	// pause is the least time until the next attempt, in view of what this one has cost.
+	// pause is the minimum time until the next attempt, in view of what this one has cost.
 	pause time.Duration
 	// panicked says that a bug has ended it.
 	panicked bool
 }
 
-// reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
+// reopener starts again the replicas that are out of service for a cause that may be transient. Its run owns it.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
@@ -117,7 +117,7 @@ func (r *reopener) rest(end reopened) {
 }
 
 // startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
-// keeps its long pause.
+// keeps its long backoff.
 func (r *reopener) startDue(ctx context.Context) {
 	now := time.Now()
 	for id, record := range r.records {
@@ -152,7 +152,7 @@ func (r *reopener) startDue(ctx context.Context) {
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
 // damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, giveUp bool) reopened {
-	// A replica that has given up tries no more, and connected peers may have the same trouble. So it gives up only if the group is
+	// A replica that has given up tries no more, and connected peers may have the same problem. So it gives up only if the group is
 	// seen to go on without it.
 	var patching time.Duration
 	renew := errors.Is(why, multiraft.ErrNoState)
@@ -167,7 +167,7 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 			return reopened{id: id, pause: loan.pause}
 		}
 	} else {
-		var err error // the replica's own snapshot may be unreadable, or need room that its damaged file has
+		var err error // the replica's own snapshot may be unreadable, or need space that its damaged file has
 		if patching, err = r.mend(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
 			return reopened{id: id, pause: reopenShare * patching}
 		}
@@ -182,13 +182,13 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 				c = r.cfg.Node.GroupConfig(id)
 			}
 			if c.Campaign = false; giveUp {
-				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would pass
+				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would count as transient
 			}
 			return c
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	if reverted := r.cfg.Node.Reverted(); reverted != nil { // Rejoiner.StandStill may have met the earlier replica
+	if reverted := r.cfg.Node.Reverted(); reverted != nil { // Rejoiner.QuarantineAll may have met the earlier replica
 		r.cfg.Replicas.Quarantine(id, reverted)
 	}
 	if s, here := r.cfg.Replicas.GroupStatus(id); err == nil && here && s.Err == nil {

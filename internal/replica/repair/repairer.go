@@ -72,11 +72,11 @@ type Node interface {
 
 // Config configures a Repairer. All fields are required, and all ports are called concurrently.
 type Config struct {
-	// Guard hears of panics. It may be nil.
+	// Guard handles panics. It may be nil.
 	Guard                      *guard.Guard
 	Self                       wire.NodeID
 	Heartbeat, ElectionTimeout time.Duration
-	// Rate, in bytes per second, and Busy pace the reading of snapshots; see pace.NewAdaptive.
+	// Rate, in bytes per second, and Busy pace the reading of snapshots; see throttle.NewAdaptive.
 	Rate int64
 	Busy func() bool
 	Log  *slog.Logger
@@ -105,11 +105,11 @@ type Repairer struct {
 	life   context.Context
 	loans  loans
 	copies copyChecks
-	// testifying has an element for each question of a peer that is being answered.
+	// testifying has an element for each request of a peer that is being answered.
 	testifying chan struct{}
 }
 
-// New returns a Repairer that answers peers until life ends. It restarts no replica before Run.
+// New returns a Repairer that answers peers until ctx ends. It restarts no replica before Run.
 func New(life context.Context, cfg Config) *Repairer {
 	r := &Repairer{cfg: cfg, life: life, testifying: make(chan struct{}, maxTestifying)}
 	pieceService.Serve(cfg.Peers, r.servePiece)

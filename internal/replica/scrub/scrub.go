@@ -28,13 +28,13 @@ const rate = 8 << 20
 
 // Config names the stores to read and the callbacks for findings.
 type Config struct {
-	// Interval is the pause before each pass. Zero or less turns scrubbing off.
+	// Interval is the wait before each pass. Zero or less turns scrubbing off.
 	Interval  time.Duration
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
 	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
-	// Catalog reads the catalog's file, and mends it. It may be nil.
+	// Catalog reads the catalog's file, and repairs it. It may be nil.
 	Catalog func(wait func(bytes int) error) (mended bool, err error)
 	// Busy says that something more urgent waits for the disk.
 	Busy func() bool
@@ -170,7 +170,7 @@ func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
 	return 1, err
 }
 
-// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be made anew before.
+// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be rebuilt before.
 func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
 	if s.cfg.Keyspaces == nil {
 		return 0, 0, nil

@@ -15,7 +15,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// specimen is a Scrubber over a log of two groups and a snapshot, which tells what it was told.
+// specimen is a Scrubber over a log of two groups and a snapshot, which records its callbacks.
 type specimen struct {
 	*Scrubber
 	dir     string
@@ -89,7 +89,7 @@ func (s *specimen) spoil(t *testing.T, pattern, text string) {
 	}
 }
 
-// A pass that finds nothing says so, and each finding is handed to whom it concerns, once.
+// A pass that finds nothing reports that, and each finding goes to its callback once.
 func TestPass(t *testing.T) {
 	s := newSpecimen(t, t.TempDir())
 	s.Pass(t.Context())
@@ -116,7 +116,7 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// Passes come an interval apart, and none without one.
+// Passes are an interval apart. Without an interval there are none.
 func TestInterval(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newSpecimen(t, t.TempDir())

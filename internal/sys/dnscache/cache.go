@@ -19,7 +19,7 @@ const (
 	bucketTimeout = 2 * time.Second
 	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five seconds each.
 	lookUpTimeout = 35 * time.Second
-	// maxNames bounds the names in a Book, and maxAnswer the addresses that it keeps of one answer.
+	// maxNames bounds the names in a Cache, and maxAnswer the addresses that it keeps of one answer.
 	maxNames  = 4096
 	maxAnswer = 64
 )
@@ -42,7 +42,7 @@ type Cache struct {
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
-	// keepsAnswers says that the last answer also outlasts the news that its name does not exist.
+	// keepsAnswers says that the last answer also outlasts a reply that its name does not exist.
 	keepsAnswers bool
 
 	mu      sync.Mutex
@@ -51,11 +51,11 @@ type Cache struct {
 	queries sync.WaitGroup
 }
 
-// NewBucketCache returns a Book for the servers of a bucket. They may not prove their identity, and one name has many. So it does not
-// depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
+// NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity, and one name has many. So it does
+// not depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
 func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
 
-// page is an Entry with what is not stored. The Book's mutex guards it.
+// page is an Entry with what is not stored. The Cache's mutex guards it.
 type page struct {
 	Entry
 	// hint is where another node reaches the name's owner, or empty.
@@ -78,7 +78,7 @@ func IsName(addr string) bool {
 	return host != "" && err != nil
 }
 
-// edit calls change with the page of name, under the mutex. It does nothing for a literal IP.
+// edit calls change with the record of name, under the mutex. It does nothing for a literal IP.
 func (b *Cache) edit(name string, change func(*page)) {
 	if !IsName(name) {
 		return
@@ -101,14 +101,14 @@ func (b *Cache) edit(name string, change func(*page)) {
 	change(b.pages[name])
 }
 
-// Add replaces what the book has of the entries' names.
+// Add replaces what the cache has of the entries' names.
 func (b *Cache) Add(entries []Entry) {
 	for _, e := range entries {
 		b.edit(e.Name, func(p *page) { p.Entry = e })
 	}
 }
 
-// Names returns all names in the book, sorted.
+// Names returns all names in the cache, sorted.
 func (b *Cache) Names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -198,7 +198,7 @@ func (b *Cache) answer(ctx context.Context, q *query, local net.Addr, name strin
 	})
 }
 
-// wait reports whether the look-up has ended within patience, and before ctx.
+// wait reports whether the look-up has ended within timeout, and before ctx.
 func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 	select {
 	case <-q.done:
@@ -213,7 +213,7 @@ func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 	}
 }
 
-// Close ends the look-ups under way, and waits for them. Later dials use only what the book remembers. It is idempotent.
+// Close ends the look-ups under way, and waits for them. Later dials use only what the cache remembers. It is idempotent.
 func (b *Cache) Close() {
 	b.mu.Lock()
 	b.closed = true

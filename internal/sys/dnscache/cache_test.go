@@ -14,13 +14,13 @@ import (
 
 const (
 	name = "node.test:7400"
-	// The owner of the name answers at good and alsoGood. A stranger refuses at taken.
+	// The owner of the name answers at good and alsoGood. Another host refuses at taken.
 	good, alsoGood, silent, taken = "127.0.0.1:7400", "127.0.0.2:7400", "127.0.0.3:7400", "127.0.0.4:7400"
 )
 
 var errRefused = errors.New("refused")
 
-// bookWith returns a book whose name servers give answer after a delay. An empty answer says that the name does not exist.
+// bookWith returns a cache whose name servers give answer after a delay. An empty answer says that the name does not exist.
 func bookWith(answer string, delay time.Duration, known Entry) *Cache {
 	b := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
 		if err := syncutil.Sleep(ctx, delay); err != nil {

@@ -14,8 +14,8 @@ import (
 // server gets its turn.
 const listenTimeout = 2 * nextServerAfter
 
-// errUnnamed stands for any failure at an address that the name servers have not given. Such an address may belong to a stranger by now,
-// whose refusal must not pass for that of the name's owner.
+// errUnnamed stands for any failure at an address that the name servers have not given. Such an address may belong to another host by
+// now, whose refusal must not be mistaken for that of the name's owner.
 var errUnnamed = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
 // Dial is Race for the addresses of HOST:PORT, from a socket that is bound to local. It looks the name up each time, but meanwhile
@@ -62,7 +62,7 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 }
 
-// raceKnown is Race for the result of Book.candidates, which may be empty.
+// raceKnown is Race for the result of Cache.candidates, which may be empty.
 func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, named int,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (none C, _ error) {

@@ -1,7 +1,7 @@
 // Package dnscache turns HOST:PORT into a connection, also while the name servers are slow, dead or out of date.
 //
 // Resolve looks a name up within a context, which net.ResolveUDPAddr cannot do, and Race dials all of its addresses. Dial and Listen
-// add a Book, which remembers where each name has led. The caller makes the connections, so they may be TCP as well.
+// add a Cache, which remembers where each name has led. The caller makes the connections, so they may be TCP as well.
 package dnscache
 
 import (

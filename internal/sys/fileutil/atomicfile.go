@@ -16,8 +16,8 @@ func WriteAtomic(path string, data []byte) error {
 	return replace(path, f, data)
 }
 
-// WriteAtomicMode is Write with the given mode, for a directory that the caller has not locked.
-// Each call has its own temporary file, so calls may overlap, but a crash can leave that file behind for good.
+// WriteAtomicMode is WriteAtomic with the given mode, for a directory that the caller has not locked. Each call has its
+// own temporary file, so calls may overlap, but a crash can leave that file behind permanently.
 func WriteAtomicMode(path string, data []byte, mode os.FileMode) error {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".tmp*")
 	if err != nil {

@@ -15,8 +15,8 @@ func FreeSpace(dir string) (int64, error) {
 	return max(int64(st.Bavail), 0) * int64(st.Bsize), nil
 }
 
-// CheckSpace returns the free space of dir as reported by ask, which is usually Free. Errors: *LowSpaceError if it is less than need bytes,
-// or the error of ask.
+// CheckSpace returns the free space of dir as reported by ask, which is usually FreeSpace. Errors: *LowSpaceError if it is less than need
+// bytes, or the error of ask.
 func CheckSpace(ask func(dir string) (int64, error), dir string, need int64) (free int64, err error) {
 	free, err = ask(dir)
 	switch {
@@ -28,7 +28,7 @@ func CheckSpace(ask func(dir string) (int64, error), dir string, need int64) (fr
 	return free, nil
 }
 
-// LowSpaceError says that there is less room than needed. Nothing was written.
+// LowSpaceError says that there is less space than needed. Nothing was written.
 type LowSpaceError struct {
 	Dir        string
 	Free, Need int64 // bytes

@@ -8,20 +8,20 @@ import (
 	"path/filepath"
 )
 
-// pendingSuffix names the program, because the directory is the user's and Create removes a file with this suffix. It is not
-// random, so that saves which are killed again and again do not fill the disk.
+// pendingSuffix names the program, because the directory is the user's and CreatePending removes a file with this suffix. It
+// is not random, so that saves which are killed again and again do not fill the disk.
 const pendingSuffix = ".flotilla-partial"
 
 // PendingFile is a file of any size that gets its name when it is whole. Until Commit it is PATH.flotilla-partial, which the next
-// Create removes.
+// CreatePending removes.
 type PendingFile struct {
 	*os.File
 	path           string
 	replace, ended bool
 }
 
-// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not set, Create or Commit fails with
-// fs.ErrExist.
+// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not set, CreatePending or Commit
+// fails with fs.ErrExist.
 func CreatePending(path string, replace bool) (*PendingFile, error) {
 	there, err := os.Lstat(path)
 	switch {
@@ -77,7 +77,7 @@ func (f *PendingFile) publish() error {
 	if err := os.Link(f.tmp(), f.path); err != nil {
 		return err
 	}
-	_ = os.Remove(f.tmp()) // else the next Create does
+	_ = os.Remove(f.tmp()) // else the next CreatePending does
 	return SyncDir(filepath.Dir(f.path))
 }
 

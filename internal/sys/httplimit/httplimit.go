@@ -1,5 +1,5 @@
 // Package httplimit bounds the connections of an HTTP/1 server without letting idle ones keep others out. At the bound, the
-// connection that has waited longest for its client makes room, and busy ones are closed after their answer.
+// connection that has waited longest for its client is closed, and busy ones are closed after their answer.
 package httplimit
 
 import (
@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// grace is how long a connection may wait for its client before it can lose its place. Health checks often wait one second.
+	// grace is how long a connection may wait for its client before it can lose its slot. Health checks often wait one second.
 	grace = 500 * time.Millisecond
-	// timeout is how long a new connection waits for a place before it is closed. It looks for one every retry.
+	// timeout is how long a new connection waits for a slot before it is closed. It looks for one every retry.
 	timeout = 2 * time.Second
 	retry   = 5 * time.Millisecond
 )
@@ -57,7 +57,7 @@ func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// place reports whether it found or made room for c.
+// place reports whether it found or freed a slot for c.
 func (l *limiter) place(c net.Conn, cancel context.CancelFunc) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -79,7 +79,7 @@ func (l *limiter) place(c net.Conn, cancel context.CancelFunc) bool {
 	return true
 }
 
-// forget frees the place of c; l.mu is held.
+// forget frees the slot of c; l.mu is held.
 func (l *limiter) forget(c net.Conn) {
 	if a := l.conns[c]; a != nil {
 		a.cancel()
@@ -103,7 +103,7 @@ func (l *limiter) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// mark records since when c waits, and reports whether all places are taken.
+// mark records since when c waits, and reports whether all slots are taken.
 func (l *limiter) mark(c net.Conn, since time.Time) (full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 const (
 	// blockBytes is the alignment that direct I/O asks of offsets, lengths and memory.
 	blockBytes = 4096
-	// pieceBytes is the most that one system call reads. It bounds a Reader's memory.
+	// pieceBytes is the most that one system call reads. It bounds an UncachedReader's memory.
 	pieceBytes = 1 << 20
 )
 
@@ -19,9 +19,9 @@ const (
 var errReplaced = errors.New("the file was replaced or removed")
 
 // UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read waits for the disk, so callers read large
-// pieces. A Reader holds no descriptor between reads, and is not safe for concurrent use.
+// pieces. It holds no descriptor between reads, and is not safe for concurrent use.
 //
-// If the file system has no direct I/O, or the file has lost its name, the Reader asks the system to drop its cached pages instead.
+// If the file system has no direct I/O, or the file has lost its name, the reader asks the system to drop its cached pages instead.
 // The system keeps those that are mapped or not yet written.
 type UncachedReader struct {
 	file   *os.File
@@ -29,7 +29,7 @@ type UncachedReader struct {
 	buffer []byte
 }
 
-// NewUncachedReader returns a Reader of file, whose present name is path. The caller keeps file open while it uses the Reader.
+// NewUncachedReader returns a reader of file, whose present name is path. The caller keeps file open while it uses the reader.
 func NewUncachedReader(file *os.File, path string) *UncachedReader {
 	return &UncachedReader{file: file, path: path}
 }
@@ -82,7 +82,7 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 	return done, nil
 }
 
-// same passes on the result of opening r.path, if that is the Reader's file.
+// same passes on the result of opening r.path, if that is the reader's file.
 func (r *UncachedReader) same(opened *os.File, err error) (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, errReplaced

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// mutexFraction has one in so many waits for a lock sampled.
+	// mutexFraction has one in the given number of waits for a lock sampled.
 	mutexFraction = 10
 	// blockRate has one wait sampled for so much time spent blocked.
 	blockRate = 10 * time.Millisecond
@@ -27,8 +27,8 @@ func SampleMutexes() (stop func()) {
 	})
 }
 
-// SampleBlocks fills the block profile until stop is called. The runtime does not tell its rate. So if the profile has samples
-// before the first call, the program is taken to have set a rate of its own, which stays.
+// SampleBlocks fills the block profile until stop is called. The runtime does not expose its rate. So if the profile has
+// samples before the first call, the program is taken to have set a rate of its own, which stays.
 func SampleBlocks() (stop func()) {
 	if programSamplesBlocks() {
 		return func() {}

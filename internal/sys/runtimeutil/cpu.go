@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// CPU tells whether the processors are short. It is for one goroutine at a time.
+// CPU measures whether the CPUs are saturated. It is for one goroutine at a time.
 type CPU struct {
 	root fs.FS
 	// quotas are the files cpu.stat of the cgroups that bound the process's processor time.
@@ -37,15 +37,15 @@ func NewCPU() *CPU {
 	return p
 }
 
-// Saturated reports whether, since the last call, the machine had next to no processor to spare, or this process has used up those
-// that it may use.
+// Saturated reports whether, since the last call, the machine had almost no idle CPU, or this process has used up those that it
+// may use.
 func (p *CPU) Saturated() bool {
 	before := p.last
 	p.last = p.read()
 	return short(before, p.last, runtime.GOMAXPROCS(0))
 }
 
-// short wants half a processor to spare, or a quarter of the only one. With less, work waits for a processor much of the time.
+// short requires half an idle processor, or a quarter of the only one. With less, work waits for a processor much of the time.
 func short(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
 	spare := passed * time.Duration(min(processors, 2)) / 4

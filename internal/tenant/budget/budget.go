@@ -1,20 +1,20 @@
 // Package budget divides the memory of a node between the requests of its keyspaces. A request takes bytes before it allocates
 // them, so the node never learns of its limit from the kernel.
 //
-// A node has one Budget, each keyspace an Account in it, and each request a Hold on its keyspace's account.
+// A node has one Budget, each keyspace an Account in it, and each request a Reservation in its keyspace's account.
 //
 // No account has a fixed size. It may grow until it holds as much as is still free after that. So one keyspace gets half of the
-// budget, a second one half of the rest, and something is always left for the next. Small holds may go further, so that a
-// keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
+// budget, a second one half of the rest, and something is always left for the next. Small reservations may go further, so that
+// a keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
 // nothing.
 //
 // Connections, streams and watches last for as long as their clients like. They are shared out in the same way, but end below that
 // last eighth, and do not count against their keyspace's requests. So idle clients stop nobody's puts. purpose.go has their limits.
 //
-// Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
-// (Hold.takeNow). What happens otherwise is the caller's choice:
-// Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
-// request does which. docs/internals/adr/0015-memory-budget.md gives the reasons.
+// Reservation.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is
+// waiting (Reservation.takeNow). What happens otherwise is the caller's choice: Reservation.Take waits, TryTake refuses, and Count
+// takes the memory regardless. The package comment of server/etcd says which request does which.
+// docs/internals/adr/0015-memory-budget.md gives the reasons.
 package budget
 
 import (
@@ -26,28 +26,28 @@ import (
 )
 
 const (
-	// Small is the size up to which a hold counts as small.
+	// Small is the size up to which a reservation counts as small.
 	Small = 256 << 10
-	// smallFactor is how many times the free bytes an account may hold after a small hold has grown.
+	// smallFactor is how many times the free bytes an account may hold after a small reservation has grown.
 	smallFactor = 2
-	// reservePart is the fraction of the budget that only modest accounts may use.
+	// reservePart is the fraction of the budget that only small accounts may use.
 	reservePart = 8
-	// modestPart is the fraction of the reserve up to which an account is modest.
+	// modestPart is the fraction of the reserve up to which an account counts as small.
 	modestPart = 64
-	// overdraftPart is the fraction of Account.Most by which an account may be overdrawn.
+	// overdraftPart is the fraction of Account.MaxReservation by which an account may be overdrawn.
 	overdraftPart = 8
 )
 
-// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and holds, are safe for
-// concurrent use.
+// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and reservations, are
+// safe for concurrent use.
 type Budget struct {
 	limit int64
 	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes under mu.
 	inDemand atomic.Bool
 
-	mu      sync.Mutex // guards the accounts and holds too
+	mu      sync.Mutex // guards the accounts and reservations too
 	used    int64
-	lasting int64     // the part of used whose Purpose lasts
+	lasting int64     // the part of used whose Purpose is long-lived
 	waiting []*waiter // oldest first
 }
 
@@ -57,7 +57,7 @@ func New(limit int64) *Budget { return &Budget{limit: limit} }
 // Limit returns the size of the budget.
 func (b *Budget) Limit() int64 { return b.limit }
 
-// Used returns the sum of all holds.
+// Used returns the sum of all reservations.
 func (b *Budget) Used() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -82,19 +82,19 @@ type Account struct {
 	refusedAt time.Time
 	// overdrawn is the part of used that was granted beyond the rule.
 	overdrawn int64
-	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never be served.
+	// queued counts its large reservations that wait. Later large ones line up behind them, or the largest would never be served.
 	queued int
-	// blocked says that the running call of grant has found no room for one of those.
+	// blocked says that the running call of grant has found no space for one of those.
 	blocked bool
 }
 
 // Account returns a new, empty account.
 func (b *Budget) Account() *Account { return &Account{budget: b} }
 
-// MaxReservation returns the size of the largest hold that can ever be granted.
+// MaxReservation returns the size of the largest reservation that can ever be granted.
 func (a *Account) MaxReservation() int64 { return a.budget.shared() / 2 }
 
-// Used returns the sum of the account's holds.
+// Used returns the sum of the account's reservations.
 func (a *Account) Used() int64 {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
@@ -167,7 +167,7 @@ func (h *Reservation) setOverdrawn(n int64) {
 	h.overdrawn = n
 }
 
-// waiter is a call of Hold.Take that has found no room.
+// waiter is a call of Reservation.Take that has found no space.
 type waiter struct {
 	hold  *Reservation
 	bytes int64
@@ -176,7 +176,7 @@ type waiter struct {
 	got   bool
 }
 
-// grant serves the waiters that fit now, and dismisses those whose hold was closed. The caller holds the lock.
+// grant serves the waiters that fit now, and removes those whose reservation was closed. The caller holds the lock.
 func (b *Budget) grant() {
 	if len(b.waiting) == 0 {
 		return
@@ -207,7 +207,7 @@ func (w *waiter) leave() {
 
 // Error is a refusal of memory. Its text is meant for the client.
 type Error struct {
-	// Needed is the size that the hold was to have, and Most is Account.Most.
+	// Needed is the size that the reservation was to have, and Max is Account.MaxReservation.
 	Needed, Most int64
 	// Held is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
 	Held     int64

@@ -11,7 +11,7 @@ import (
 
 const mib = 1 << 20
 
-// fill takes all that a can get in holds of that size.
+// fill takes all that a can get in reservations of that size.
 func fill(a *Account, size int64) (holds []*Reservation) {
 	for h := a.Reservation(); h.TryTake(size) == nil; h = a.Reservation() {
 		holds = append(holds, h)

@@ -11,7 +11,7 @@ import (
 const overdrawPause = 250 * time.Millisecond
 
 // Reservation is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
-// which closes it. A closed hold is empty and grants nothing, so work that has outlived its caller stops at its next Take.
+// which closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller stops at its next Take.
 //
 // A hold that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
 // built, calls Shrink, and waits for the whole.
@@ -20,7 +20,7 @@ type Reservation struct {
 	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
-	// state has the bits asked and closed. Most holds of a small request never ask for memory, and close without the node's lock.
+	// state has the bits asked and closed. Most reservations of a small request never ask for memory, and close without the node's lock.
 	state atomic.Uint32
 }
 
@@ -33,10 +33,10 @@ const (
 // gives back what the caller adds.
 func (h *Reservation) open() bool { return h.state.Or(asked)&closed == 0 }
 
-// Reservation returns an empty hold on a, for Work.
+// Reservation returns an empty reservation on a, for Work.
 func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
 
-// ReservationFor returns an empty hold on a.
+// ReservationFor returns an empty reservation on a.
 func (a *Account) ReservationFor(p Purpose) *Reservation { return &Reservation{account: a, purpose: p} }
 
 // Account returns the account that h counts in.
@@ -50,7 +50,7 @@ func (h *Reservation) Size() int64 {
 	return h.size
 }
 
-// TryTake adds n bytes to h if there is room now. Otherwise it returns an *Error.
+// TryTake adds n bytes to h if there is space now. Otherwise it returns an *Error.
 func (h *Reservation) TryTake(n int64) error {
 	b := h.account.budget
 	b.mu.Lock()
@@ -64,7 +64,7 @@ func (h *Reservation) TryTake(n int64) error {
 	return h.refusal(n)
 }
 
-// TrySpare is TryTake for memory that the caller can do without. However small h is, it leaves the room of small holds alone.
+// TrySpare is TryTake for memory that the caller can do without. However small h is, it leaves the share of small reservations alone.
 func (h *Reservation) TrySpare(n int64) bool {
 	a, b := h.account, h.account.budget
 	b.mu.Lock()
@@ -73,7 +73,7 @@ func (h *Reservation) TrySpare(n int64) bool {
 }
 
 // Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
-// more than the account's share, which idle streams may have used up for good.
+// more than the account's share, which idle streams may have used up permanently.
 func (h *Reservation) Overdraw(n int64) error {
 	b := h.account.budget
 	b.mu.Lock()
@@ -89,8 +89,8 @@ func (h *Reservation) Overdraw(n int64) error {
 	return nil
 }
 
-// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold the account's whole share for
-// good, so it looks again from time to time whether it can overdraw.
+// TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold the account's whole share
+// permanently, so it checks again from time to time whether it can overdraw.
 func (h *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	for h.Overdraw(n) != nil {
 		patient, cancel := context.WithTimeout(ctx, overdrawPause)
@@ -120,8 +120,8 @@ func (h *Reservation) refusal(n int64) *Error {
 	return e
 }
 
-// Take adds n bytes to h, and waits for room until ctx ends. It is the only place where anything waits for the budget, and fits has
-// the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
+// Take adds n bytes to h, and waits for space until ctx ends. It is the only place where anything waits for the budget, and fits
+// has the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
 func (h *Reservation) Take(ctx context.Context, n int64) error {
 	b := h.account.budget
 	b.mu.Lock()
@@ -179,7 +179,7 @@ func (h *Reservation) Shrink(size int64) {
 	}
 }
 
-// Split returns a new hold of n bytes, for something that outlives h. It takes them from h as far as h has them, and counts the rest.
+// Split returns a new reservation of n bytes, for something that outlives h. It takes them from h as far as h has them, and counts the rest.
 func (h *Reservation) Split(n int64) *Reservation {
 	b := h.account.budget
 	b.mu.Lock()
@@ -193,7 +193,7 @@ func (h *Reservation) Split(n int64) *Reservation {
 	return part
 }
 
-// Close gives everything back, for good. It may be called again, and on a nil Hold.
+// Close gives everything back. It may be called again, and on a nil Reservation.
 func (h *Reservation) Close() {
 	if h == nil || h.state.Or(closed)&asked == 0 {
 		return
@@ -207,7 +207,7 @@ func (h *Reservation) Close() {
 
 type holdKey struct{}
 
-// carried is a context with a hold. It takes one allocation, where context.WithValue takes two.
+// carried is a context with a reservation. It takes one allocation, where context.WithValue takes two.
 type carried struct {
 	context.Context
 	hold   *Reservation
@@ -227,7 +227,7 @@ func With(ctx context.Context, h *Reservation) context.Context { return &carried
 // WithCopy is With for an answer that will be copied, as into a reply to another node.
 func WithCopy(ctx context.Context, h *Reservation) context.Context { return &carried{ctx, h, 2} }
 
-// From returns the hold that ctx carries, or nil.
+// From returns the reservation that ctx carries, or nil.
 func From(ctx context.Context) *Reservation {
 	if c, ok := ctx.Value(holdKey{}).(*carried); ok {
 		return c.hold
@@ -235,7 +235,7 @@ func From(ctx context.Context) *Reservation {
 	return nil
 }
 
-// Copies returns how many times the answer's size the hold of ctx must pay. Without one it assumes a copy.
+// Copies returns how many times the answer's size the reservation of ctx must pay. Without one it assumes a copy.
 func Copies(ctx context.Context) int64 {
 	if c, ok := ctx.Value(holdKey{}).(*carried); ok && c.hold != nil {
 		return c.copies

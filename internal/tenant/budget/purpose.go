@@ -2,10 +2,10 @@ package budget
 
 import "time"
 
-// Purpose is what a hold is for. It decides how far the hold may fill the budget.
+// Purpose is what a reservation is for. It decides how far the reservation may fill the budget.
 type Purpose uint8
 
-// Work and Call end by themselves. The others are lasting: a client can keep them for as long as it likes, at no cost to itself.
+// Work and Call end by themselves. The others are long-lived: a client can keep them for as long as it likes, at no cost to itself.
 const (
 	// Work is the bytes of requests, answers and events.
 	Work Purpose = iota
@@ -24,25 +24,25 @@ const (
 // These limits on filling the budget are fractions of it, with allParts as their denominator.
 const (
 	allParts = 32
-	// A lasting hold is granted only while all lasting holds together stay within the parts of its purpose.
+	// A long-lived reservation is granted only while all long-lived reservations together stay within the parts of its purpose.
 	waitingParts  = 26
 	operatorParts = 27
 	sessionParts  = 28
 	// The last lateParts of those are for accounts that hold at most 1/lateFactor of what is left.
 	lateParts  = 4
 	lateFactor = 16
-	// All holds together stay within beforeCallParts, except for those of Call.
+	// All reservations together stay within beforeCallParts, except for those of Call.
 	beforeCallParts = 31
 )
 
 const (
-	// firstSession is what an account may hold for Session while there is any room: two connections and a stream.
+	// firstSession is what an account may hold for Session while there is any space: two connections and a stream.
 	firstSession = 240 << 10
 	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
 	nextClient = 96 << 10
 	// refusalLife is how long a refused request counts as a shortage.
 	refusalLife = 15 * time.Second
-	// longWait is how long a request must have waited in vain to count as refused.
+	// longWait is how long a request must have waited without success to count as refused.
 	longWait = time.Second
 )
 
@@ -53,7 +53,7 @@ func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
 // passing returns what a holds for requests under way. The caller holds the lock.
 func (a *Account) passing() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 
-// mayKeep reports whether the lasting holds of the node leave a room for n more bytes. The caller holds the lock.
+// mayKeep reports whether a may reserve n more bytes for the long-lived purpose p. The caller holds the lock.
 func (a *Account) mayKeep(p Purpose, n int64) bool {
 	b, own := a.budget, a.usedFor[p]+n
 	free := b.parts([purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p]) - b.lasting - n
@@ -66,7 +66,7 @@ func (a *Account) mayKeep(p Purpose, n int64) bool {
 // Shortage says why an account is refused memory.
 type Shortage uint8
 
-// The shortages, from the least to the worst.
+// The shortages, from the mildest to the worst.
 const (
 	NoShortage Shortage = iota
 	// ShareFull means that the account itself holds most of what is in use.
@@ -86,7 +86,7 @@ func (a *Account) cause(n int64) Shortage {
 // noteRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
 func (a *Account) noteRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
-// Shortage reports whether the account has no room for another client, or a request of it has just been refused.
+// Shortage reports whether the account has no space for another client, or a request of it has just been refused.
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// DefaultLimit is how long a node serves without news of the catalog. It outlasts elections, restarts and short partitions.
+	// DefaultLimit is how long a node serves without an update of the catalog. It outlasts elections, restarts and short partitions.
 	DefaultLimit = 5 * time.Minute
 	// probesPerLimit is how often a node confirms its catalog within the limit. So it serves for most of the limit after a cut.
 	probesPerLimit = 5
@@ -29,10 +29,10 @@ type Contact struct {
 	// View returns the node's catalog. CatchUp returns nil once that has all changes that were acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
-	// Relax, if set, returns a context under which CatchUp accepts the word of any peer. It is used only if Limit is zero.
+	// Relax, if set, returns a context under which CatchUp accepts confirmation by any peer. It is used only if Limit is zero.
 	Relax func(context.Context) context.Context
 	// Provisional, if set, reports whether the node has started without group 0 and not heard from it since. With a positive Limit it
-	// must not serve then, or each restart would grant it the limit anew.
+	// must not serve then, or each restart would grant it the limit again.
 	Provisional func() bool
 	// OnLoss, if set, is called in a goroutine of its own when the limit has passed.
 	OnLoss func()

@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog"
 )
 
-// Records take room from the revocations, so their number is limited.
+// Records use up the capacity for the revocations, so their number is limited.
 const (
 	// maxEager is the number of bindings from which a CA gets one only when it is needed: before a second keyspace trusts the CA, or
 	// before one stops doing so.

@@ -18,8 +18,8 @@ type Use struct {
 // expiresSoon reports whether a certificate with this end is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// WarningBegins returns when u is both listed and in the last quarter of its life. Automatic renewal usually comes after two thirds,
-// so a short-lived certificate that is renewed in time is never overdue.
+// WarningBegins returns when u is both listed and in the last quarter of its lifetime. Automatic renewal usually comes after two
+// thirds, so a short-lived certificate that is renewed in time is never overdue.
 func (u *Use) WarningBegins() time.Time {
 	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
 }

@@ -8,7 +8,7 @@ const (
 	minutes = 5
 	// maxClients bounds the clients. One that has more than 1/maxClients of the weight is always among them.
 	maxClients = 64
-	// listWeight is added to the load of each list, so that a client with cheap lists is not displaced by a crowd of writers.
+	// listWeight is added to the load of each list, so that a client with cheap lists is not displaced by many writers.
 	listWeight = 2500
 	// maxLists and maxGets bound the ranges and the single keys that are tracked for one client.
 	maxLists, maxGets = 4, 2

@@ -92,7 +92,7 @@ type part struct {
 	parts []part
 }
 
-// NewPrefixFinder returns a Finder for keys whose Usage.Bytes add up to total.
+// NewPrefixFinder returns a PrefixFinder for keys whose PrefixUsage.Bytes add up to total.
 func NewPrefixFinder(total int64) *PrefixFinder {
 	return &PrefixFinder{total: total, path: []prefixNode{{}}}
 }
@@ -180,8 +180,8 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the parts that stand out among siblings of so many bytes together. Such a part has over 5 % of the keyspace, or
-// over a tenth of what its larger siblings leave.
+// choose returns the parts that stand out among siblings of the given number of bytes together. Such a part has over 5 % of the
+// keyspace, or over a tenth of what its larger siblings leave.
 func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)
 	for _, p := range parts {

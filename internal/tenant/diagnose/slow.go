@@ -9,7 +9,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// slowRecord stands for the slow requests that have the same likeness.
+// slowRecord stands for the slow requests that have the same slowKey.
 type slowRecord struct {
 	likeness
 	SlowRequest
@@ -47,7 +47,7 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 	return t.log.allow(t.recorder.logLines, r.Ended, took)
 }
 
-// findSlow counts a request in the record of its likeness, which is empty if it is new. It returns nil if there is no memory.
+// findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns nil if there is no memory.
 func (t *Table) findSlow(like likeness) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {

@@ -27,7 +27,7 @@ type Table struct {
 
 // records are the contents of a Table.
 type records struct {
-	// minute is the latest one that the rings have, counted from Recorder.born.
+	// minute is the latest one that the rings have, counted from Recorder.started.
 	minute  int64
 	clients []ranked
 	others  [minutes]Counts

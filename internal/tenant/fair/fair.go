@@ -1,9 +1,9 @@
-// Package fair divides the processors of a node between its keyspaces, and holds nobody back while there are enough.
+// Package fair divides the processors of a node between its keyspaces, and throttles nobody while there are enough.
 //
 // Go's scheduler divides them between goroutines, so a keyspace with a hundred clients would get a hundred times the share of one
 // with a single client. Therefore each keyspace lines its requests up in lanes of its own, and one window says how much work a lane
-// may have under way. The window is wide open unless there is contention: the processors are short while at least two keyspaces
-// are at work. Then all lanes get the same narrow window, and long computations rest between their slices.
+// may have under way. The window is wide open unless there is contention: the processors are saturated while at least two keyspaces
+// are active. Then all lanes get the same narrow window, and long computations sleep between their slices.
 //
 // No request waits for a request of another keyspace, so a keyspace whose file hangs holds up nobody else.
 // docs/internals/adr/0016-fair-shares.md gives the reasons.
@@ -19,35 +19,35 @@ const (
 	// perProcessor is the narrowest window, in small requests for each processor. Fewer would leave the processors idle while
 	// the requests wait for the disk.
 	perProcessor = 3
-	// open is a window that holds nobody back.
+	// open is a window that throttles nobody.
 	open = 1 << 30
 	// widest is the window beyond which it opens altogether. That is more requests than a keyspace may have under way by default.
 	widest = 1 << 14
-	// look is the time between two looks at the processors. The kernel reports their idle time in steps of 10 ms.
+	// look is the time between two polls of the processors. The kernel reports their idle time in steps of 10 ms.
 	look = 50 * time.Millisecond
-	// atWork is how long a keyspace counts as being at work after a request.
+	// atWork is how long a keyspace counts as active after a request.
 	atWork = 2 * time.Second
 )
 
-// Scheduler has the window of one node. It has no goroutine: the requests that it might hold back look at the processors.
+// Scheduler has the window of one node. It has no goroutine: the requests that it might hold back poll the processors.
 // Its methods, and those of its shares and lanes, are safe for concurrent use.
 type Scheduler struct {
 	floor int64
 	short func() bool
 	born  time.Time
 
-	// Times are nanoseconds since born, plus atWork so that 0 is long ago.
+	// Times are nanoseconds since started, plus activeFor so that 0 is long ago.
 	latest   atomic.Pointer[Share] // the keyspace of the latest request
 	latestAt atomic.Int64          // and about its time
-	otherAt  atomic.Int64          // when a keyspace other than that one was last at work
+	otherAt  atomic.Int64          // when a keyspace other than that one was last active
 
 	looking  sync.Mutex
 	lookedAt atomic.Int64
 	window   atomic.Int64
 }
 
-// New returns the scheduler of a node with that many processors. short reports whether they were short since its last call.
-// Its calls do not overlap.
+// New returns the scheduler of a node with that many processors. saturated reports whether they were saturated since its
+// last call. Its calls do not overlap.
 func New(processors int, short func() bool) *Scheduler {
 	s := &Scheduler{floor: perProcessor * int64(max(processors, 2)), short: short, born: time.Now()}
 	s.window.Store(open)
@@ -73,7 +73,7 @@ func (s *Scheduler) currentWindow() int64 {
 }
 
 // adjust narrows the window at once, because the neighbours suffer for as long as it is too wide. It widens it in steps.
-// since is the time since the last look.
+// since is the time since the last poll.
 func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
 	switch short := s.short(); {
@@ -106,7 +106,7 @@ func (s *Scheduler) Share() *Share {
 	return share
 }
 
-// Touch notes that the keyspace is at work. Lanes do so themselves. It is for the work that other nodes bring, such as their writes.
+// Touch notes that the keyspace is active. Lanes do so themselves. It is for the work that other nodes bring, such as their writes.
 func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {

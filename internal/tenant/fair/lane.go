@@ -23,7 +23,7 @@ func (l *Lane) Enter(ctx context.Context, weight int64) error {
 // Leave ends a request.
 func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 
-// allows asks for the window only beyond its floor, so quiet keyspaces never look at the processors.
+// allows asks for the window only beyond its floor, so quiet keyspaces never poll the processors.
 func (l *Lane) allows(weight int64) bool {
 	s := l.share.scheduler
 	return weight <= s.floor || weight <= s.currentWindow()

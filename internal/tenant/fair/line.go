@@ -9,9 +9,9 @@ import (
 
 // line is the queue of a Lane or a Gate.
 //
-// It serves its callers in order for as long as they stay. If the oldest one gives up, the line has become longer than its callers'
-// patience. The next oldest would then leave while their work is under way, and so would all after them: the node would be busy
-// and answer nobody. So the line serves the newest callers first, for half of the time that the oldest had waited.
+// It serves its callers in order for as long as they stay. If the oldest one gives up, the wait has become longer than the callers'
+// timeout. The next oldest would then leave while their work is under way, and so would all after them: the node would be busy and
+// answer nobody. So the queue serves the newest callers first, for half of the time that the oldest had waited.
 //
 // This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the work takes.
 type line struct {
@@ -22,7 +22,7 @@ type line struct {
 	newestUntil time.Time
 }
 
-// bound says how much may run at a time. It is asked under line.mu.
+// bound says how much may run at a time. It is asked under waitQueue.mu.
 type bound interface{ allows(weight int64) bool }
 
 type waiter struct {

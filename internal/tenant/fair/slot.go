@@ -11,18 +11,18 @@ import (
 const (
 	// slice is how long a computation runs before Yield lets others.
 	slice = time.Millisecond
-	// slotRest is how many times as long as its slice a Slot rests. Sending and reading what a scan has built costs more than the scan.
+	// slotRest is how many times as long as its slice a Slot sleeps. Sending and reading what a scan has built costs more than the scan.
 	slotRest = 5
-	// calmFactor is how far the window must have widened before Slots stop resting. Their rests free the processors at once, so
-	// without that delay they would run at full speed after every other look.
+	// calmFactor is how far the window must have widened before Slots stop sleeping. Their sleeps free the processors at once,
+	// so without that delay they would run at full speed after every other poll.
 	calmFactor = 32
-	// maxRest bounds the rest after one slice. A slice that took longer has waited for something else than a processor.
+	// maxRest bounds the sleep after one slice. A slice that took longer has waited for something else than a processor.
 	maxRest = 20 * time.Millisecond
 )
 
 // Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
-// slot at a time, and rests after each slice for a multiple of its time. A Slot belongs to one goroutine, which must not wait for
-// a client, a peer or another Slot while it has it.
+// slot at a time, and sleeps after each slice for a multiple of its time. A Slot belongs to one goroutine, which must not wait
+// for a client, a peer or another Slot while it has it.
 type Slot struct {
 	share *Share
 	began time.Time // zero while it is not held
@@ -48,7 +48,7 @@ func (s *Slot) Yield(ctx context.Context) error {
 	return nil
 }
 
-// End gives the slot up, if it is held. Under contention it rests first, unless ctx has ended. Yield may follow again.
+// End gives the slot up, if it is held. Under contention it sleeps first, unless ctx has ended. Yield may follow again.
 func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
@@ -61,11 +61,11 @@ func (s *Slot) End(ctx context.Context) {
 }
 
 func rest(ctx context.Context, d time.Duration) {
-	_ = syncutil.Sleep(ctx, min(d, maxRest)) // the caller looks at ctx itself
+	_ = syncutil.Sleep(ctx, min(d, maxRest)) // the caller checks ctx itself
 }
 
-// Reader returns a reader whose user rests under contention, for as long as it has worked between its reads.
-// It takes no slot, because its user may wait for a disk or a peer.
+// Reader returns a reader whose user sleeps under contention, for as long as it has worked between its reads. It takes
+// no slot, because its user may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
 	return &resting{ctx: ctx, share: share, move: r.Read}
 }

@@ -37,8 +37,8 @@ func Fresh(known int64, now time.Time) int64 {
 // FromClock reports whether a revision is short, and yet too high for writes alone to have led to it.
 func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision) }
 
-// Floor returns the least revision for the successor of a keyspace that was last seen with a revision at a time. It is 0 if the
-// keyspace was behind the clock, because Fresh is then above it anyway.
+// Floor returns the lowest revision for the successor of a keyspace that was last seen with a revision at a time. It is 0 if
+// the keyspace was behind the clock, because Fresh is then above it anyway.
 func Floor(revision int64, seen time.Time) int64 {
 	if revision < Fresh(0, seen) {
 		return 0

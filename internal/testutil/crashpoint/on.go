@@ -20,7 +20,7 @@ func follow() *atomic.Value {
 		signal.Notify(changed, syscall.SIGUSR1)
 		go func() {
 			for range changed {
-				name, _ := os.ReadFile(path) // without the file, no point is deadly
+				name, _ := os.ReadFile(path) // without the file, no point crashes
 				point.Store(Point(name))
 			}
 		}()

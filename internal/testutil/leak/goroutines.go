@@ -31,7 +31,7 @@ type Goroutines struct {
 // Running returns the goroutines that exist now.
 func Running() Goroutines { return Goroutines{goleak.IgnoreCurrent(), stacks()} }
 
-// Check fails t if goroutines started since before have not ended within patience.
+// Check fails t if goroutines started since before have not ended within timeout.
 func (before Goroutines) Check(t testing.TB, timeout time.Duration) {
 	t.Helper()
 	deadline := time.Now().Add(timeout)

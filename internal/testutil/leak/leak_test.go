@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// verdict is a test that keeps what it is told.
+// verdict is a testing.TB that records its errors.
 type verdict struct {
 	testing.TB
 	text string
@@ -34,8 +34,8 @@ func TestJoinedGoroutinesAreGone(t *testing.T) {
 	}
 }
 
-// TestLeakIsFound: a goroutine that waits is a leak at once when it should have been joined, and at the end of patience
-// otherwise; it is named. One that ended meanwhile does not make up for it.
+// A blocked goroutine counts as a leak at once if it should have been joined, and otherwise after the timeout. The
+// error names it. Another goroutine that has ended meanwhile does not make up for it.
 func TestLeakIsFound(t *testing.T) {
 	old, ended := make(chan struct{}), make(chan struct{})
 	go func() { defer close(ended); <-old }()
@@ -55,7 +55,7 @@ func TestLeakIsFound(t *testing.T) {
 		}
 	}
 	time.AfterFunc(10*time.Millisecond, func() { close(release) })
-	before.Check(t, lastSteps) // it ends within the patience
+	before.Check(t, lastSteps) // it ends within the timeout
 }
 
 func leaky(release <-chan struct{}) { <-release }

@@ -15,7 +15,7 @@ type Mutant struct {
 	Breaks string
 	// Edits plant it. Most faults need one.
 	Edits []Edit
-	// Killer is the cheapest test that notices: package, blank, test.
+	// Killer is the cheapest test that notices: the package and the test, with a space between them.
 	Killer string
 	// Also are the broad proofs that are known to notice, too.
 	Also Proof
@@ -53,7 +53,7 @@ const (
 	ByHosts
 )
 
-// Proofs returns those that look where m is planted, the cheapest first.
+// Proofs returns those that cover the code in which m is planted, the cheapest first.
 func (m *Mutant) Proofs() []Proof {
 	switch m.Package() {
 	case "raft", "raft/membership":

@@ -30,7 +30,7 @@ type Node struct {
 	ResetKey func() ([32]byte, error)
 	// Quarantine takes a replica out of service for any cause, also one that the node does not repair.
 	Quarantine func(id wire.GroupID, cause error)
-	// FetchFailed reports whether the node remembers that no peer has lent it the state of a group.
+	// FetchFailed reports whether the node remembers that no peer has served it the state of a group.
 	FetchFailed func(wire.GroupID) bool
 }
 

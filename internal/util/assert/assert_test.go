@@ -21,7 +21,7 @@ func TestThat(t *testing.T) {
 	t.Error("a broken invariant went on")
 }
 
-// What holds costs nothing but the look, so that invariants may stay on.
+// An invariant that holds allocates nothing, so the checks can stay on.
 func TestThatDoesNotAllocate(t *testing.T) {
 	ok := true
 	if n := testing.AllocsPerRun(100, func() { That(ok, "constant text") }); n != 0 {

@@ -19,7 +19,7 @@ func AppendLarge(dst, src []byte) []byte {
 	return dst
 }
 
-// CloneLarge is bytes.CloneLarge, in such steps.
+// CloneLarge is bytes.Clone, in such steps.
 func CloneLarge(b []byte) []byte { return AppendLarge(b[:0:0], b) }
 
 // appendStep is a function of its own, because a goroutine checks at the start of a call whether it is to stop.

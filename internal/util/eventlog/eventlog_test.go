@@ -35,7 +35,7 @@ type made struct {
 	Err  error
 }
 
-// A struct within an event is read as its fields, not as Go prints it; what is empty is not there; what has a text of its own keeps it.
+// A nested struct is logged as its fields. Empty values are left out, and a type with a text of its own keeps it.
 func TestStructsAreGroups(t *testing.T) {
 	e := made{Took: time.Second, At: time.Unix(0, 0).UTC()}
 	e.Snapshot.Index, e.Snapshot.Voters = 7, []uint64{1, 2}

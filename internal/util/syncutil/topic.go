@@ -10,16 +10,16 @@ import (
 //
 // It never blocks the sender. Each listener has a bounded queue. A slow listener loses the oldest values and learns how many it lost.
 //
-//	var news syncutil.Topic[Event]
-//	for e, missed := range news.Listen(ctx, 64) { ... }
-//	news.Publish(Event{})
+//	var events syncutil.Topic[Event]
+//	for e, missed := range events.Listen(ctx, 64) { ... }
+//	events.Publish(Event{})
 type Topic[T any] struct {
 	mu        sync.Mutex
 	listeners map[*listener[T]]struct{}
 	closed    bool
 }
 
-// listener is one queue. The topic's mutex guards all fields except ring.
+// listener is one queue. The topic's mutex guards all fields except wake.
 type listener[T any] struct {
 	queue  []T
 	limit  int
@@ -40,7 +40,7 @@ func (t *Topic[T]) Publish(v T) {
 	}
 }
 
-// Close ends each listener's sequence after its queued values. Do not call Tell afterwards.
+// Close ends each listener's sequence after its queued values. Do not call Publish afterwards.
 func (t *Topic[T]) Close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -50,8 +50,8 @@ func (t *Topic[T]) Close() {
 	}
 }
 
-// Listen yields the values told from this call on, until ctx ends or the topic is closed. At most queue values wait, but at least
-// 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
+// Listen yields the values published from this call on, until ctx ends or the topic is closed. At most queue values wait, but at
+// least 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
 func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 	l := &listener[T]{limit: max(queue, 1), ring: make(chan struct{}, 1)}
 	t.mu.Lock()

@@ -93,7 +93,7 @@ func TestCloseEndsListening(t *testing.T) {
 		topic.Close()
 		<-done
 		var got []int
-		for v := range late { // what was told before is heard
+		for v := range late { // values that were published before are still delivered
 			got = append(got, v)
 		}
 		for v := range topic.Listen(t.Context(), 4) {

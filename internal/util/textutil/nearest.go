@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Nearest returns the known word that given was probably meant to be, or "": one that differs by a slip, else one that
+// Nearest returns the known word that given was probably meant to be, or "": one that differs by a typo, else one that
 // shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
 	slip := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
@@ -17,7 +17,7 @@ func Nearest(given string, known []string) string {
 	return closest(given, related, len(given)+maxWord)
 }
 
-// farFetched reports whether given is too short for its distance to word. In three letters, two changes are a slip only if
+// farFetched reports whether given is too short for its distance to word. In three letters, two changes are a typo only if
 // letters were swapped.
 func farFetched(given, word string) bool {
 	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }

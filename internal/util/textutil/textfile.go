@@ -22,7 +22,7 @@ func ReadFile(path string, limit int) (string, error) {
 	return ReadAll(f, limit)
 }
 
-// ReadAll is Read for a file that is open.
+// ReadAll is ReadFile for a file that is open.
 func ReadAll(f io.Reader, limit int) (string, error) {
 	raw, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	if err != nil {

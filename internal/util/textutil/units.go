@@ -67,7 +67,7 @@ func ParseDuration(text string) (time.Duration, bool) {
 	return d, err == nil
 }
 
-// FormatDuration writes d exactly, as Duration reads it.
+// FormatDuration writes d exactly, as ParseDuration reads it.
 func FormatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	for i, unit := range []time.Duration{365 * day, day, time.Hour, time.Minute} {

@@ -59,7 +59,7 @@ func TestStrayingNeitherAddsNorDelaysATick(t *testing.T) {
 	})
 }
 
-// Some loops act on what they find twice in a row, which means nothing if the second look follows at once.
+// Some loops act on what they find twice in a row, which means nothing if the second poll follows at once.
 func TestPauseJustBeforeABeatStillPauses(t *testing.T) {
 	for _, period := range []time.Duration{Interval, 750 * ms} {
 		testenv.Bubble(t, func(t *testing.T) {

@@ -62,7 +62,7 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	return nil, err
 }
 
-// spoiled reports whether legible has changed more than comments.
+// spoiled reports whether sanitize has changed more than comments.
 func spoiled(n *yaml.Node) bool {
 	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, spoiled)
 }
@@ -175,7 +175,7 @@ func explain(name, text string, err error) error {
 // brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and not the line that breaks it.
 var brokenBlock = regexp.MustCompile(`did not find expected (key|'-' indicator)$`)
 
-// failingLine returns the least number of lines of text that fail with err.
+// failingLine returns the smallest number of lines of text that fail with err.
 func failingLine(text string, err error) int {
 	lines := strings.SplitAfter(text, "\n")
 	return sort.Search(len(lines), func(n int) bool {

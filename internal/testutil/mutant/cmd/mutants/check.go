@@ -16,27 +16,27 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// check is one way to look for a mutant: a built binary and what to call it with.
+// check is one way to detect a mutant: a built binary and what to call it with.
 type check struct {
 	// name is what the report says.
 	name string
 	// source is what is built: a package relative to the module's root, tests or command.
 	source string
 	args   []string
-	// passed is a line of output without which a green run has not looked at all: the test was renamed or skipped.
+	// passed is a line of output without which a green run has tested nothing: the test was renamed or skipped.
 	passed *regexp.Regexp
 	// broad: a search through many runs; that it takes long shows nothing.
 	broad bool
 }
 
-// timeout is the most that a check may take. A mutant that makes a named test hang is found as well; a broad proof
-// without an end proves nothing.
+// timeout is the longest that a check may take. A mutant that makes a named test hang is found as well; a broad proof
+// that times out proves nothing.
 const timeout = 5 * time.Minute
 
-// memory runs a command with 2 GiB of addresses at most.
+// memory runs a command with 2 GiB of address space at most.
 const memory = `ulimit -v 2097152; exec "$0" "$@"`
 
-// killer makes the check of what a table names: package, blank, test.
+// killer makes the check of what a table names: a package and a test.
 func killer(s string) (check, error) {
 	pkg, test, ok := strings.Cut(s, " ")
 	if !ok {
@@ -58,7 +58,7 @@ func wholePackage(pkg string) check {
 	return check{name: pkg, source: pkg + ".test", args: []string{"-test.short"}, passed: regexp.MustCompile(`(?m)^PASS$`)}
 }
 
-// broad are the proofs that know nothing of single faults, with what each is given to find one.
+// broad are the proofs that know nothing of single faults, with the budget that each gets to find one.
 func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -71,13 +71,13 @@ func broad(p mutant.Proof) check {
 	}
 }
 
-// outcome is what a check said of a mutant.
+// outcome is the result of a check for a mutant.
 type outcome struct {
 	Killed bool `json:"found"`
 	// How is the first thing that failed.
 	How     string  `json:"how,omitempty"`
 	Seconds float64 `json:"seconds"`
-	// output is all that was said.
+	// output is the check's whole output.
 	output string
 }
 
@@ -91,7 +91,7 @@ func (l *laboratory) run(c check, n mutant.Name) (outcome, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, l.binary(c.source), c.args...)
-	if c.broad { // a mutant may make a core eat all there is
+	if c.broad { // a mutant may make a core use all memory
 		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, l.binary(c.source)}, c.args...)...)
 	}
 	cmd.Dir = l.directory(c.source)

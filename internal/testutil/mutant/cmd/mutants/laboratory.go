@@ -45,13 +45,13 @@ type row struct {
 	Killed  string  `json:"found_by"`
 	How     string  `json:"how"`
 	Seconds float64 `json:"seconds"`
-	// Broad has what each broad proof said.
+	// Broad has the outcome of each broad proof.
 	Broad map[string]outcome `json:"broad,omitempty"`
 	// Missed are the checks named in the table that found nothing.
 	Missed []string `json:"missed,omitempty"`
 }
 
-// try shows that every check is green without a mutant, and then what each says of each.
+// try verifies that every check passes without a mutant, and then runs the checks against each mutant.
 func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
@@ -120,7 +120,7 @@ func distinct(checks []check, key func(check) string) []check {
 	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
 }
 
-// baseline demands that every check is green on the code as it is: a red one would find whatever it is asked for.
+// baseline demands that every check is green on the code as it is: a failing one would seem to kill every mutant.
 func (l *laboratory) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
 	return l.each(len(once), func(i int) error {

@@ -1,5 +1,5 @@
 // Command mutants plants every fault of internal/testutil/mutant, one at a time, and shows which check finds it and how fast. It
-// exits with 1 if a mutant survives, or if a check that has to judge is red without any.
+// exits with 1 if a mutant survives, or if a check fails without any mutant.
 //
 //	scripts/mutants.sh                        # everything: named test, package, and the broad proofs of the core
 //	scripts/mutants.sh -quick                 # each mutant against the one test named in the table
@@ -64,7 +64,7 @@ func run(names []string, o options) error {
 	return report(os.Stdout, rows, time.Since(began))
 }
 
-// choose returns the mutants called so, all of them without names.
+// choose returns the mutants with these names, all of them without names.
 func choose(names []string) ([]mutant.Mutant, error) {
 	if len(names) == 0 {
 		return mutant.All(), nil

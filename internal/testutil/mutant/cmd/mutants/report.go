@@ -35,7 +35,7 @@ func report(out io.Writer, rows []row, took time.Duration) error {
 // by names the check that found the mutant.
 func (r *row) by() string { return cmp.Or(r.Killed, "SURVIVES") }
 
-// proofs renders what the broad proofs said.
+// proofs renders the outcomes of the broad proofs.
 func proofs(r *row) string {
 	var parts []string
 	for _, p := range r.mutant.Proofs() {

@@ -11,9 +11,9 @@ import (
 // writes can put some replica on every node behind for a moment, and must not make all nodes unready.
 const lastingElections = 10
 
-// catchUp finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
+// lagTracker finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
 // have changed or whose state is uncertain.
-type catchUp struct {
+type lagTracker struct {
 	self            NodeID
 	founding        bool // this is the cluster's first start, so a group without a term has no history
 	election        time.Duration
@@ -22,13 +22,13 @@ type catchUp struct {
 }
 
 // update returns those groups. Before the node is ready, noLeader says that some replica knows no leader, and so cannot tell.
-func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (behind []GroupID, unheard bool) {
+func (c *lagTracker) update(changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (behind []GroupID, noLeader bool) {
 	for _, id := range changed {
 		if _, known := c.since[id]; !known {
 			c.since[id] = time.Time{}
 		}
 	}
-	doubted := map[GroupID]time.Time{}
+	uncertain := map[GroupID]time.Time{}
 	for id, since := range c.since {
 		switch s, _ := local(id); {
 		case s.Err != nil || !s.Members.IsVoter(c.self):
@@ -37,14 +37,14 @@ func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bo
 			if since.IsZero() {
 				since = time.Now()
 			}
-			if doubted[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
+			if uncertain[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
 				behind = append(behind, id)
 			}
 		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.founding):
-			doubted[id], unheard = since, true
+			uncertain[id], noLeader = since, true
 		}
 	}
-	c.since = doubted
+	c.since = uncertain
 	slices.Sort(behind)
-	return behind, unheard
+	return behind, noLeader
 }

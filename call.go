@@ -16,7 +16,7 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(h.life, cancel)()
+		defer context.AfterFunc(h.ctx, cancel)()
 		return handler(ctx, from, request)
 	})
 }
@@ -33,7 +33,7 @@ func (h *Host) Call(ctx context.Context, node NodeID, service string, request []
 // Call is Host.Call at another node that is a member of the group. After CodeUnknownGroup, or a retryable error that rules out an
 // effect, it asks the leader that the error names or the next member.
 func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
-	reply, err := elsewhere(g, func(at NodeID) ([]byte, error) { return g.host.Call(ctx, at, service, request) })
+	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) { return g.host.Call(ctx, at, service, request) })
 	return reply, g.confirmUnknown(ctx, err)
 }
 
@@ -83,9 +83,9 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 	if in.host.cfg.KeyspaceMemory == nil {
 		return in.host.calls.Park(from, reply)
 	}
-	hold := in.host.cfg.KeyspaceMemory(id).Reservation()
-	hold.Count(int64(len(reply)))
-	return in.host.calls.ParkCounted(from, reply, hold.Close), nil
+	reservation := in.host.cfg.KeyspaceMemory(id).Reservation()
+	reservation.Count(int64(len(reply)))
+	return in.host.calls.ParkCounted(from, reply, reservation.Close), nil
 }
 
 // outbound is the transport as the engine sees it. It fetches parked answers.

@@ -75,16 +75,16 @@ func (h *Host) TLS() *pki.Source { return h.tls }
 
 func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
 
-// authority loads the cluster's certificate authority. It fails unless the key is in CADir or beside this node's certificate.
-func (h *Host) authority() (*pki.Authority, error) {
+// loadCA loads the cluster's certificate authority. It fails unless the key is in CADir or beside this node's certificate.
+func (h *Host) loadCA() (*pki.Authority, error) {
 	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
 }
 
 // Certificates can be reloaded and the clock can be set, so the expiry is checked every expiryCheckInterval. An unchanged warning is
 // repeated every expiryRepeat.
 const (
-	expiryLook   = time.Minute
-	expiryRepeat = 24 * time.Hour
+	expiryCheckInterval = time.Minute
+	expiryRepeat        = 24 * time.Hour
 )
 
 // A node with a CADir issues itself a new certificate when less than renewBefore is left, long before warnings begin. If that fails,
@@ -97,8 +97,8 @@ const (
 // watchExpiry renews a certificate that the node has issued itself. It logs that the node's certificate or its CA is about to expire
 // or has expired, until the node closes.
 func (h *Host) watchExpiry() {
-	var said string
-	var saidAt, renewedAt time.Time
+	var logged string
+	var loggedAt, renewedAt time.Time
 	for {
 		if h.cfg.CADir != "" && time.Until(h.tls.Current().Expires()) < renewBefore && time.Since(renewedAt) >= renewRetry {
 			renewedAt = time.Now()
@@ -107,15 +107,15 @@ func (h *Host) watchExpiry() {
 			}
 		}
 		now, expiry := time.Now(), h.tls.Current().Expiry()
-		level, wait := slog.LevelError, expiryLook
+		level, wait := slog.LevelError, expiryCheckInterval
 		if !now.After(expiry.At) {
 			level, wait = slog.LevelWarn, min(wait, expiry.At.Sub(now)+time.Millisecond)
 		}
-		if warning := expiry.Warning(now); warning != "" && (warning != said || now.Sub(saidAt) >= expiryRepeat) {
-			said, saidAt = warning, now
-			h.log.Log(h.life, level, warning, "next", expiry.Next())
+		if warning := expiry.Warning(now); warning != "" && (warning != logged || now.Sub(loggedAt) >= expiryRepeat) {
+			logged, loggedAt = warning, now
+			h.log.Log(h.ctx, level, warning, "next", expiry.Next())
 		}
-		if syncutil.Sleep(h.life, wait) != nil {
+		if syncutil.Sleep(h.ctx, wait) != nil {
 			return
 		}
 	}

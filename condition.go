@@ -28,14 +28,14 @@ type Progressor = multiraft.Progressor
 // A replica that is new in its group counts as replaying until it has applied the change that added it.
 func (g *Group) Condition() Condition {
 	c := g.host.engine.Condition(g.id)
-	if c.HasState() && g.filling() {
+	if c.HasState() && g.isJoining() {
 		return multiraft.Replaying
 	}
 	return c
 }
 
-// filling reports whether the replica here is no member, or has yet to apply the change that made it one.
-func (g *Group) filling() bool {
+// isJoining reports whether the replica here is no member, or has yet to apply the change that made it one.
+func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
 	placed, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, _ := g.host.engine.GroupStatus(g.id)
@@ -52,7 +52,7 @@ func (g *Group) filling() bool {
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
 	c := g.Condition()
 	if !c.HasState() {
-		if g.inService() && !g.filling() {
+		if g.inService() && !g.isJoining() {
 			return g.Query(ctx, request)
 		}
 		return g.queryAnywhere(ctx, request)
@@ -62,7 +62,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	// A replica that serves and knows of the commits is only slow. One that does not know may be cut off from the leader.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !reached && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
-			if answer, err := g.queryAt(ctx, s.Leader, request, true); !worthAnotherMember(err) {
+			if answer, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
 				return answer, err
 			}
 		}
@@ -80,7 +80,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 // queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	answer, err := g.Query(ctx, request)
-	if !worthAnotherMember(err) || ctx.Err() != nil {
+	if !retryableElsewhere(err) || ctx.Err() != nil {
 		return answer, err
 	}
 	return g.queryVoters(ctx, request, err)
@@ -93,7 +93,7 @@ func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) 
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if answer, err := g.queryAt(ctx, voter, request, true); !worthAnotherMember(err) {
+		if answer, err := g.queryAt(ctx, voter, request, true); !retryableElsewhere(err) {
 			return answer, err
 		}
 	}

@@ -160,9 +160,9 @@ const (
 
 	maxGroups   = 10_000 // tested up to here
 	maxReplicas = 9      // larger quorums only add cost
-	// minElectionBeats keeps one lost heartbeat from costing a leadership.
-	minElectionBeats = 3
-	minHeartbeat     = time.Millisecond
+	// minElectionHeartbeats keeps one lost heartbeat from costing a leadership.
+	minElectionHeartbeats = 3
+	minHeartbeat          = time.Millisecond
 	// Snapshots at this rate do not delay heartbeats and votes.
 	defaultRate = 32 << 20
 	minRate     = 64 << 10
@@ -181,7 +181,7 @@ const (
 // Validate returns all faults of c, joined. It does not read the data directory; Open reports contradictions with that.
 func (c Config) Validate() error {
 	var faults birth.Faults
-	d := c.populated()
+	d := c.withDefaults()
 	faults.If(c.Dir == "", "no data directory: set Dir")
 	faults.If(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
 	err := pki.ValidateCluster(d.Cluster)
@@ -209,9 +209,9 @@ func (c Config) Validate() error {
 	faults.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
 	faults.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
 	faults.If(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)
-	faults.If(d.ElectionTimeout < minElectionBeats*d.Heartbeat || d.ElectionTimeout > maxElection,
-		"election timeout %v: at least %d heartbeats (%v), at most %v", d.ElectionTimeout, minElectionBeats,
-		minElectionBeats*d.Heartbeat, maxElection)
+	faults.If(d.ElectionTimeout < minElectionHeartbeats*d.Heartbeat || d.ElectionTimeout > maxElection,
+		"election timeout %v: at least %d heartbeats (%v), at most %v", d.ElectionTimeout, minElectionHeartbeats,
+		minElectionHeartbeats*d.Heartbeat, maxElection)
 	faults.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
 	faults.If(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
 		"snapshot chunk of %d bytes: %d to %d", d.SnapshotChunk, snapshotstream.MinChunk, snapshotstream.MaxChunk)
@@ -224,8 +224,8 @@ func (c *Config) logFile() int64 {
 	return max(minLogFile, thresholdsPerLogFile*min(c.SnapshotThreshold, maxLogFile/thresholdsPerLogFile))
 }
 
-// populated returns c with its defaults filled in. Compare c with the catalog first, or a default would count as a contradiction.
-func (c Config) populated() Config {
+// withDefaults returns c with its defaults filled in. Compare c with the catalog first, or a default would count as a contradiction.
+func (c Config) withDefaults() Config {
 	c.Cluster = cmp.Or(c.Cluster, defaultCluster)
 	c.Listen = cmp.Or(c.Listen, defaultListen)
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
@@ -251,12 +251,12 @@ func (c *Config) detach() error {
 	if c.Logger != nil {
 		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
 	}
-	if tell := c.HandshakeFailed; tell != nil {
+	if notify := c.HandshakeFailed; notify != nil {
 		c.HandshakeFailed = func(from net.Addr, why error) {
-			_ = guard.Call(func() error { tell(from, why); return nil }) // a line in the log would let unauthenticated callers flood it
+			_ = guard.Call(func() error { notify(from, why); return nil }) // a line in the log would let unauthenticated callers flood it
 		}
 	}
-	if serve, log := c.ClientConn, c.populated().Logger; serve != nil {
+	if serve, log := c.ClientConn, c.withDefaults().Logger; serve != nil {
 		c.ClientConn = func(conn *quic.Conn) {
 			if err := guard.Call(func() error { serve(conn); return nil }); err != nil {
 				log.Error("ClientConn did not return: its connection is closed", "error", err)

@@ -50,7 +50,7 @@ func (h *Host) keepEtcdPeers() {
 	for stored := h.etcdPeers; ; {
 		select {
 		case <-h.peerMet:
-		case <-h.life.Done():
+		case <-h.ctx.Done():
 			return
 		}
 		var peers []etcdPeer

@@ -92,7 +92,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 		args = append(args, "error", e.Err)
 	}
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
-	h.heedRefusal(e)
+	h.handleRefusal(e)
 	if e.Kind == quictransport.EventConnected {
 		syncutil.Notify(h.peerMet)
 		h.names.PeerConnected()

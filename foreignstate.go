@@ -33,9 +33,9 @@ type StateReporter interface {
 	HasState() bool
 }
 
-// takeCustody decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
+// takeOwnership decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
 // shared says that another group has the same machine.
-func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) error {
+func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
 	owned := machinestate.OwnershipIn(h.cfg.Dir)
 	log, held := h.store.State(id)
 	taken := owned.Has(id)
@@ -78,7 +78,7 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) er
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	err := fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
 		"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied)
-	if _, reports := m.(StateReporter); !reports && h.newborn() && len(h.unmet()) > 0 {
+	if _, reports := m.(StateReporter); !reports && h.neverParticipated() && len(h.neverConnected()) > 0 {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
 	return errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Release(id))
@@ -121,7 +121,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
 		size = machinestate.UnknownSize
 	case applied > 0:
-		h.alarms.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
+		h.alertLog.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
 		size = machinestate.UnknownSize
 	case size > 0:
@@ -151,7 +151,7 @@ func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialRep
 
 // watchInitialStates compares each initial state with those of the other voters, until they have all answered.
 func (h *Host) watchInitialStates() {
-	for ticks.Sleep(h.life, 2*h.cfg.ElectionTimeout) == nil {
+	for ticks.Sleep(h.ctx, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {
 			if h.compareInitial(id.(GroupID), state.(initialState)) {
 				h.initialStates.CompareAndDelete(id, state)
@@ -163,7 +163,7 @@ func (h *Host) watchInitialStates() {
 // compareInitial logs an error if another voter began with less state. The replica stays in service, because two versions of a
 // program may also write an empty state differently.
 func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
-	ctx, cancel := context.WithTimeout(h.life, h.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
 	done = true
 	for _, peer := range h.placed(id).Members.Voters {
@@ -174,7 +174,7 @@ func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 		if err != nil {
 			done = false
 		} else if reply.Known && reply.Bytes < uint64(own.size) {
-			h.alarms.Error("a state machine began with more state than another replica: that state is not replicated, and their answers may differ",
+			h.alertLog.Error("a state machine began with more state than another replica: that state is not replicated, and their answers may differ",
 				"group", id, "bytes", own.size, "peer", peer, "peer_bytes", reply.Bytes, "copy", own.path,
 				"next", "begin with empty machines, and pass existing state to Admin.FoundGroup")
 			return true

@@ -86,7 +86,7 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 	if placed, found := peek.Group(g.host.catalog.View(), g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
-	return elsewhere(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
+	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
 // proposeAt has the node to propose data. No local replica notices when that node is replaced as the leader, so a proposal that
@@ -135,7 +135,7 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 		defer g.noteAnswered()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
-	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
+	return tryOtherMembers(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
 }
 
 // QueryStale answers request from this node's replica, however far behind it is. If none is in service here, it calls Query, and
@@ -184,13 +184,13 @@ func (g *Group) inService() bool {
 	return c != multiraft.Absent && c != multiraft.OutOfService
 }
 
-// elsewhere asks the other members of the group one by one, those in this zone first, and follows their hints at the leader. It goes on
+// tryOtherMembers asks the other members of the group one by one, those in this zone first, and follows their hints at the leader. It goes on
 // only after an error that rules out an effect. If there is no other member, it returns why the replica here does not serve.
 // While the leadership changes hands, it begins again, for an election timeout at most.
-func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
+func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
-		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.life, delay) != nil {
+		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.ctx, delay) != nil {
 			return out, err
 		}
 	}
@@ -208,7 +208,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
 	for _, id := range append(g.host.nearFirst(view, slices.Concat(placed.Members.Voters, placed.Members.Learners)), placed.Voters...) {
 		for id != wire.NoNode && refusals[id] == 0 {
-			if out, err = ask(id); !worthAnotherMember(err) {
+			if out, err = ask(id); !retryableElsewhere(err) {
 				return out, false, err
 			}
 			refused, _ := errors.AsType[*Error](err)
@@ -220,8 +220,8 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 	return out, moving, err
 }
 
-// worthAnotherMember reports whether err rules out an effect, and another member may not share it.
-func worthAnotherMember(err error) bool {
+// retryableElsewhere reports whether err rules out an effect, and another member may not share it.
+func retryableElsewhere(err error) bool {
 	refused, ok := errors.AsType[*Error](err)
 	return ok && !refused.Ambiguous() && (refused.Retryable() || refused.Code == CodeUnknownGroup)
 }
@@ -274,7 +274,7 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 // awaitReplica blocks while this node is to have a replica of the group and has not made it yet.
 func (g *Group) awaitReplica(ctx context.Context) error {
 	for delay := time.Millisecond; !g.local(); delay = min(2*delay, g.host.cfg.Heartbeat) {
-		if err := g.learn(ctx); err != nil {
+		if err := g.catchUpIfUnknown(ctx); err != nil {
 			return err
 		}
 		if placed, _ := g.host.catalog.View().FindGroup(g.id); !placed.Hosted(g.host.identity.NodeID) {
@@ -288,19 +288,19 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 }
 
 // sleep waits for d. If ctx ends first, the error includes lastErr.
-func (g *Group) sleep(ctx context.Context, d time.Duration, obstacle error) error {
+func (g *Group) sleep(ctx context.Context, d time.Duration, lastErr error) error {
 	select {
 	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
-		return &Error{Code: CodeNoLeader, Group: g.id, Cause: errors.Join(context.Cause(ctx), obstacle)}
-	case <-g.host.life.Done():
+		return &Error{Code: CodeNoLeader, Group: g.id, Cause: errors.Join(context.Cause(ctx), lastErr)}
+	case <-g.host.ctx.Done():
 		return &Error{Code: CodeStopped, Group: g.id}
 	}
 }
 
-// learn brings the catalog here up to date if it has never heard of the group, which another node may have just created.
-func (g *Group) learn(ctx context.Context) error {
+// catchUpIfUnknown brings the catalog here up to date if it has never heard of the group, which another node may have just created.
+func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 	if _, found := g.host.catalog.View().FindGroup(g.id); found {
 		return nil
 	}
@@ -316,7 +316,7 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err == nil || CodeOf(err) != CodeUnknownGroup {
 		return err
 	}
-	if err := g.learn(ctx); err != nil {
+	if err := g.catchUpIfUnknown(ctx); err != nil {
 		return err
 	}
 	if !g.inCatalog() {

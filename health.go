@@ -59,13 +59,13 @@ type Health struct {
 func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
-	health.Foreign, health.Reverted = h.estranged()
+	health.Foreign, health.Reverted = h.foreignAndReverted()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	health.Isolated, health.Frozen = !h.relay.ReachesLeader(), h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Fetching()
 	if h.founding.Load() {
-		health.Awaited = h.unmet()
+		health.Awaited = h.neverConnected()
 	}
 	if missing := h.missingVotes.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)

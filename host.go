@@ -87,8 +87,8 @@ type Host struct {
 	views     syncutil.Topic[*catalog.View]
 
 	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
-	life, health context.Context
-	end, fail    context.CancelCauseFunc
+	ctx, health  context.Context
+	cancel, fail context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
 	// stopSteward ends the steward, and the reopening and checking of replicas, before the node closes.
@@ -100,7 +100,7 @@ type Host struct {
 	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
 	initialStates sync.Map
 	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
-	alarms *slog.Logger
+	alertLog *slog.Logger
 
 	givenUp sync.Once
 	// successor is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
@@ -149,7 +149,7 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	select {
 	case <-h.ready:
 	case <-h.Failed():
-	case <-h.life.Done():
+	case <-h.ctx.Done():
 	case <-ctx.Done():
 	}
 	switch {
@@ -188,14 +188,14 @@ func (h *Host) watch() {
 	select {
 	case <-h.engine.Failed():
 		h.fail(h.engine.Err())
-	case <-h.life.Done():
+	case <-h.ctx.Done():
 	}
 }
 
-// settle registers this data directory and its new address, if any, with the cluster, then lets the node serve.
+// registerAndServe registers this data directory and its new address, if any, with the cluster, then lets the node serve.
 // A directory that has registered before needs no group 0 to serve. What is new about it is registered when that is back.
-func (h *Host) settle() {
-	starting, started := context.WithCancel(h.life)
+func (h *Host) registerAndServe() {
+	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
 	h.tasks.Go(func() {
@@ -210,20 +210,20 @@ func (h *Host) settle() {
 	})
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
-		if syncutil.Sleep(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
+		if syncutil.Sleep(h.ctx, catchUpElections*h.cfg.ElectionTimeout) == nil {
 			checkAddress()
 		}
 	})
-	if h.steward.BeginAtTop(h.life) != nil {
+	if h.steward.BeginAtTop(h.ctx) != nil {
 		return // the node closes
 	}
-	err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
+	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
 	if err == nil {
-		err = h.move.Announce(h.life, h.meta)
+		err = h.move.Announce(h.ctx, h.meta)
 	}
 	if err != nil {
-		if h.life.Err() == nil {
-			h.giveUp(err)
+		if h.ctx.Err() == nil {
+			h.abandonDirectory(err)
 		}
 		return
 	}
@@ -236,7 +236,7 @@ func (h *Host) settle() {
 		h.logLevel("the cluster's upgrade level")
 		h.tasks.Go(h.registerZone)
 		serve()
-	case <-h.life.Done():
+	case <-h.ctx.Done():
 	}
 }
 
@@ -257,7 +257,7 @@ func steps() []step {
 			name: "names", open: func(h *Host, c ctx) error { h.names = peeraddr.Load(c, h.cfg.Dir); return nil },
 			close: func(h *Host, _ ctx) error { h.names.Close(); return nil },
 		},
-		{name: "first start", open: (*Host).rehearse},
+		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
 		{name: "founding", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "empty a superseded directory", open: (*Host).startOver},
@@ -266,9 +266,9 @@ func steps() []step {
 		{name: "socket", open: (*Host).openSocket},
 		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
 		{name: "snapshots", open: (*Host).openSnapshots},
-		{name: "discard an unused first start", open: (*Host).undoBirth},
-		{name: "birth", open: (*Host).bear},
-		{name: "incarnation", open: (*Host).incarnate},
+		{name: "discard an unused first start", open: (*Host).undoBootstrap},
+		{name: "birth", open: (*Host).bootstrapOrJoin},
+		{name: "incarnation", open: (*Host).nextIncarnation},
 		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
 		{
 			name: "transport", open: (*Host).openTransport,
@@ -305,14 +305,14 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
-	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
+	h := &Host{cfg: cfg, log: cfg.withDefaults().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
 	h.yields = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
-	if h.alarms = h.log; cfg.Logger == nil {
-		h.alarms = slog.Default()
+	if h.alertLog = h.log; cfg.Logger == nil {
+		h.alertLog = slog.Default()
 	}
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
-	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) { return reclaim.Headroom(h.logPath()) })
 	h.successor = birth.NewGeneration()
@@ -363,7 +363,7 @@ func (h *Host) openLog(ctx context.Context) (err error) {
 	return err
 }
 
-func (h *Host) incarnate(context.Context) (err error) {
+func (h *Host) nextIncarnation(context.Context) (err error) {
 	h.fence = epoch.NewHolder(h.catalog.View().Epoch)
 	h.start, err = h.catalog.NextIncarnation()
 	return err
@@ -438,7 +438,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.placed(g.Group))
-		if misused(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.newborn() {
+		if misused(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
 			return errors.Join(c.Fault, h.engine.Close(ctx))
 		}
 		if err := h.engine.AddGroup(c); err != nil {
@@ -449,13 +449,13 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 }
 
 func (h *Host) startUp(context.Context) error {
-	h.founding.Store(h.newborn())
+	h.founding.Store(h.neverParticipated())
 	h.loadEtcdPeers()
 	h.meta.dialPeers()
-	stewardship, stopSteward := context.WithCancel(h.life)
+	stewardCtx, stopSteward := context.WithCancel(h.ctx)
 	h.stopSteward = stopSteward
 	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
-		h.standStill(why)
+		h.quarantineAll(why)
 	}
 	h.began = time.Now()
 	h.engine.Start()
@@ -464,24 +464,24 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.tasks.Go(h.watch)
 	h.tasks.Go(h.watchExpiry)
-	h.tasks.Go(func() { h.steward.Run(stewardship) })
-	h.tasks.Go(func() { h.repairer.Run(stewardship) })
-	h.tasks.Go(func() { h.relay.Run(stewardship) })
-	h.tasks.Go(func() { h.starts.Run(h.life) })
-	h.tasks.Go(func() { h.directory.Run(h.life) })
+	h.tasks.Go(func() { h.steward.Run(stewardCtx) })
+	h.tasks.Go(func() { h.repairer.Run(stewardCtx) })
+	h.tasks.Go(func() { h.relay.Run(stewardCtx) })
+	h.tasks.Go(func() { h.starts.Run(h.ctx) })
+	h.tasks.Go(func() { h.directory.Run(h.ctx) })
 	if h.founding.Load() {
 		h.tasks.Go(h.awaitFounders)
 	}
-	h.tasks.Go(func() { h.guard.Keep(h.life, "the scrub", func() { h.scrub.Run(h.life) }) })
-	h.tasks.Go(func() { h.checker.Run(stewardship) })
+	h.tasks.Go(func() { h.guard.Keep(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
+	h.tasks.Go(func() { h.checker.Run(stewardCtx) })
 	reclaimer := &reclaim.Reclaimer{
 		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshots, Shelf: h.shelf, Engine: h.engine,
 		ShortOfRoom: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
 	}
-	h.tasks.Go(func() { h.guard.Keep(stewardship, "freeing disk space", func() { reclaimer.Run(stewardship) }) })
+	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
 	h.tasks.Go(h.watchSplit)
 	h.tasks.Go(h.watchInitialStates)
-	h.tasks.Go(func() { h.names.Run(h.life, h.calls, h.transport.Peers) })
+	h.tasks.Go(func() { h.names.Run(h.ctx, h.calls, h.transport.Peers) })
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)
 	}
@@ -500,7 +500,7 @@ func (h *Host) Kill() error { return h.stop(context.Background(), true) }
 func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	h.closer.Do(func() {
 		h.closing.Store(true)
-		h.end(errClosed)
+		h.cancel(errClosed)
 		var errs []error
 		for _, s := range slices.Backward(h.opened) {
 			undo := s.close

@@ -20,8 +20,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rehearse runs the checks of a first start before the directory is made, so that a refusal leaves nothing behind.
-func (h *Host) rehearse(ctx context.Context) error {
+// checkFirstStart runs the checks of a first start before the directory is made, so that a refusal leaves nothing behind.
+func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	case h.cfg.NodeID == wire.NoNode:
 		return &ConfigError{Text: "no node id: the first start needs one"}
 	}
-	h.cfg = h.cfg.populated()
+	h.cfg = h.cfg.withDefaults()
 	var err error
 	if h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0); err != nil {
 		return err
@@ -75,9 +75,9 @@ func (h *Host) given() *birth.Given {
 	}
 }
 
-// bear checks the directory at a restart, and joins or founds a cluster at a first start. A founder writes its logs, then the
+// bootstrapOrJoin checks the directory at a restart, and joins or founds a cluster at a first start. A founder writes its logs, then the
 // catalog. A crash in between leaves untouched logs, which the next start replaces.
-func (h *Host) bear(ctx context.Context) error {
+func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	given, authority := h.given(), birth.AuthorityOf(h.tls.Current())
 	if h.identity.NodeID != wire.NoNode {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
@@ -122,14 +122,14 @@ func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	}
 }
 
-// newborn reports whether the node has never taken part in group 0.
-func (h *Host) newborn() bool {
+// neverParticipated reports whether the node has never taken part in group 0.
+func (h *Host) neverParticipated() bool {
 	meta, _ := h.store.State(wire.MetadataGroup)
 	return meta.Err == nil && meta.HardState.Term == 0 && h.catalog.View().Applied == 0
 }
 
-// unmet returns the listed nodes that have never been connected to this one.
-func (h *Host) unmet() (ids []NodeID) {
+// neverConnected returns the listed nodes that have never been connected to this one.
+func (h *Host) neverConnected() (ids []NodeID) {
 	for _, n := range h.catalog.View().Topology.Nodes {
 		if n.ID != h.identity.NodeID && h.starts.Seen(n.ID).Generation == 0 {
 			ids = append(ids, n.ID)
@@ -140,16 +140,16 @@ func (h *Host) unmet() (ids []NodeID) {
 
 // awaitFounders lets Raft messages in once the generation of every listed node is on this disk.
 func (h *Host) awaitFounders() {
-	look, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(foundingReminder)
-	defer look.Stop()
+	poll, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(foundingReminder)
+	defer poll.Stop()
 	defer remind.Stop()
-	for len(h.unmet()) > 0 || h.starts.Save() != nil {
+	for len(h.neverConnected()) > 0 || h.starts.Save() != nil {
 		select {
-		case <-look.C:
+		case <-poll.C:
 		case <-remind.C:
-			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.unmet(),
+			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
 				"next", "start them with the same list and authority; "+correctFirstStart+"; to enter a cluster that has run before, join it instead")
-		case <-h.life.Done():
+		case <-h.ctx.Done():
 			return
 		}
 	}
@@ -170,10 +170,10 @@ func (h *Host) registration(peer NodeID) wire.Registration {
 	return h.catalog.View().Registration(peer)
 }
 
-// undoBirth lets a directory join if it bootstrapped from a list and has never taken part. It replaces the catalog by an empty
+// undoBootstrap lets a directory join if it bootstrapped from a list and has never taken part. It replaces the catalog by an empty
 // one. That is the state which a crash during a first start leaves, and joining drops the untouched logs.
-func (h *Host) undoBirth(ctx context.Context) error {
-	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.newborn() {
+func (h *Host) undoBootstrap(ctx context.Context) error {
+	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
 	}
 	if !birth.Untouched(h.store) { // a group with a single voter needs no other founder
@@ -193,10 +193,10 @@ func (h *Host) undoBirth(ctx context.Context) error {
 	return errors.Join(old.Close(), os.RemoveAll(filepath.Join(h.cfg.Dir, starts.FileName)))
 }
 
-// giveUp fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
+// abandonDirectory fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
 // one, it is marked, and the next Open empties it and joins. The steward ends, because no update reaches the catalog here any more:
 // it would never see a task done, and repeat it without any backoff.
-func (h *Host) giveUp(why error) {
+func (h *Host) abandonDirectory(why error) {
 	h.givenUp.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
 			h.stopSteward()
@@ -272,11 +272,11 @@ func (h *Host) checkAddress() {
 	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(h.life, h.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
 	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.life.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
+	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
 			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
 	}

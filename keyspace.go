@@ -108,9 +108,9 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	return nil
 }
 
-// hurries reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica fetches
+// mayExceedRate reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica fetches
 // from a peer. A rate below the default may stand for a narrow link, so it always holds.
-func (h *Host) hurries(id GroupID, at Index) bool {
+func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }

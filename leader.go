@@ -34,7 +34,7 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	case g.host.closing.Load():
 		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
 	case !here || s.Err != nil:
-		return elsewhere(g, func(at NodeID) (NodeID, error) { return at, g.host.engine.LeadsAt(ctx, at, g.id) })
+		return tryOtherMembers(g, func(at NodeID) (NodeID, error) { return at, g.host.engine.LeadsAt(ctx, at, g.id) })
 	case s.Leader == wire.NoNode:
 		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
 	default:
@@ -52,7 +52,7 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(g.host.life, cancel)()
+	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.health, cancel)()
 	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {

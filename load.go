@@ -6,8 +6,8 @@ import (
 	"flotilla/catalog/placement"
 )
 
-// weighService is answered by steward.Steward.ServeWeighing.
-const weighService = "flotilla.weigh"
+// loadService is answered by steward.Steward.ServeWeighing.
+const loadService = "flotilla.weigh"
 
 // hostGauge implements steward.Gauge.
 type hostGauge struct{ *Host }
@@ -15,8 +15,8 @@ type hostGauge struct{ *Host }
 func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
 // Room takes the size of a keyspace from its machine, and that of any other group from its newest snapshot.
-func (h hostGauge) Room() (room int64, sizes map[GroupID]int64, err error) {
-	room, sizes, err = h.keyspaces.Room()
+func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) {
+	freeBytes, sizes, err = h.keyspaces.Room()
 	if err != nil {
 		return 0, nil, err
 	}
@@ -25,11 +25,11 @@ func (h hostGauge) Room() (room int64, sizes map[GroupID]int64, err error) {
 			_, sizes[id], _ = h.shelf.Newest(id)
 		}
 	}
-	return room, sizes, nil
+	return freeBytes, sizes, nil
 }
 
 func (h hostGauge) Ask(ctx context.Context, node NodeID, request []byte) ([]byte, error) {
-	return h.Call(ctx, node, weighService, request)
+	return h.Call(ctx, node, loadService, request)
 }
 
 func (h hostGauge) Relieved(r placement.Relief) {

@@ -124,8 +124,8 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		if misused(err) && h.alarms != h.log { // a program with a Logger gets this from the engine
-			h.alarms.Error("a state machine is refused", "group", c.ID, "error", err)
+		if misused(err) && h.alertLog != h.log { // a program with a Logger gets this from the engine
+			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
 		return err
 	}
@@ -153,7 +153,7 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	if d, durable := m.(Durable); durable {
 		err = h.callMachine(c.ID, "Applied", func() error { applied = d.Applied(); return nil })
 		if err == nil && !keyspace {
-			err = h.takeCustody(c.ID, d, applied, shared)
+			err = h.takeOwnership(c.ID, d, applied, shared)
 		}
 	}
 	if multiraft.Obstacle(err) {
@@ -167,7 +167,7 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 // warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet is neither. The compiler cannot
 // tell, and the machine would run as a plain one. That is no error, because the names may mean something else.
 func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
-	if _, told := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); told {
+	if _, warned := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); warned {
 		return
 	}
 	t := reflect.TypeOf(m)
@@ -214,8 +214,8 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	if c.Fault = h.makeMachine(&c, g.Kind); h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}
-	if c.Fault == nil && h.checker.Condemned(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
-		c.Fault = errCondemned
+	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
+		c.Fault = errDiverged
 	}
 	if h.cfg.isKeyspace(g.Kind) {
 		c.QuickVet, c.Stamped, c.Referable = true, true, true

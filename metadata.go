@@ -29,7 +29,7 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	if err != nil {
 		return nil, m.failIfFenced(err)
 	}
-	m.moved(before)
+	m.onChange(before)
 	return results, nil
 }
 
@@ -51,7 +51,7 @@ func (m *metadata) Restore(at Index, state io.Reader) error {
 	if err := m.host.catalog.Restore(at, state); err != nil {
 		return m.failIfFenced(err)
 	}
-	m.moved(before)
+	m.onChange(before)
 	return nil
 }
 
@@ -64,8 +64,8 @@ func (m *metadata) failIfFenced(err error) error {
 	return err
 }
 
-// moved updates the fence, the transport, the steward and listeners after the catalog has changed.
-func (m *metadata) moved(before *catalog.View) {
+// onChange updates the fence, the transport, the steward and listeners after the catalog has changed.
+func (m *metadata) onChange(before *catalog.View) {
 	now := m.host.catalog.View()
 	m.host.fence.Apply(now.Epoch)
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
@@ -120,7 +120,7 @@ func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 // CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from relay.BestEffort.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
-	return m.host.relay.Excuse(ctx, err)
+	return m.host.relay.TolerateNoLeader(ctx, err)
 }
 
 // SubmitHere implements steward.Meta.

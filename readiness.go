@@ -31,9 +31,9 @@ func (h *Host) watchReadiness() {
 	look := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
-		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.FetchFailed,
+		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), noStateSource: h.repairer.FetchFailed,
 	}
-	catching := catchUp{
+	catching := lagTracker{
 		self: h.identity.NodeID, founding: h.founder, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
@@ -65,7 +65,7 @@ func (h *Host) watchReadiness() {
 			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
 				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
-		if ticks.Sleep(h.life, look) != nil {
+		if ticks.Sleep(h.ctx, look) != nil {
 			return
 		}
 	}
@@ -84,8 +84,8 @@ type voteCount struct {
 	again []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
-	// unlent reports whether no peer could serve a group's state when all were last asked.
-	unlent func(GroupID) bool
+	// noStateSource reports whether no peer could serve a group's state when all were last asked.
+	noStateSource func(GroupID) bool
 }
 
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node counts as
@@ -117,9 +117,9 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 // peer. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take the cluster
 // from all others.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
-	mayBorrow := errors.Is(replica.Err, multiraft.ErrNoState) && !c.unlent(g.ID)
+	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
 	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
-		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayBorrow
+		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayFetchState
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.

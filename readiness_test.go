@@ -43,7 +43,7 @@ func TestMissingVotes(t *testing.T) {
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		held := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50, unlent: func(GroupID) bool { return true }}
+		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, held)

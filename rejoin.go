@@ -31,7 +31,7 @@ func (h *Host) replaceDisk(ctx context.Context) error {
 	if err := j.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
 		return err
 	}
-	h.giveUp(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded))
+	h.abandonDirectory(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded))
 	return nil
 }
 
@@ -57,7 +57,7 @@ var ErrReverted = starts.ErrReverted
 // openStarts adds this start to the directory's record, before any peer can hear of it.
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
-		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.startsTrouble,
+		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.logStartsError,
 	})
 	if err != nil {
 		return err
@@ -79,30 +79,30 @@ func (h *Host) openStarts(context.Context) (err error) {
 // closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so Close succeeds all the same.
 func (h *Host) closeStarts(context.Context) error {
 	if err := h.starts.Save(); err != nil {
-		h.startsTrouble(err)
+		h.logStartsError(err)
 	}
 	return nil
 }
 
-func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error", err) }
+func (h *Host) logStartsError(err error) { h.log.Warn("record of starts", "error", err) }
 
-// standStill takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
+// quarantineAll takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
 // that is out of date.
-func (h *Host) standStill(why error) {
+func (h *Host) quarantineAll(why error) {
 	h.stopSteward()
 	for _, g := range h.store.Groups() {
 		h.engine.Quarantine(g.Group, why)
 	}
 }
 
-// heedRefusal handles refusals that concern this node's identity: it was removed, replaced or cloned.
-func (h *Host) heedRefusal(e quictransport.Event) {
+// handleRefusal handles refusals that concern this node's identity: it was removed, replaced or cloned.
+func (h *Host) handleRefusal(e quictransport.Event) {
 	if h.noteSplit(e) {
 		return
 	}
 	switch self := h.identity.NodeID; { // one peer's report is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
-		h.giveUp(birth.RefusedGeneration(self))
+		h.abandonDirectory(birth.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut:
 		// Here one member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
 		if n, known := h.meta.View().Topology.Find(e.Peer); known && n.State != catalog.NodeRemoved {
@@ -123,12 +123,12 @@ type rejoiner struct{ *Host }
 
 func (h rejoiner) Isolated() bool                      { return len(h.connected()) == 0 }
 func (h rejoiner) Withdraw(why string) <-chan struct{} { return h.transport.Withdraw(why) }
-func (h rejoiner) StandStill(why error)                { h.standStill(why) }
+func (h rejoiner) QuarantineAll(why error)             { h.quarantineAll(why) }
 func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
 func (h rejoiner) Fail(why error)                      { h.fail(why) }
 
-// meetingElections is how many election timeouts a node that starts is given to meet the peers that run.
-const meetingElections = 3
+// peerContactElections is how many election timeouts a node that starts is given to meet the peers that run.
+const peerContactElections = 3
 
 // openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect, and serves further recoveries.
 func (h *Host) openRecovery(context.Context) error {
@@ -140,7 +140,7 @@ func (h *Host) openRecovery(context.Context) error {
 	survivor := &recovery.Survivor{
 		Engine: h.engine, Log: h.store, Fence: h.fence, View: h.catalog.View, Gone: gone,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
-		Starting:  func() bool { return time.Since(h.began) < meetingElections*h.cfg.ElectionTimeout },
+		Starting:  func() bool { return time.Since(h.began) < peerContactElections*h.cfg.ElectionTimeout },
 		Store: func(gone []NodeID) error {
 			if err := recovery.StoreGone(h.cfg.Dir, h.identity.Generation, gone); err != nil {
 				return err

@@ -52,7 +52,7 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 
 func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
-	return repair.New(h.life, repair.Config{
+	return repair.New(h.ctx, repair.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
 		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.shelf, Catalog: node, Peers: node, Node: node,
 		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,

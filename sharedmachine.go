@@ -66,7 +66,7 @@ func (h *Host) noteShared(id GroupID, m StateMachine) bool {
 	}
 	other, others := h.machineUsers.add(id, object)
 	if _, meant := m.(Shared); others == 1 && !meant {
-		h.alarms.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
+		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
 			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", unshare+"; if it is made to be shared, implement flotilla.Shared")
 	}
 	return others > 0

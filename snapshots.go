@@ -45,7 +45,7 @@ func (h *Host) openCourier(context.Context) error {
 		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
 			return h.guard.Do(id, "installing a snapshot", func() error { return h.repairer.InstallSnapshot(ctx, id, s) })
 		},
-		Events: h.courierEvent, Hurry: h.hurries, Yield: yield, Guard: h.guard,
+		Events: h.courierEvent, Hurry: h.mayExceedRate, Yield: yield, Guard: h.guard,
 	})
 	return nil
 }

@@ -34,25 +34,25 @@ func (h *Host) watchSplit() {
 	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 		waited = time.After(h.cfg.FoundingWait)
 	} else {
-		h.tasks.Go(h.settle)
+		h.tasks.Go(h.registerAndServe)
 	}
 	for {
 		select {
 		case <-waited:
-			h.tasks.Go(h.settle)
+			h.tasks.Go(h.registerAndServe)
 		case e := <-h.split:
 			why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
-			h.standStill(why)
+			h.quarantineAll(why)
 			h.fail(why)
 			return
-		case <-h.life.Done():
+		case <-h.ctx.Done():
 			return
 		}
 	}
 }
 
-// estranged returns the unconnected members at whose address a node of another cluster answers, and those that say they are reverted.
-func (h *Host) estranged() (foreign, reverted []NodeID) {
+// foreignAndReverted returns the unconnected members at whose address a node of another cluster answers, and those that say they are reverted.
+func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	for _, p := range h.transport.Peers() {
 		switch end := closedFor(p.LastError); {
 		case p.Connected || p.Addr == "":

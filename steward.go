@@ -26,7 +26,7 @@ func (h *Host) newSteward() *steward.Steward {
 	closer.Serve(h.calls)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
-		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
+		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.loadCA, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 		Close: h.afterBackup(closer.Close), AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
 		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
@@ -36,7 +36,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})
-	h.Handle(weighService, s.ServeWeighing)
+	h.Handle(loadService, s.ServeWeighing)
 	initialService.Serve(h.calls, h.serveInitial)
 	return s
 }
@@ -112,7 +112,7 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 }
 
 // fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
-// and made again, because that state is useless without its log. A machine with any other state is refused by takeCustody.
+// and made again, because that state is useless without its log. A machine with any other state is refused by takeOwnership.
 func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, held := h.store.State(g.ID)
 	if !held {
@@ -163,7 +163,7 @@ func (h stewardHost) Barrier(ctx context.Context, g GroupID) error {
 // Transfer implements steward.Engine. If no replica serves here, it forwards the request to a member.
 func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 	if group := h.Group(g); !group.inService() {
-		_, err := elsewhere(group, func(at NodeID) (struct{}, error) { return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to) })
+		_, err := tryOtherMembers(group, func(at NodeID) (struct{}, error) { return struct{}{}, h.engine.TransferLeaderAt(ctx, at, g, to) })
 		return group.confirmUnknown(ctx, err)
 	}
 	return h.engine.TransferLeader(ctx, g, to)

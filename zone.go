@@ -16,10 +16,10 @@ const zoneElections = 10
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false
-	for rest := h.cfg.Heartbeat; ; rest = min(2*rest, timeout) {
-		ctx, cancel := context.WithTimeout(h.life, timeout)
+	for backoff := h.cfg.Heartbeat; ; backoff = min(2*backoff, timeout) {
+		ctx, cancel := context.WithTimeout(h.ctx, timeout)
 		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
-		if cancel(); err == nil || syncutil.Sleep(h.life, rest) != nil {
+		if cancel(); err == nil || syncutil.Sleep(h.ctx, backoff) != nil {
 			return
 		}
 		if !warned && time.Since(began) > timeout {

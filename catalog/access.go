@@ -87,9 +87,9 @@ func (c Trust) apply(s *draft, _ wire.Term) Result {
 func (c Distrust) apply(s *draft, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) {
 		var kept []Authority
-		for _, authority := range a.Authorities {
-			if len(c.Fingerprints) > 0 && !slices.Contains(c.Fingerprints, authority.Fingerprint()) {
-				kept = append(kept, authority)
+		for _, ca := range a.Authorities {
+			if len(c.Fingerprints) > 0 && !slices.Contains(c.Fingerprints, ca.Fingerprint()) {
+				kept = append(kept, ca)
 			}
 		}
 		a.Authorities = kept
@@ -123,8 +123,8 @@ func (s *draft) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 }
 
 func (a Access) bytes() (n int) {
-	for _, authority := range a.Authorities {
-		n += len(authority)
+	for _, ca := range a.Authorities {
+		n += len(ca)
 	}
 	return n
 }

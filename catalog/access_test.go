@@ -21,7 +21,7 @@ func wantOutcomes(t *testing.T, got []Result, want ...Outcome) {
 }
 
 func TestAccessIsKeptWithItsKeyspaceAndEndsWithIt(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	wantAccess := func(id wire.GroupID, want Access) {
 		t.Helper()
 		if g, _ := c.View().FindGroup(id); !g.Access.Equal(want) || c.View().IsOpen(id) != want.Open {
@@ -43,19 +43,19 @@ func TestAccessIsKeptWithItsKeyspaceAndEndsWithIt(t *testing.T) {
 }
 
 func TestTrustIsBounded(t *testing.T) {
-	c, _ := born(t)
-	var most []Authority
+	c, _ := bootstrapped(t)
+	var atLimit []Authority
 	for i := range MaxAuthorities {
-		most = append(most, Authority(fmt.Sprintf("%*d", MaxAuthorityBytes, i)))
+		atLimit = append(atLimit, Authority(fmt.Sprintf("%*d", MaxAuthorityBytes, i)))
 	}
 	const fit = MaxTrustBytes / MaxAuthorities / MaxAuthorityBytes
 	changes := []Change{Upgrade{Seen: nodes(1, 2, 3)}, keyspace("last")}
 	for i := range wire.GroupID(fit) {
-		changes = append(changes, keyspace(fmt.Sprint("k", uint64(i))), Trust{4 + i, most})
+		changes = append(changes, keyspace(fmt.Sprint("k", uint64(i))), Trust{4 + i, atLimit})
 	}
 	apply(t, c, 1, changes...)
 	wantResults(t, apply(t, c, 1, Trust{4, []Authority{"x"}}, Trust{3, []Authority{"x"}}), Result{RefusedInvalid, MaxAuthorities}, Result{RefusedInvalid, MaxTrustBytes})
-	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: 4}, Trust{3, most}), Done, Done)
+	wantOutcomes(t, apply(t, c, 1, DeleteGroup{ID: 4}, Trust{3, atLimit}), Done, Done)
 	if _, err := ReadShared(c.View().AppendShared(nil)); err != nil {
 		t.Errorf("a joiner cannot be told a full catalog: %v", err)
 	}

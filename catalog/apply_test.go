@@ -46,7 +46,7 @@ func wantResults(t *testing.T, got []Result, want ...Result) {
 // Each term counts once, a node that wins again counts again, and a bump that reaches the log in another term than it
 // was proposed for does not count.
 func TestEpochCountsTerms(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	wantResults(t, apply(t, c, 3, EpochBump{3}, EpochBump{3}), Result{Done, 1}, Result{Unchanged, 1})
 	wantResults(t, apply(t, c, 5, EpochBump{3}, EpochBump{5}, EpochBump{4}, EpochBump{5}),
 		Result{RefusedTerm, 5}, Result{Done, 2}, Result{RefusedTerm, 5}, Result{Unchanged, 2})
@@ -58,7 +58,7 @@ func TestEpochCountsTerms(t *testing.T) {
 
 // The epoch equals the number of leaderships, across restarts.
 func TestEpochEqualsAcquisitions(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	for term := wire.Term(1); term <= 100; term++ {
 		apply(t, c, term*3, EpochBump{term * 3})
 		if term%25 == 0 {
@@ -73,7 +73,7 @@ func TestEpochEqualsAcquisitions(t *testing.T) {
 
 // What has been applied is not applied again, whole or in part.
 func TestReplayIsIdempotent(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	var cmds []Command
 	for i := wire.Index(1); i <= 6; i++ {
 		cmds = append(cmds, Command{Index: i, Term: wire.Term(i), Data: EpochBump{wire.Term(i)}.Append(nil)})
@@ -107,7 +107,7 @@ func TestReplayIsIdempotent(t *testing.T) {
 
 // Entries without commands for this machine move the applied index too.
 func TestAppliedMovesWithoutCommands(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	_, err := c.Apply(12, nil)
 	must(t, err)
 	must(t, c.Close())
@@ -119,7 +119,7 @@ func TestAppliedMovesWithoutCommands(t *testing.T) {
 // The first generation of a node wins, whatever is tried later; the same one may come back with
 // another address.
 func TestFirstGenerationWins(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	first := RegisterNode{ID: 2, Generation: 77, Addr: "a:1", HTTP: "a:2"}
 	wiped := RegisterNode{ID: 2, Generation: 78, Addr: "b:1"}
 	moved := RegisterNode{ID: 2, Generation: 77, Addr: "c:1"}
@@ -136,7 +136,7 @@ func TestFirstGenerationWins(t *testing.T) {
 
 // A removed node stays removed: its id cannot register, be listed, drained or be given a group.
 func TestRemovedStaysRemoved(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeRemoved})
 	must(t, c.Close())
 	c = open(t, path, Options{})
@@ -148,7 +148,7 @@ func TestRemovedStaysRemoved(t *testing.T) {
 
 // A restart of a draining node does not end the drain.
 func TestRegisteringKeepsDrain(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	reg := RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}
 	wantResults(t, apply(t, c, 1, SetNodeState{ID: 3, State: NodeDraining}, reg, SetNodeState{ID: 3, State: NodeDraining}, reg),
 		Result{RefusedInvalid, uint64(NodeListed)}, Result{Done, 5}, Result{Done, 3}, Result{Unchanged, 5})
@@ -159,7 +159,7 @@ func TestRegisteringKeepsDrain(t *testing.T) {
 
 // Of two changes decided on one version the second is refused; versions rise by one.
 func TestConcurrentChanges(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	all := []Claim{{0, wire.Shards, 1}}
 	half := []Claim{{0, 512, 2}, {512, wire.Shards, 1}}
 	wantResults(t, apply(t, c, 1,
@@ -179,7 +179,7 @@ func TestConcurrentChanges(t *testing.T) {
 
 // A command that parses but is not allowed gives a refusal as its result, never an error: every replica refuses it alike.
 func TestRefusals(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	long := strings.Repeat("x", maxText+1)
 	before := c.View().Digest()
 	for name, ch := range map[string]Change{
@@ -231,7 +231,7 @@ func TestUnknownCommandStops(t *testing.T) {
 		"nil":                   nil,
 		"noise":                 []byte("noise"),
 	} {
-		c, path := born(t)
+		c, path := bootstrapped(t)
 		before := c.View()
 		_, err := c.Apply(2, []Command{{Index: 1, Term: 1, Data: bump}, {Index: 2, Term: 1, Data: bad}})
 		var cmdErr *CommandError
@@ -266,9 +266,9 @@ func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
 
 // Nodes that applied the same commands, in whatever batches, hold the same state; their own identity differs.
 func TestDigestIsOfTheCluster(t *testing.T) {
-	a, _ := born(t)
+	a, _ := bootstrapped(t)
 	b := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
-	birth := someBirth()
+	birth := testBirth()
 	birth.Identity.NodeID, birth.Identity.Generation = 2, 4711
 	must(t, b.Bootstrap(birth))
 	changes := []Change{EpochBump{1}, RegisterNode{ID: 2, Generation: 4711, Addr: "x:1"}, AssignShards{Claims: []Claim{{3, 9, 2}}}, ListNode{5, "n:5"}}
@@ -286,7 +286,7 @@ func TestDigestIsOfTheCluster(t *testing.T) {
 
 // The view that was handed out is never written to.
 func TestViewIsImmutable(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	old := c.View()
 	digest := old.Digest()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 1, Generation: 1, Addr: "z:1"}, ListNode{9, "n:9"}, SetNodeState{ID: 1, State: NodeDraining},
@@ -294,7 +294,7 @@ func TestViewIsImmutable(t *testing.T) {
 	if old.Digest() != digest || old.Epoch != epoch.Epoch(0) {
 		t.Error("an old view changed")
 	}
-	birth := someBirth()
+	birth := testBirth()
 	other := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	must(t, other.Bootstrap(birth))
 	birth.Topology.Nodes[0].Addr, birth.Groups[0].Voters[0] = "changed", 99

@@ -29,19 +29,19 @@ func (b *Birth) Validate() error {
 // validate returns all errors of s, joined.
 func (s *View) validate() error {
 	var errs []error
-	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	id := s.Identity
 	if id.ClusterID == (wire.ClusterID{}) || id.Generation == 0 {
-		fault("cluster id and generation must not be zero")
+		addErr("cluster id and generation must not be zero")
 	}
 	if !validText(id.ClusterName) {
-		fault("cluster name must have 1 to %d bytes", maxText)
+		addErr("cluster name must have 1 to %d bytes", maxText)
 	}
 	if id.NodeID == wire.NoNode || id.NodeID > wire.MaxNodeID {
-		fault("node id must be 1 to %d", wire.MaxNodeID)
+		addErr("node id must be 1 to %d", wire.MaxNodeID)
 	}
 	if _, found := s.Topology.Find(id.NodeID); !found {
-		fault("node %d is not in the topology it is born with", id.NodeID)
+		addErr("node %d is not in the topology it is born with", id.NodeID)
 	}
 	return errors.Join(append(errs, s.validateShared())...)
 }
@@ -49,7 +49,7 @@ func (s *View) validate() error {
 // validateShared is validate for what all nodes share.
 func (s *View) validateShared() error {
 	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s), validNames(s),
-		validAccess(s), validPlacing(s), validSwaps(s), validBackup(s))
+		validAccess(s), validZonesAndWishes(s), validSwaps(s), validBackup(s))
 }
 
 // view is the state right after bootstrap. It shares nothing with b.

@@ -224,9 +224,9 @@ func (c *Catalog) checkSpace(u update) error {
 	return nil
 }
 
-// foundNoRoom reports whether transaction id failed in a write for lack of space, before its meta page changed. Until then
+// ranOutOfSpace reports whether transaction id failed in a write for lack of space, before its meta page changed. Until then
 // bbolt touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
-func (c *Catalog) foundNoRoom(id int, err error) bool {
+func (c *Catalog) ranOutOfSpace(id int, err error) bool {
 	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false
 	}
@@ -254,7 +254,7 @@ func (c *Catalog) write(u update) error {
 			return nil
 		})
 	})
-	if c.foundNoRoom(id, err) {
+	if c.ranOutOfSpace(id, err) {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {

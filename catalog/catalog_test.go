@@ -18,8 +18,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// someBirth is a cluster of three nodes with two data groups, as node 1 sees it.
-func someBirth() Birth {
+// testBirth is a cluster of three nodes with two data groups, as node 1 sees it.
+func testBirth() Birth {
 	b := Birth{
 		Identity: Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 1, Generation: 0xfeed},
 		Settings: Settings{Groups: 2, Replication: 3},
@@ -57,12 +57,12 @@ func open(t testing.TB, path string, opts Options) *Catalog {
 	return c
 }
 
-// born returns an open catalog that is bootstrapped.
-func born(t testing.TB) (*Catalog, string) {
+// bootstrapped returns an open catalog that is bootstrapped.
+func bootstrapped(t testing.TB) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 	return c, path
 }
 
@@ -86,7 +86,7 @@ func checkFile(t testing.TB, path string) {
 
 // Everything that Bootstrap stores is there after a restart, byte for byte.
 func TestBootstrapSurvivesRestart(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	if n, err := c.NextIncarnation(); n != 1 || err != nil {
 		t.Fatalf("incarnation %d, %v", n, err)
 	}
@@ -98,7 +98,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 		t.Error(diff)
 	}
 	id, ok := again.View().Identity, again.View().Born
-	if b := someBirth(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
+	if b := testBirth(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
 		t.Errorf("identity %+v, %v", id, ok)
 	}
 	if n, err := again.NextIncarnation(); n != 2 || err != nil { // It never starts again from 1
@@ -107,9 +107,9 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 }
 
 // A directory that belongs to a cluster never founds or joins another one.
-func TestSecondBirthRefused(t *testing.T) {
-	c, _ := born(t)
-	other := someBirth()
+func TestSecondBootstrapRefused(t *testing.T) {
+	c, _ := bootstrapped(t)
+	other := testBirth()
 	other.Identity.ClusterID[0]++
 	before := c.View()
 	if err := c.Bootstrap(other); !errors.Is(err, ErrBorn) {
@@ -120,7 +120,7 @@ func TestSecondBirthRefused(t *testing.T) {
 	}
 }
 
-func TestUnborn(t *testing.T) {
+func TestBeforeBootstrap(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	if c.View().Born {
 		t.Error("an empty catalog has an identity")
@@ -133,7 +133,7 @@ func TestUnborn(t *testing.T) {
 	}
 }
 
-func TestBirthValidated(t *testing.T) {
+func TestBootstrapValidates(t *testing.T) {
 	for name, damage := range map[string]func(*Birth){
 		"cluster id":            func(b *Birth) { b.Identity.ClusterID = wire.ClusterID{} },
 		"generation":            func(b *Birth) { b.Identity.Generation = 0 },
@@ -155,12 +155,12 @@ func TestBirthValidated(t *testing.T) {
 		"shard to no group":     func(b *Birth) { b.Routing.Shards[1023] = 3 },
 		"replication of a city": func(b *Birth) { b.Settings.Replication = 1 << 40 },
 	} {
-		b := someBirth()
+		b := testBirth()
 		if damage(&b); b.Validate() == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	b := someBirth()
+	b := testBirth()
 	must(t, b.Validate())
 	b.Identity.NodeID, b.Routing.Version = 0, 0
 	if s := b.Validate().Error(); !strings.Contains(s, "node id") || !strings.Contains(s, "routing") {
@@ -169,10 +169,10 @@ func TestBirthValidated(t *testing.T) {
 }
 
 // Versions that a node is given when it joins are kept, not reset.
-func TestVersionsKeptAtBirth(t *testing.T) {
+func TestVersionsKeptAtBootstrap(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	b := someBirth()
+	b := testBirth()
 	b.Topology.Version, b.Routing.Version = 70, 9
 	must(t, c.Bootstrap(b))
 	if s := c.View(); s.Topology.Version != 70 || s.Routing.Version != 9 {
@@ -183,7 +183,7 @@ func TestVersionsKeptAtBirth(t *testing.T) {
 // The second handle names the process that holds the file, within a bounded wait; once it is closed the next one works at
 // once.
 func TestInUse(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	start := time.Now()
 	_, err := Open(path, Options{LockTimeout: 100 * time.Millisecond})
 	var inUse *InUseError
@@ -234,7 +234,7 @@ func TestInUseByAnotherProcess(t *testing.T) {
 
 // 200 restarts on one file in one process, each counted.
 func TestManyRestarts(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	must(t, c.Close())
 	for i := range 200 {
 		c, err := Open(path, Options{LockTimeout: time.Millisecond})
@@ -249,7 +249,7 @@ func TestManyRestarts(t *testing.T) {
 }
 
 func TestClosed(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	must(t, c.Close())
 	if _, err := c.NextIncarnation(); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v", err)
@@ -260,7 +260,7 @@ func TestClosed(t *testing.T) {
 }
 
 func TestFileMode(t *testing.T) {
-	_, path := born(t)
+	_, path := bootstrapped(t)
 	info, err := os.Stat(path)
 	must(t, err)
 	if info.Mode().Perm() != 0o600 {
@@ -292,7 +292,7 @@ func TestRacingCreators(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			if err := c.Bootstrap(someBirth()); err != nil && !errors.Is(err, ErrBorn) {
+			if err := c.Bootstrap(testBirth()); err != nil && !errors.Is(err, ErrBorn) {
 				t.Error(err)
 			}
 			if err := c.Close(); err != nil {
@@ -307,7 +307,7 @@ func TestRacingCreators(t *testing.T) {
 // Each committed change publishes a view. A call that changes nothing publishes none.
 func TestChangesPublishViews(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 	views := []*View{c.View()}
 	_, err := c.NextIncarnation()
 	must(t, err)
@@ -325,7 +325,7 @@ func TestChangesPublishViews(t *testing.T) {
 
 // Views are immutable and never wait for a change on its way to disk. Run with -race.
 func TestConcurrentViews(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	for range 3 {
@@ -359,7 +359,7 @@ func TestConcurrentViews(t *testing.T) {
 }
 
 func BenchmarkView(b *testing.B) {
-	c, _ := born(b)
+	c, _ := bootstrapped(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		if c.View().Routing.Of([]byte("key")) == wire.MetadataGroup {
@@ -369,7 +369,7 @@ func BenchmarkView(b *testing.B) {
 }
 
 func BenchmarkApplyEpochBump(b *testing.B) {
-	c, _ := born(b)
+	c, _ := bootstrapped(b)
 	b.ReportAllocs()
 	i := wire.Index(0)
 	for b.Loop() {

@@ -105,7 +105,7 @@ func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 	if id < s.Recovery().FirstFree {
 		return Result{RefusedSkipped, uint64(s.Recovery().FirstFree)}
 	}
-	if !s.makeRoom() {
+	if !s.ensureCapacity() {
 		return Result{RefusedInvalid, maxGroups}
 	}
 	s.putGroup(g)

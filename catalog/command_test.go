@@ -24,8 +24,8 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 
 // A node that returns with a new disk is admitted once, by naming its previous generation. All its replicas count as lost
 // until a report shows that they were removed; earlier reports do not count.
-func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
-	c, _ := born(t)
+func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
+	c, _ := bootstrapped(t)
 	wiped := AdmitNode{ID: 3, Generation: 78, Old: 77, Addr: "a:3"}
 	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}, AdmitNode{ID: 3, Generation: 79, Old: 76, Addr: "a:3"}, wiped, wiped),
 		Result{Done, 77}, Result{RefusedGeneration, 77}, Result{Done, 78}, Result{Unchanged, 78})
@@ -55,7 +55,7 @@ func TestAdmittedAnewItsReplicasAreLost(t *testing.T) {
 
 // A node that was removed by force before it was removed from its groups has no replica that anybody waits for.
 func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	without := ReportMembers{ID: 1, Members: wire.Membership{Index: 9, Voters: nodes(1, 2)}}
 	wantResults(t, apply(t, c, 1, RegisterNode{ID: 3, Generation: 77, Addr: "a:3"}, SetNodeState{ID: 3, State: NodeRemoved}, without),
 		Result{Done, 77}, Result{Done, c.View().Topology.Version - 1}, Result{Done, 9})
@@ -66,7 +66,7 @@ func TestRemovedNodeLeavesNothingToWaitFor(t *testing.T) {
 
 // A new node is admitted as often as it asks, and is active at once; a second one under its id is refused.
 func TestAdmitNewNode(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	join := AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}
 	listed := AdmitNode{ID: 8, Generation: 6, Addr: "n:8"}
 	wantResults(t, apply(t, c, 1, join, join, ListNode{ID: 8, Addr: "somewhere:1"}, listed, AdmitNode{ID: 8, Generation: 7, Addr: "n:8"}),
@@ -85,7 +85,7 @@ func TestAdmitNewNode(t *testing.T) {
 
 // Coming back with another disk ends neither a drain nor a departure.
 func TestAdmittingKeepsDrain(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	for i, state := range []NodeState{NodeDraining, NodeLeaving} {
 		gen := wire.Generation(i + 5)
 		apply(t, c, 1, RegisterNode{ID: 3, Generation: gen, Addr: "a:3"}, SetNodeState{ID: 3, State: state})
@@ -98,7 +98,7 @@ func TestAdmittingKeepsDrain(t *testing.T) {
 
 // Reports come in any order; the membership of the highest index is the one that is known.
 func TestReportsRise(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	at := func(i wire.Index, voters ...wire.NodeID) ReportMembers {
 		return ReportMembers{ID: 2, Members: wire.Membership{Index: i, Voters: voters}}
 	}
@@ -114,7 +114,7 @@ func TestReportsRise(t *testing.T) {
 // A removed member does not host the group again before it has destroyed its old replica, whatever the group reports and
 // however late that is confirmed.
 func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
 		return ReportMembers{ID: 1, Members: wire.Membership{Index: i, Voters: voters, Learners: learners}}
 	}
@@ -127,9 +127,9 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	if g := group(t, c, 1); g.Hosted(3) || !cmp.Equal(g.Lost, nodes(3)) || g.LeftAt(3) != 10 {
 		t.Errorf("added again too early: %+v", g)
 	}
-	stranger := ended(10)
-	stranger.Generation++
-	wantResults(t, apply(t, c, 1, ended(11), stranger, ended(0), ended(10), ended(10), ReplicaEnded{ID: 77, Node: 3, Index: 1}),
+	nonMember := ended(10)
+	nonMember.Generation++
+	wantResults(t, apply(t, c, 1, ended(11), nonMember, ended(0), ended(10), ended(10), ReplicaEnded{ID: 77, Node: 3, Index: 1}),
 		Result{Unchanged, 11}, Result{RefusedGeneration, 7}, Result{Unchanged, 0}, Result{Done, 10}, Result{Unchanged, 10}, Result{RefusedUnknown, 77})
 	if g := group(t, c, 1); g.Hosted(3) {
 		t.Errorf("a replica that was ended under way is at home: %+v", g)
@@ -159,8 +159,8 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 
 // A rebuilt replica that is due for deletion before it has caught up loses its index in the list of members. If it restarts before it
 // is deleted, it must not count for more than before.
-func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
-	c, _ := born(t)
+func TestReplicaDueForDeletionNeverCounts(t *testing.T) {
+	c, _ := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
 		return ReportMembers{ID: 1, Members: wire.Membership{Index: i, Voters: voters, Learners: learners}}
 	}
@@ -190,7 +190,7 @@ func TestReplicaThatIsToBeEndedNeverCounts(t *testing.T) {
 
 // The id of a deleted group never comes back by a report, a placement or a creation.
 func TestDeletedGroupStaysDeleted(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	make4 := CreateGroup{ID: 4, Kind: "queue", Voters: nodes(1, 2)}
 	wantResults(t, apply(t, c, 1,
 		CreateGroup{Voters: nodes(3)}, make4, make4, CreateGroup{ID: 4, Voters: nodes(1, 2)},
@@ -210,7 +210,7 @@ func TestDeletedGroupStaysDeleted(t *testing.T) {
 
 // An id that was skipped is taken before those above it, and taking the highest id leaves the lower ones free.
 func TestNextGroup(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	anywhere := CreateGroup{Voters: nodes(1)}
 	wantResults(t, apply(t, c, 1, CreateGroup{ID: wire.MaxNumber, Voters: nodes(1)}, anywhere, CreateGroup{ID: 5, Voters: nodes(1)}, anywhere, anywhere),
 		Result{Done, wire.MaxNumber}, Result{Done, 3}, Result{Done, 5}, Result{Done, 4}, Result{Done, 6})
@@ -276,7 +276,7 @@ func TestSharedValidated(t *testing.T) {
 }
 
 // This measures the claim in the comment of maxShared.
-func TestSharedHasRoom(t *testing.T) {
+func TestSharedStateFitsItsLimit(t *testing.T) {
 	s := busy()
 	s.Groups = nil
 	members := nodes(1000, 1001, 1002, 1003, 1004, 1005, 1006)
@@ -295,7 +295,7 @@ func TestSharedHasRoom(t *testing.T) {
 
 // Another address changes neither role nor state.
 func TestMoveNodeKeepsItsState(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 3, State: NodeLeaving})
 	wantResults(t, apply(t, c, 1, MoveNode{ID: 3, Addr: "b:1"}, MoveNode{ID: 3, Addr: "b:1"}, MoveNode{ID: 9, Addr: "b:1"}, MoveNode{ID: 3}),
 		Result{Done, 4}, Result{Unchanged, 4}, Result{RefusedUnknown, 9}, Result{RefusedInvalid, 4})
@@ -306,7 +306,7 @@ func TestMoveNodeKeepsItsState(t *testing.T) {
 
 // A token is valid once and until it expires, and the number of tokens is bounded.
 func TestTokens(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	hash := func(i int) [32]byte { return [32]byte{byte(i)} }
 	wantResults(t, apply(t, c, 1,
 		PutToken{hash(1), 100, 10}, PutToken{hash(2), 200, 10}, PutToken{hash(3), 10, 10},
@@ -325,13 +325,13 @@ func TestTokens(t *testing.T) {
 
 // A joiner begins with all of group 0's state, in one transaction, and never twice.
 func TestJoin(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, CreateGroup{Voters: nodes(1)}, PutToken{[32]byte{1}, 100, 10},
 		ReportMembers{ID: 1, Members: wire.Membership{Index: 4, Voters: nodes(1, 2, 3), Learners: nodes(9)}})
 	b := c.View().AppendShared(nil)
 	shared, err := ReadShared(b)
 	must(t, err)
-	joiner, _ := unborn(t)
+	joiner, _ := empty(t)
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
 	must(t, joiner.Join(id, &shared))
 	if got, want := joiner.View(), c.View(); got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id || got.Incarnation != 0 {
@@ -340,7 +340,7 @@ func TestJoin(t *testing.T) {
 	if err := joiner.Join(id, &shared); err == nil {
 		t.Error("joined twice")
 	}
-	other, _ := unborn(t)
+	other, _ := empty(t)
 	for name, change := range map[string]func(*Identity){
 		"a node that the topology does not have":  func(id *Identity) { id.NodeID = 44 },
 		"a node that was never admitted":          func(id *Identity) { id.NodeID = 2 },
@@ -362,7 +362,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func unborn(t *testing.T) (*Catalog, string) {
+func empty(t *testing.T) (*Catalog, string) {
 	t.Helper()
 	path := t.TempDir() + "/catalog.db"
 	return open(t, path, Options{}), path
@@ -389,7 +389,7 @@ func FuzzReadShared(f *testing.F) {
 // A damaged replica counts as lost, and must be destroyed before its node is a member again. A late report, or one about another replica,
 // changes nothing. If the other voters have no quorum, the replica is kept.
 func TestBrokenReplica(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	report := func(i wire.Index, voters []wire.NodeID, learners ...wire.NodeID) ReportMembers {
 		return ReportMembers{ID: 1, Members: wire.Membership{Index: i, Voters: voters, Learners: learners}}
 	}
@@ -399,9 +399,9 @@ func TestBrokenReplica(t *testing.T) {
 	for n := wire.NodeID(1); n <= 3; n++ {
 		apply(t, c, 1, RegisterNode{ID: n, Generation: wire.Generation(n), Addr: "a:1"})
 	}
-	stranger := broken(3, 0)
-	stranger.Generation++
-	wantResults(t, apply(t, c, 1, stranger, broken(3, 4), ReplicaBroken{ID: 77}, ReplicaBroken{ID: 0, Node: 3, Generation: 3}, broken(3, 0), broken(3, 0), broken(2, 0)),
+	nonMember := broken(3, 0)
+	nonMember.Generation++
+	wantResults(t, apply(t, c, 1, nonMember, broken(3, 4), ReplicaBroken{ID: 77}, ReplicaBroken{ID: 0, Node: 3, Generation: 3}, broken(3, 0), broken(3, 0), broken(2, 0)),
 		Result{RefusedGeneration, 3}, Result{Unchanged, 4}, Result{RefusedUnknown, 77}, Result{RefusedInvalid, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{RefusedQuorum, 0})
 	g := group(t, c, 1)
 	if !cmp.Equal(g.Lost, nodes(3)) || g.Hosted(3) || !g.Hosted(2) || g.LeftAt(3) != 1 || g.ReplicaSince(3) != 0 || g.Settled() {
@@ -436,7 +436,7 @@ func TestBrokenReplica(t *testing.T) {
 
 // A node whose disk is partly readable is replaced only if every group has a quorum without it.
 func TestReplaceNode(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	for n := wire.NodeID(1); n <= 3; n++ {
 		apply(t, c, 1, RegisterNode{ID: n, Generation: wire.Generation(n), Addr: "a:1"})
 	}

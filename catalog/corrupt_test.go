@@ -22,7 +22,7 @@ import (
 // fileOf returns the bytes of a catalog with some history, and what it holds.
 func fileOf(t *testing.T) ([]byte, *View) {
 	t.Helper()
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	_, err := c.NextIncarnation()
 	must(t, err)
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 2, Generation: 5, Addr: "a:1"})
@@ -168,7 +168,7 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 }
 
 // The error names the record and both checksums.
-func TestRotIsNamed(t *testing.T) {
+func TestCorruptionErrorNamesTheRecord(t *testing.T) {
 	file, _ := fileOf(t)
 	for name, value := range map[string][]byte{
 		"flipped body":           append(frame(keyNode, []byte{0x91, 1})[:5], 2),
@@ -235,9 +235,9 @@ func TestUnreleasedFormatRefused(t *testing.T) {
 	}
 }
 
-// TestLedger pins the bytes of format 3. Changing them breaks existing files.
-func TestLedger(t *testing.T) {
-	s := someBirth().viewForTest()
+// TestFormat3Bytes pins the bytes of format 3. Changing them breaks existing files.
+func TestFormat3Bytes(t *testing.T) {
+	s := testBirth().viewForTest()
 	s.Imports = []Import{{ID: 3, Kind: "q", Node: 2, Token: 0xfeed}}
 	three := "\x93\x01\x02\x03"
 	group := func(id string) string {
@@ -267,7 +267,7 @@ func (b Birth) viewForTest() View {
 }
 
 func TestInspect(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	if _, err := Inspect(path, 10*time.Millisecond); !errors.Is(err, ErrInUse) {
 		t.Errorf("while it is in use: %v", err)
 	}

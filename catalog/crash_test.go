@@ -85,7 +85,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 		name string
 		do   func()
 	}{
-		{"bootstrap", func() { must(t, c.Bootstrap(someBirth())) }},
+		{"bootstrap", func() { must(t, c.Bootstrap(testBirth())) }},
 		{"incarnation", func() { _, err := c.NextIncarnation(); must(t, err) }},
 		{"epoch bump", func() { apply(t, c, 1, EpochBump{1}) }},
 		{"batch of everything", func() {
@@ -123,12 +123,12 @@ func TestKillAtEveryWrite(t *testing.T) {
 }
 
 // A bootstrap that was killed can be repeated and ends in the same state.
-func TestBirthRepeatedAfterKill(t *testing.T) {
+func TestBootstrapRepeatedAfterKill(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	killed := errors.New("killed")
 	c, err := Open(path, Options{beforeCommit: func() error { return killed }})
 	must(t, err)
-	if err := c.Bootstrap(someBirth()); !errors.Is(err, killed) {
+	if err := c.Bootstrap(testBirth()); !errors.Is(err, killed) {
 		t.Fatalf("got %v", err)
 	}
 	must(t, c.Close())
@@ -136,13 +136,13 @@ func TestBirthRepeatedAfterKill(t *testing.T) {
 	if c.View().Born {
 		t.Fatal("half a birth")
 	}
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 }
 
 // Killed at any write of a join, the catalog is empty or has the whole state; an empty one joins again, with the
 // cluster's current state, and ends where it would have without the kill.
 func TestJoinKilledAtEveryWrite(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 3, EpochBump{3}, AdmitNode{ID: 9, Generation: 5, Addr: "n:9"}, PutToken{[32]byte{1}, 100, 10})
 	shared, err := ReadShared(c.View().AppendShared(nil))
 	must(t, err)
@@ -150,7 +150,7 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	later, err := ReadShared(c.View().AppendShared(nil))
 	must(t, err)
 
-	joiner, path := unborn(t)
+	joiner, path := empty(t)
 	before, err := os.ReadFile(path)
 	must(t, err)
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
@@ -192,7 +192,7 @@ func TestFencedAfterFailedCommit(t *testing.T) {
 	opts := Options{beforeCommit: func() error { return fail }}
 	c, err := Open(path, opts)
 	must(t, err)
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 	apply(t, c, 1, EpochBump{1})
 	before := c.View()
 	fail = errors.New("EIO")

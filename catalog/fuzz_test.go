@@ -91,7 +91,7 @@ func FuzzParseChange(f *testing.F) {
 
 // busy is a state in which every kind of command finds something to do or to refuse.
 func busy() View {
-	s := someBirth().viewForTest()
+	s := testBirth().viewForTest()
 	s.Topology.Nodes[2].Generation, s.Topology.Nodes[2].State = 4, NodeActive
 	s.Groups[1] = s.Groups[1].report(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).lose(2)
 	s.Groups[2] = s.Groups[2].report(wire.Membership{Index: 6, Voters: nodes(1, 2)})

@@ -68,7 +68,7 @@ func checkGoldenState(t *testing.T, file string, s *View) {
 	}
 	testenv.Golden(t, file, all)
 	s.Names = namesOf(s.Groups)
-	got, err := understand(written)
+	got, err := decodeRecords(written)
 	if diff := cmp.Diff(s, got); err != nil || diff != "" {
 		t.Errorf("%s: %v %s", file, err, diff)
 	}

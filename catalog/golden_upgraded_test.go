@@ -3,7 +3,7 @@ package catalog
 import "testing"
 
 // The commands and fields here come after the upgrade to level 3, so 0.1 and 0.2 never meet them.
-func TestGoldenAfterTheGate(t *testing.T) {
+func TestGoldenAtLevel3(t *testing.T) {
 	checkGoldenChanges(t, "commands-upgraded", Upgrade{}, Upgrade{nodes(1, 300)}, Trust{1, []Authority{"x", "yz"}}, Trust{},
 		Distrust{1, [][32]byte{{1}}}, Distrust{}, SetOpen{1, true})
 	s := goldenView()

@@ -65,7 +65,7 @@ func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedName, uint64(holder)}
 	case n.State != NodeActive || validImport(&begun) != nil:
 		return Result{RefusedInvalid, uint64(c.Node)}
-	case len(s.Imports) >= maxImports || !s.makeRoom():
+	case len(s.Imports) >= maxImports || !s.ensureCapacity():
 		return Result{RefusedInvalid, uint64(len(s.Imports))}
 	}
 	at, _ := s.searchImport(id)
@@ -86,7 +86,7 @@ func (c EndImport) apply(s *draft, _ wire.Term) Result {
 	s.endImport(i, c.Made)
 	if c.Made && c.Until != 0 {
 		g, _ := s.FindGroup(c.ID)
-		s.putGroup(g.aside(g.Name, c.Until))
+		s.putGroup(g.setAside(g.Name, c.Until))
 	}
 	return Result{Done, s.Topology.Version}
 }

@@ -11,7 +11,7 @@ import (
 
 // An import reserves an id, and is not a group yet. When it ends, it becomes a group with its node as the only voter, or a tombstone.
 func TestImports(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	begin := BeginImport{Kind: "queue", Node: 1, Token: 7}
 	wantResults(t, apply(t, c, 1, begin), Result{RefusedInvalid, 1}) // it has never started
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, RegisterNode{ID: 2, Generation: 6, Addr: "a:2"})
@@ -26,7 +26,7 @@ func TestImports(t *testing.T) {
 	for _, bytesOf := range []func(*View) (View, error){
 		func(s *View) (View, error) { return ReadShared(s.AppendShared(nil)) },
 		func(s *View) (View, error) {
-			b := someBirth()
+			b := testBirth()
 			was := b.view()
 			return was.Restored(s.Applied, bytes.NewReader(stateOf(t, s)))
 		},
@@ -56,7 +56,7 @@ func TestImportsEndWithTheirNode(t *testing.T) {
 		"replaced": AdmitNode{ID: 1, Generation: 50, Old: 5, Addr: "a:1"},
 		"deleted":  DeleteGroup{ID: 3},
 	} {
-		c, _ := born(t)
+		c, _ := bootstrapped(t)
 		apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, RegisterNode{ID: 2, Generation: 6, Addr: "a:2"}, BeginImport{Node: 1, Token: 7}, BeginImport{Node: 2, Token: 7})
 		apply(t, c, 1, end)
 		wantResults(t, apply(t, c, 1, EndImport{ID: 3, Token: 7, Made: true}, EndImport{ID: 4, Token: 7, Made: true}), Result{RefusedUnknown, 3}, Result{Done, c.View().Topology.Version})
@@ -64,14 +64,14 @@ func TestImportsEndWithTheirNode(t *testing.T) {
 			t.Errorf("%s: %+v", name, g)
 		}
 	}
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, SetNodeState{ID: 1, State: NodeDraining})
 	wantResults(t, apply(t, c, 1, BeginImport{Node: 1, Token: 7}), Result{RefusedInvalid, 1})
 }
 
 // Ids and calls are bounded.
 func TestImportsAreBounded(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"})
 	var some []Change
 	for token := range uint64(maxImports) {

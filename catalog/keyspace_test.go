@@ -45,7 +45,7 @@ func wantCarried(t *testing.T, c *Catalog, path string) {
 }
 
 func TestKeyspaces(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"})
 	begin := func(name string, token uint64) Change {
 		return BeginImport{Kind: KeyspaceKind, Node: 1, Token: token, Name: name}
@@ -85,7 +85,7 @@ func TestKeyspaces(t *testing.T) {
 
 // Deleted keyspaces use up no capacity, and their ids still never come back.
 func TestTombstonesAreSwept(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	const far = wire.GroupID(maxGroups + 500)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("stays"), keyspace("goes"), BeginImport{Node: 1, Token: 1},
 		CreateGroup{ID: far, Voters: nodes(1)}, DeleteGroup{ID: far})

@@ -31,7 +31,7 @@ const (
 	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
 	// maxShared bounds what a joiner receives of group 0's state. 10,000 groups of seven on 64 nodes take a fifth of it
-	// (TestSharedHasRoom); a transport's reply has to hold it and a little more.
+	// (TestSharedStateFitsItsLimit); a transport's reply has to hold it and a little more.
 	maxShared = 8 << 20
 	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
 	// that every snapshot can be restored.
@@ -62,10 +62,10 @@ const (
 	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did without any survivor hearing of
 	// it. That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing
 	// well below the lead by which clients recognize a restored cluster.
-	recoveryEpochLeap    = 10_000
-	recoveryGroupLeap    = 1_000_000
-	recoveryTopologyLeap = 100_000
-	recoveryRoutingLeap  = 10_000
+	recoveryEpochJump    = 10_000
+	recoveryGroupJump    = 1_000_000
+	recoveryTopologyJump = 100_000
+	recoveryRoutingJump  = 10_000
 
 	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would halt the
 	// catalog. It is less than the log's reserve (64 MiB), so entries that the log accepted can still be applied.

@@ -79,9 +79,9 @@ func (c Recover) apply(s *draft, term wire.Term) Result {
 		}
 	}
 	s.setLevel(max(s.Level(), level.Numbered))
-	s.Epoch = max(s.Epoch+recoveryEpochLeap, c.Observed+1)
-	s.Topology.Version += recoveryTopologyLeap
-	s.Routing.Version += recoveryRoutingLeap
+	s.Epoch = max(s.Epoch+recoveryEpochJump, c.Observed+1)
+	s.Topology.Version += recoveryTopologyJump
+	s.Routing.Version += recoveryRoutingJump
 	s.Tokens = nil // one may have been spent
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
@@ -96,7 +96,7 @@ func (c Recover) apply(s *draft, term wire.Term) Result {
 			highest = max(highest, id)
 		}
 	}
-	r.FirstFree = min(highest+recoveryGroupLeap, maxSpent)
+	r.FirstFree = min(highest+recoveryGroupJump, maxSpent)
 	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
 	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
 	s.putGroup(meta)

@@ -51,13 +51,13 @@ func TestRecover(t *testing.T) {
 	if r := do(CreateGroup{ID: 2, Voters: one}); r != (Result{RefusedSkipped, uint64(v.Recovery().FirstFree)}) {
 		t.Errorf("a skipped id on request: %v", r)
 	}
-	if r := do(CreateGroup{Voters: one}); r.Outcome != Done || r.Value < recoveryGroupLeap {
+	if r := do(CreateGroup{Voters: one}); r.Outcome != Done || r.Value < recoveryGroupJump {
 		t.Errorf("the next group: %v", r)
 	}
 	between := v.Recovery().FirstFree
 	do(DeleteGroup{ID: between})
 	do(Recover{Gone: []wire.NodeID{4}, Applied: v.Applied})
-	if r := v.Recovery(); r.Index != v.Applied || r.Forks[0] != (Fork{50_001, 8, 2, 7 + recoveryGroupLeap}) || !slices.Equal(r.Gone, nodes(2, 3, 4)) {
+	if r := v.Recovery(); r.Index != v.Applied || r.Forks[0] != (Fork{50_001, 8, 2, 7 + recoveryGroupJump}) || !slices.Equal(r.Gone, nodes(2, 3, 4)) {
 		t.Errorf("after a second recovery: %+v", r)
 	}
 	v.Spent = v.freeGroup()

@@ -14,7 +14,7 @@ import (
 // A catalog that is initialized from another cluster's state holds all of it, also after a restart. Refound refuses a catalog
 // with an identity, and a state that was not prepared for a new cluster.
 func TestRefound(t *testing.T) {
-	source, _ := born(t)
+	source, _ := bootstrapped(t)
 	history(t, source)
 	state, err := ReadState(source.View().Applied, bytes.NewReader(stateOf(t, source.View())))
 	must(t, err)
@@ -56,7 +56,7 @@ func TestRefound(t *testing.T) {
 
 // FuzzReadState: no bytes make ReadState panic, and what it accepts survives a round trip.
 func FuzzReadState(f *testing.F) {
-	source, _ := born(f)
+	source, _ := bootstrapped(f)
 	history(f, source)
 	f.Add(stateOf(f, source.View()))
 	f.Fuzz(func(t *testing.T, in []byte) {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	serial, tenant := Revocation{Kind: RevokedSerial, Name: "1f", At: 10, Until: 100, Note: "all"}, Revocation{Kind: RevokedKeyspace, Name: "a", At: 10, Until: 1e6}
 	want := func(list ...Revocation) {
 		t.Helper()
@@ -34,7 +34,7 @@ func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
 }
 
 func TestDeletedNamesAreRememberedUntilTheyAreRevoked(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	apply(t, c, 1, keyspace("early"), keyspace("a"), keyspace("b"), DeleteGroup{ID: 3}, Upgrade{Seen: nodes(1, 2, 3)}, SetSuspended{4, true})
 	if v := c.View(); !v.IsSuspended(4) || v.IsSuspended(5) {
 		t.Errorf("suspended: %v and %v", v.IsSuspended(4), v.IsSuspended(5))
@@ -49,7 +49,7 @@ func TestDeletedNamesAreRememberedUntilTheyAreRevoked(t *testing.T) {
 }
 
 func TestRevocationsAndNamesAreBounded(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	apply(t, c, 1, Upgrade{Seen: nodes(1, 2, 3)}, keyspace("last"))
 	v := *c.View()
 	var a Access

@@ -13,9 +13,9 @@ import (
 // Scrub makes sure that the next start can read the file, and reports whether it had to repair it for that. A running node reads
 // the catalog only from memory, so nothing else would notice damage. wait is called with the size of each piece that was read from
 // the disk, and may sleep without delaying changes.
-func (c *Catalog) Scrub(wait func(bytes int) error) (mended bool, err error) {
-	if mended, err = c.replaceIfDamaged(); err == nil && !mended {
-		mended, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
+func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
+	if repaired, err = c.replaceIfDamaged(); err == nil && !repaired {
+		repaired, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock
 		}, wait)
@@ -23,7 +23,7 @@ func (c *Catalog) Scrub(wait func(bytes int) error) (mended bool, err error) {
 	if err != nil {
 		err = fmt.Errorf("scrub catalog: %w", named(err, c.path))
 	}
-	return mended, err
+	return repaired, err
 }
 
 // replaceIfDamaged verifies the file as Open does, through the page cache, and writes a new one from memory if that finds damage.

@@ -13,34 +13,34 @@ import (
 
 const anAddress = "127.0.0.1:7402"
 
-// mendsOnce scrubs c twice.
-func mendsOnce(t *testing.T, c *Catalog) {
+// repairsOnce scrubs c twice.
+func repairsOnce(t *testing.T, c *Catalog) {
 	t.Helper()
 	for _, want := range []bool{true, false} {
-		if mended, err := c.Scrub(func(int) error { return nil }); mended != want || err != nil {
-			t.Fatalf("mended: %v, %v; want %v", mended, err, want)
+		if repaired, err := c.Scrub(func(int) error { return nil }); repaired != want || err != nil {
+			t.Fatalf("mended: %v, %v; want %v", repaired, err, want)
 		}
 	}
 }
 
-func TestScrubMendsTheDiskFromThePageCache(t *testing.T) {
+func TestScrubRepairsTheDiskFromThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 	left := disk.Rot(anAddress)
-	if mendsOnce(t, c); left() != 0 {
+	if repairsOnce(t, c); left() != 0 {
 		t.Error("the disk is still damaged")
 	}
 }
 
 func TestScrubReplacesADamagedCatalog(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	for _, text := range []string{anAddress, "group 0000"} {
 		content, err := os.ReadFile(path)
 		must(t, err)
 		_, err = c.mu.file.WriteAt(bytes.ReplaceAll(content, []byte(text), make([]byte, len(text))), 0)
 		must(t, err)
-		mendsOnce(t, c)
+		repairsOnce(t, c)
 		_, err = c.NextIncarnation()
 		must(t, err)
 	}

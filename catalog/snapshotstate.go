@@ -67,7 +67,7 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 		return nil, err
 	}
 	nobody := View{Born: true}
-	s, err := understand(nobody.withOwnRecords(all))
+	s, err := decodeRecords(nobody.withOwnRecords(all))
 	if err != nil {
 		return nil, named(err, stateName)
 	}

@@ -30,12 +30,12 @@ func stateOf(t testing.TB, s *View) []byte {
 	return b.Bytes()
 }
 
-// bornAs returns the catalog of another node of the test cluster, which has started twice.
-func bornAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
+// bootstrappedAs returns the catalog of another node of the test cluster, which has started twice.
+func bootstrappedAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	b := someBirth()
+	b := testBirth()
 	b.Identity.NodeID, b.Identity.Generation = id, wire.Generation(id)
 	must(t, c.Bootstrap(b))
 	for range 2 {
@@ -57,9 +57,9 @@ func history(t testing.TB, c *Catalog) {
 // After a restore the catalog has the snapshot's shared state and keeps the node's own records, also after a restart. It
 // then applies commands as the snapshot's source does.
 func TestRestoreReplacesTheState(t *testing.T) {
-	source, _ := born(t)
+	source, _ := bootstrapped(t)
 	history(t, source)
-	c, path := bornAs(t, 2)
+	c, path := bootstrappedAs(t, 2)
 	apply(t, c, 1, EpochBump{1})
 	was := c.View()
 	commits := 0
@@ -88,9 +88,9 @@ func TestRestoreReplacesTheState(t *testing.T) {
 
 // Nodes that applied the same commands write the same bytes, whatever their identity and however each counts entries without a command.
 func TestEqualStatesAreEqualBytes(t *testing.T) {
-	a, _ := born(t)
-	b, _ := bornAs(t, 3)
-	c, _ := bornAs(t, 2)
+	a, _ := bootstrapped(t)
+	b, _ := bootstrappedAs(t, 3)
+	c, _ := bootstrappedAs(t, 2)
 	history(t, a)
 	history(t, b)
 	must(t, c.Restore(999, bytes.NewReader(stateOf(t, a.View()))))
@@ -101,7 +101,7 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 
 // A snapshot never lowers a monotonic counter, and a refusal changes neither the file nor the view.
 func TestRestoreNeverGoesBack(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	history(t, c)
 	before, file := c.View(), fileBytes(t, path)
 	for name, change := range map[string]func(*View){
@@ -179,7 +179,7 @@ func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New: func(testing.TB) multiraft.Snapshotter {
 			id = id%3 + 1
-			b := someBirth()
+			b := testBirth()
 			b.Identity.NodeID, b.Identity.Generation = id, wire.Generation(id)
 			return &machine{b.view()}
 		},
@@ -207,10 +207,10 @@ func TestContract(t *testing.T) {
 // Killed at any write of a restore, the catalog is the old one or the new one with its applied index; the old one
 // accepts the state again.
 func TestRestoreKilledAtEveryWrite(t *testing.T) {
-	source, _ := born(t)
+	source, _ := bootstrapped(t)
 	history(t, source)
 	state := stateOf(t, source.View())
-	c, path := bornAs(t, 2)
+	c, path := bootstrappedAs(t, 2)
 	apply(t, c, 1, EpochBump{1})
 	before, was := fileBytes(t, path), c.View()
 	must(t, c.Restore(50, bytes.NewReader(state)))
@@ -236,11 +236,11 @@ func TestRestoreKilledAtEveryWrite(t *testing.T) {
 
 // Whatever is not a whole and valid state is refused and changes nothing.
 func TestRestoreRefuses(t *testing.T) {
-	source, _ := born(t)
+	source, _ := bootstrapped(t)
 	history(t, source)
 	good := source.View()
 	state := stateOf(t, good)
-	c, path := bornAs(t, 2)
+	c, path := bootstrappedAs(t, 2)
 	before, file := c.View(), fileBytes(t, path)
 	refused := func(what string, r io.Reader) error {
 		t.Helper()
@@ -292,14 +292,14 @@ func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
 // States that earlier versions wrote come back; testdata is only ever added to.
 func TestStatesOfOldFormats(t *testing.T) {
-	b := someBirth()
+	b := testBirth()
 	b.Identity.NodeID = 2
 	now := b.view()
 	text, err := os.ReadFile("testdata/state2.hex")
 	must(t, err)
 	two, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
 	must(t, err)
-	source, _ := born(t)
+	source, _ := bootstrapped(t)
 	history(t, source)
 	if written := stateOf(t, source.View()); !bytes.Equal(two, written) {
 		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x", written)
@@ -311,14 +311,14 @@ func TestStatesOfOldFormats(t *testing.T) {
 
 // No bytes make a restore panic; an accepted state could be opened again.
 func FuzzRestore(f *testing.F) {
-	c, _ := born(f)
+	c, _ := bootstrapped(f)
 	history(f, c)
 	state := stateOf(f, c.View())
 	f.Add(state)
 	for i := 0; i < len(state); i += 7 {
 		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
-	b := someBirth()
+	b := testBirth()
 	was := b.view()
 	f.Fuzz(func(t *testing.T, in []byte) {
 		now, err := was.Restored(5, bytes.NewReader(in))

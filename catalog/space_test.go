@@ -12,7 +12,7 @@ import (
 
 // Without free space every change is refused with ErrNoSpace before any write. Reads still work, and the same changes
 // succeed once there is space.
-func TestNoSpaceHeals(t *testing.T) {
+func TestChangesResumeAfterNoSpace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	free, fault := int64(1<<40), error(nil)
 	c := open(t, path, Options{FreeBytes: func(dir string) (int64, error) {
@@ -21,7 +21,7 @@ func TestNoSpaceHeals(t *testing.T) {
 		}
 		return free, fault
 	}})
-	must(t, c.Bootstrap(someBirth()))
+	must(t, c.Bootstrap(testBirth()))
 	bump := []Command{{Index: 3, Term: 2, Data: EpochBump{Term: 2}.Append(nil)}}
 	refused := func(what string) {
 		t.Helper()
@@ -51,18 +51,18 @@ func TestNoSpaceHeals(t *testing.T) {
 
 // A quota does not show in the free space. A write that meets it can be repeated; a sync that meets it cannot.
 func TestQuotaIsNoBrokenDisk(t *testing.T) {
-	for fault, heals := range map[error]bool{
+	for fault, recovers := range map[error]bool{
 		&fs.PathError{Op: "write", Err: syscall.EDQUOT}: true,
 		&fs.PathError{Op: "write", Err: syscall.EIO}:    false,
 		&fs.PathError{Op: "sync", Err: syscall.EDQUOT}:  false,
 	} {
 		var now error
 		c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{beforeCommit: func() error { return now }})
-		must(t, c.Bootstrap(someBirth()))
+		must(t, c.Bootstrap(testBirth()))
 		now = fault
 		_, first := c.NextIncarnation()
 		now = nil
-		if _, again := c.NextIncarnation(); errors.Is(first, wire.ErrNoSpace) != heals || (again == nil) != heals {
+		if _, again := c.NextIncarnation(); errors.Is(first, wire.ErrNoSpace) != recovers || (again == nil) != recovers {
 			t.Errorf("%v: %v, then %v", fault, first, again)
 		}
 	}

@@ -48,7 +48,7 @@ func recordsWith(s *View, groups []byte) records {
 
 // parseState reads the records of the present format and validates the whole.
 func parseState(r records) (*View, error) {
-	s, err := understand(r)
+	s, err := decodeRecords(r)
 	if err == nil && s.Born {
 		if err := s.validate(); err != nil {
 			return nil, &CorruptionError{Reason: "it makes no sense", Cause: err}
@@ -57,8 +57,8 @@ func parseState(r records) (*View, error) {
 	return s, err
 }
 
-// understand reads the records of the present format.
-func understand(r records) (*View, error) {
+// decodeRecords reads the records of the present format.
+func decodeRecords(r records) (*View, error) {
 	if err := checkFormat(r); err != nil {
 		return nil, err
 	}

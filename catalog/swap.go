@@ -62,8 +62,8 @@ func (c PrepareSwap) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// aside returns g set aside under a temporary name.
-func (g Group) aside(name string, until int64) Group {
+// setAside returns g set aside under a temporary name.
+func (g Group) setAside(name string, until int64) Group {
 	g.Name, g.Access, g.Until = name, Access{Suspended: true}, until
 	return g
 }
@@ -95,7 +95,7 @@ func (c Swap) apply(s *draft, _ wire.Term) Result {
 	if g.Access = (Access{}); holder != 0 {
 		g.Access, g.Wishes = old.Access, old.Wishes
 		old.FormerName = cmp.Or(old.FormerName, c.Name)
-		s.putGroup(old.aside(c.OldName, c.Until))
+		s.putGroup(old.setAside(c.OldName, c.Until))
 	}
 	g.Name, g.Until = c.Name, 0
 	s.putGroup(g)

@@ -10,7 +10,7 @@ import (
 // withSuccessor returns an upgraded catalog in which group 3 is the keyspace a, and group 4 its successor next.
 func withSuccessor(t *testing.T) (*Catalog, string) {
 	t.Helper()
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("a"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 1, Name: "next"})
 	end := EndImport{ID: 4, Token: 1, Made: true, Until: 100}
 	wantOutcomes(t, apply(t, c, 1, end, Upgrade{Seen: nodes(1, 2, 3)}, end), RefusedInvalid, Done, Done)
@@ -62,7 +62,7 @@ func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
 	}
 }
 
-func TestDiscardSparesWhatHasTheRealName(t *testing.T) {
+func TestDiscardKeepsWhatHasTheRealName(t *testing.T) {
 	c, _ := withSuccessor(t)
 	wantOutcomes(t, apply(t, c, 1, Discard{3, "a"}, Swap{4, 3, "a", "was", 200}, Discard{4, "next"}, Discard{4, "a"}, Discard{3, "a"}, Discard{3, "was"}),
 		RefusedVersion, Done, RefusedVersion, RefusedVersion, RefusedVersion, Done)
@@ -75,8 +75,8 @@ func someBackup() Backup {
 	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63, ""}
 }
 
-func TestTheBackupIsKeptAfterTheGate(t *testing.T) {
-	c, path := born(t)
+func TestTheBackupIsKeptAtLevel3(t *testing.T) {
+	c, path := bootstrapped(t)
 	set := SetBackup{someBackup()}
 	wantOutcomes(t, apply(t, c, 1, set, Upgrade{Seen: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
 	wantCarried(t, c, path)

@@ -31,15 +31,15 @@ type stored struct {
 // update is what one transaction writes.
 type update struct {
 	stored
-	groups records // those that changed
-	anew   bool    // groups are all there are, and replace the table
+	groups     records // those that changed
+	replaceAll bool    // groups are all there are, and replace the table
 }
 
 // updateTo returns the update from was, which the file holds, to now.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
 	if was.Format < currentFormat || was.Spent != now.Spent {
-		was, u.sum, u.anew = &View{}, 0, true
+		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
 	count := len(was.Groups)
 	for g := range now.ChangedSince(was) {
@@ -72,7 +72,7 @@ func (u *update) size(pageSize int) (n int64) {
 
 // store writes u within tx. old are the records that the file holds.
 func (u *update) store(tx *bbolt.Tx, old records) error {
-	if u.anew && tx.Bucket(tableBucket) != nil {
+	if u.replaceAll && tx.Bucket(tableBucket) != nil {
 		if err := tx.DeleteBucket(tableBucket); err != nil {
 			return err
 		}

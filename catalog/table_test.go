@@ -22,7 +22,7 @@ func wantReopened(t *testing.T, c *Catalog, path string) {
 }
 
 func TestOnlyChangedGroupsAreWritten(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	apply(t, c, 1, slices.Repeat([]Change{CreateGroup{Voters: nodes(1)}}, 5000)...)
 	was, before := c.View(), c.mu.db.Stats()
 	digest := was.Digest()
@@ -49,9 +49,9 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 	}
 }
 
-// Neither a failed change nor Inspect converts the file. TestLedger pins the bytes that this test writes.
+// Neither a failed change nor Inspect converts the file. TestFormat3Bytes pins the bytes that this test writes.
 func TestFormat3IsConverted(t *testing.T) {
-	old, path := someBirth().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
+	old, path := testBirth().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
 	db, err := bbolt.Open(path, 0o600, nil)
 	must(t, err)
 	must(t, db.Update(func(tx *bbolt.Tx) error { return stateRecords(&old).store(tx, nil) }))
@@ -98,7 +98,7 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 
 // New groups extend the table in place. A branch off the same view must not write to it.
 func TestNewGroupsShareTheTable(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	copies := 0
 	for range 30 {
 		was := c.View()

@@ -27,22 +27,22 @@ func (s *View) sweepable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
 // RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their places.
 func (s *View) RoomForGroups() int {
-	room := s.freeRows()
+	capacity := s.freeRows()
 	if s.UsesKeyspaces {
 		below, _ := s.searchGroup(s.freeGroup())
 		for i := range below {
 			if s.sweepable(&s.Groups[i]) {
-				room++
+				capacity++
 			}
 		}
 	}
-	return room
+	return capacity
 }
 
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
 
-// makeRoom reports whether the table has capacity for one more group. It sweeps the table if that helps.
-func (s *draft) makeRoom() bool {
+// ensureCapacity reports whether the table has capacity for one more group. It sweeps the table if that helps.
+func (s *draft) ensureCapacity() bool {
 	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
 		s.Spent = s.freeGroup()
 		s.ownGroups()

@@ -15,7 +15,7 @@ func register(id wire.NodeID, version string) Change {
 }
 
 func TestUpgradeWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	later := MarkVersion("v3")
 	apply(t, c, 1, register(1, later), register(2, later), register(2, "v2"), ListNode{ID: 9, Addr: "a:9"})
 	wantResults(t, apply(t, c, 1, Upgrade{}, register(2, later), Upgrade{}), Result{RefusedVersion, 2}, Result{Done, 5}, Result{RefusedVersion, 3})
@@ -37,7 +37,7 @@ func TestLevelIsCarriedInTheFormat(t *testing.T) {
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	for _, change := range []Change{rise, register(1, MarkVersion("")), keyspace("a")} {
 		apply(t, c, 1, change)
 		v := c.View()
@@ -61,7 +61,7 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 }
 
 func TestRaiseLevelWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
-	c, _ := born(t)
+	c, _ := bootstrapped(t)
 	const older = "0.3+born+c5"
 	this, raise := MarkVersion("0.4"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))

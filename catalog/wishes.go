@@ -150,8 +150,8 @@ func (c SetZone) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// validPlacing checks the zones of all nodes and the settings of all groups.
-func validPlacing(s *View) error {
+// validZonesAndWishes checks the zones of all nodes and the settings of all groups.
+func validZonesAndWishes(s *View) error {
 	for _, n := range s.Topology.Nodes {
 		if err := s.validZone(n); err != nil {
 			return err

@@ -7,7 +7,7 @@ import (
 )
 
 func TestWishesAndZonesAreKept(t *testing.T) {
-	c, path := born(t)
+	c, path := bootstrapped(t)
 	cluster := Wishes{Replication: 5, LeaderZones: []string{"a", "b"}, ReplaceAfter: 60, Maintenance: nodes(2)}
 	own := Wishes{Replication: 1, ReadReplicas: 1}
 	wantOutcomes(t, apply(t, c, 1, keyspace("k"), SetWishes{Wishes: cluster}, SetZone{1, "a"}), Done, RefusedInvalid, RefusedInvalid)
@@ -34,7 +34,7 @@ func TestWishesAndZonesAreKept(t *testing.T) {
 
 func TestOnlyNewClustersReplaceNodesUnasked(t *testing.T) {
 	for first, want := range map[string]time.Duration{"0.2": 0, MarkVersion("0.3"): defaultReplaceAfter} {
-		c, path := born(t)
+		c, path := bootstrapped(t)
 		self := c.View().Identity
 		register := func(version string) {
 			wantOutcomes(t, apply(t, c, 1, RegisterNode{ID: self.NodeID, Generation: self.Generation, Addr: "a:1", Version: c.View().VersionToRegister(version)}), Done)

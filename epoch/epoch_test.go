@@ -41,7 +41,7 @@ func TestRestartForgetsTheObserved(t *testing.T) {
 }
 
 // A stamp has the epochs at the time it is taken, so a retry carries the current ones.
-func TestStampIsTakenAnew(t *testing.T) {
+func TestStampHasTheCurrentEpochs(t *testing.T) {
 	h := NewHolder(2)
 	queued := h.Stamp()
 	h.Apply(3)
@@ -55,7 +55,7 @@ func TestStampIsTakenAnew(t *testing.T) {
 
 // An old frame is refused, the sender learns the current epoch from the refusal, and its next frame
 // is heard: one round trip.
-func TestRefusedFrameHealsInOneRoundTrip(t *testing.T) {
+func TestRefusedSenderCatchesUpInOneRoundTrip(t *testing.T) {
 	paused, current := NewHolder(7), NewHolder(7)
 	current.Apply(8)
 
@@ -248,22 +248,22 @@ func TestConcurrentUse(t *testing.T) {
 }
 
 // Of many concurrent observers of one epoch exactly one sees the observed epoch rise.
-func TestOneObserverHearsNews(t *testing.T) {
+func TestOnlyOneObserverSeesTheRise(t *testing.T) {
 	h := NewHolder(0)
-	news := make([]int, 4)
+	rises := make([]int, 4)
 	var wg sync.WaitGroup
-	for i := range news {
+	for i := range rises {
 		wg.Go(func() {
 			for e := Epoch(1); e <= 500; e++ {
 				if rose, _ := h.Observe(e); rose {
-					news[i]++
+					rises[i]++
 				}
 			}
 		})
 	}
 	wg.Wait()
 	total := 0
-	for _, n := range news {
+	for _, n := range rises {
 		total += n
 	}
 	if total > 500 || total < 1 || h.Observed() != 500 {

@@ -72,13 +72,13 @@ func peerDonor(ask func([]byte) ([]byte, error)) donor {
 func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
-		return repairapi.ErrNoRemains
+		return repairapi.ErrNoUsableFile
 	}
 	h := s.openFiles(job.Group, job.Since, mode)
 	defer h.close()
 	failures := h.err
 	for _, base := range h.all {
-		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
+		if at := flotilla.Index(base.applied); at < job.MinIndex || at <= machine.Applied() {
 			break
 		}
 		others := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool { return r == base })}
@@ -88,18 +88,18 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 		}
 		if err := method(machine, m); err == nil {
 			return nil
-		} else if err != repairapi.ErrNoRemains {
+		} else if err != repairapi.ErrNoUsableFile {
 			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
 		}
 	}
-	return cmp.Or(failures, repairapi.ErrNoRemains)
+	return cmp.Or(failures, repairapi.ErrNoUsableFile)
 }
 
 // Patch implements repairapi.FileRepairer.
 func (s storeRepairer) Patch(job repairapi.Job) error {
 	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, m *repairer) error {
 		if !m.base.newest || s.isIncoherent(job.Group) {
-			return repairapi.ErrNoRemains
+			return repairapi.ErrNoUsableFile
 		}
 		repaired, left, err := m.patch(s.pool.Sync)
 		if err != nil {

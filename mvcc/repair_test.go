@@ -108,17 +108,17 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 	whole := false
 	for i := range 2 * len(c.replicas) {
 		r := c.replicas[i%3]
-		job := repairapi.Job{Group: 1, Least: c.logStart[i%3], Wait: func(int) error { return nil }}
+		job := repairapi.Job{Group: 1, MinIndex: c.logStart[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
 			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
 		}
 		for _, method := range methods {
-			if r.index < job.Least {
+			if r.index < job.MinIndex {
 				failures = errors.Join(failures, method(r.store.Mender(), job))
 				r.make(1)
 			}
 		}
-		if r.index < job.Least {
+		if r.index < job.MinIndex {
 			continue
 		}
 		if rest := c.log[r.index:]; len(rest) > 0 {
@@ -276,7 +276,7 @@ func TestFileOfAnEarlierReplicaIsNotUsed(t *testing.T) {
 	r.apply(put("k", 1))
 	must(t, errors.Join(r.Flush(), r.SetAside()))
 	job := repairapi.Job{Group: 1, Since: 2, Wait: func(int) error { return nil }}
-	if err := r.make(1).store.Mender().Patch(job); err != repairapi.ErrNoRemains {
+	if err := r.make(1).store.Mender().Patch(job); err != repairapi.ErrNoUsableFile {
 		t.Errorf("a state that may have been outvoted: %v", err)
 	}
 	job.Since = 1

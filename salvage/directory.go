@@ -68,7 +68,7 @@ func (j *job) open(ctx context.Context) error {
 
 // dropDiverged leaves out the states of the replicas in d that were found to differ from their group. Their logs are still used.
 func (j *job) dropDiverged(d *directory) error {
-	groups, err := hashcheck.CondemnedIn(d.path, func(id wire.GroupID) wire.Index {
+	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
 		return g.ReplicaSince(d.view.Identity.NodeID)
 	})

@@ -54,8 +54,8 @@ type disk struct {
 	commit, compacted wire.Index
 	// snapshot is a state of term 1 with one letter for each entry.
 	snapshot string
-	// rot is a text that gets damaged in every file that holds it.
-	rot string
+	// corrupt is a text that gets damaged in every file that holds it.
+	corrupt string
 	// meta is a last entry of group 0 whose commit is not stored.
 	meta              catalog.Change
 	replaced, foreign bool
@@ -92,32 +92,32 @@ func (d disk) make(t *testing.T) string {
 	if d.foreign {
 		plan.Name = "other"
 	}
-	born := plan.Of(d.node)
+	bootstrap := plan.Of(d.node)
 	if !d.replaced {
-		born.Identity.Generation = 7
+		bootstrap.Identity.Generation = 7
 	}
 	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
 	check(t, err)
-	check(t, c.Bootstrap(born))
+	check(t, c.Bootstrap(bootstrap))
 	check(t, c.Close())
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), RotateBytes: 1 << 20})
 	check(t, err)
-	check(t, birth.CreateLogs(log, d.node, born.Groups))
+	check(t, birth.CreateLogs(log, d.node, bootstrap.Groups))
 	check(t, log.Commit(d.updates()))
 	check(t, log.Close())
 	if d.snapshot != "" {
 		store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir})
 		check(t, err)
-		w, err := store.Create(snapshotstream.State{Group: 1, Index: wire.Index(len(d.snapshot)), Term: 1, Membership: born.Groups[1].Origin})
+		w, err := store.Create(snapshotstream.State{Group: 1, Index: wire.Index(len(d.snapshot)), Term: 1, Membership: bootstrap.Groups[1].Origin})
 		check(t, err)
 		_, err = io.WriteString(w, d.snapshot)
 		check(t, err)
 		_, err = w.Commit()
 		check(t, err)
 	}
-	if d.rot != "" {
+	if d.corrupt != "" {
 		for path, content := range files(t, dir) {
-			check(t, os.WriteFile(path, []byte(strings.ReplaceAll(content, d.rot, strings.Repeat("?", len(d.rot)))), 0o600))
+			check(t, os.WriteFile(path, []byte(strings.ReplaceAll(content, d.corrupt, strings.Repeat("?", len(d.corrupt)))), 0o600))
 		}
 	}
 	return dir

@@ -22,10 +22,10 @@ type history struct {
 	replicas []*replica // the intact logs
 
 	// The base is view if set (group 0 only), else kept or snapshot if set, else the empty state.
-	view      *catalog.View
-	kept      *kept
-	snapshot  *snapshot
-	stretches []stretch
+	view     *catalog.View
+	kept     *kept
+	snapshot *snapshot
+	ranges   []logRange
 	// partial is the newest state that could be rescued only in part.
 	partial *kept
 
@@ -40,8 +40,8 @@ type history struct {
 	cut bool
 }
 
-// stretch is the entries first to last of one log.
-type stretch struct {
+// logRange is the entries first to last of one log.
+type logRange struct {
 	*replica
 	first, last wire.Index
 }
@@ -204,14 +204,14 @@ func (h *history) bestTail() (best *replica) {
 }
 
 func (h *history) extend(r *replica, last wire.Index) {
-	h.stretches = append(h.stretches, stretch{r, h.index + 1, last})
+	h.ranges = append(h.ranges, logRange{r, h.index + 1, last})
 	h.index, h.from, h.written = last, r.dir.path, r.dir.log.Written()
 	h.term, _ = r.term(last)
 }
 
 // walk hands the entries of the ranges to use, in batches.
-func walk(ctx context.Context, stretches []stretch, use func([]wire.Entry) error) error {
-	for _, s := range stretches {
+func walk(ctx context.Context, ranges []logRange, use func([]wire.Entry) error) error {
+	for _, s := range ranges {
 		for next := s.first; next <= s.last; {
 			if err := context.Cause(ctx); err != nil {
 				return err

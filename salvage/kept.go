@@ -33,8 +33,8 @@ type Kept struct {
 type kept struct {
 	Kept
 	dir  *directory
-	loss Loss  // what Write leaves out
-	size tally // of what Write writes
+	loss Loss        // what Write leaves out
+	size byteCounter // of what Write writes
 }
 
 func (j *job) listKept(ctx context.Context, d *directory, cluster wire.ClusterID) error {
@@ -97,7 +97,7 @@ func (j *job) leadsFurther(h *history, k *kept) bool {
 
 func (j *job) startAt(h *history, k kept) {
 	j.note("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
-	h.kept, h.stretches, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
+	h.kept, h.ranges, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
 	for _, r := range h.replicas {
 		if term, known := r.term(h.index); known && r.commit >= h.index {
 			h.term = term

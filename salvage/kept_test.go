@@ -46,7 +46,7 @@ func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
 }
 
 func TestSaveUsesTheFileOfAMachine(t *testing.T) {
-	rotten, gap := disk{node: 1, log: "1a 1rotten", rot: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	corrupted, gap := disk{node: 1, log: "1a 1rotten", corrupt: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	foreign := file("XYZ", 1, nil)
 	foreign.Err = errors.New("of another cluster")
 	aside := file("XYZ", 1, nil)
@@ -56,14 +56,14 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 		files []salvage.Kept
 		want  string
 	}{
-		"the log is damaged":      {rotten, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
+		"the log is damaged":      {corrupted, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
 		"the log continues it":    {gap, []salvage.Kept{file("AB", 1, nil)}, "ABcd"},
 		"the log knows its term":  {gap, []salvage.Kept{file("ABC", 0, nil)}, "ABCd"},
 		"the log has as much":     {disk{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{file("AB", 1, nil)}, "ab"},
-		"the newest is damaged":   {rotten, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
+		"the newest is damaged":   {corrupted, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
 		"the newest was given up": {gap, []salvage.Kept{aside, file("AB", 1, nil)}, "ABcd"},
 		"only that one is left":   {gap, []salvage.Kept{aside}, "XYZd"},
-		"the newest is foreign":   {rotten, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
+		"the newest is foreign":   {corrupted, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, tc.disk)
@@ -84,10 +84,10 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 // Node 1 led in term 1, and has a long tail that was never committed. The others have shortened their logs without a snapshot file.
 func TestFileOfAMachineBeatsAStaleTail(t *testing.T) {
 	stale := disk{node: 1, log: "1a 1x 1y 1z", commit: 1}
-	sound := disk{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}
-	other := sound
+	intact := disk{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}
+	other := intact
 	other.node = 3
-	cfg := config(t, stale, sound, other)
+	cfg := config(t, stale, intact, other)
 	cfg.AcceptLoss = true
 	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
 		if dir == cfg.Dirs[0] {

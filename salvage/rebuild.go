@@ -20,7 +20,7 @@ import (
 
 // replay hands the commands after the base to apply, in batches that are never empty.
 func (h *history) replay(ctx context.Context, apply func([]flotilla.Command) error) error {
-	return walk(ctx, h.stretches, func(entries []wire.Entry) (err error) {
+	return walk(ctx, h.ranges, func(entries []wire.Entry) (err error) {
 		var batch []flotilla.Command
 		for i := range entries {
 			if batch, err = multiraft.AppendCommands(batch, &entries[i]); err != nil {

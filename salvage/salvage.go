@@ -123,7 +123,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.consent, j.checkRoom, j.write} {
+	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.checkAccepted, j.checkSpace, j.write} {
 		if err := step(ctx); err != nil {
 			return j.report, err
 		}
@@ -161,7 +161,7 @@ func (j *job) survey(ctx context.Context) error {
 				return fmt.Errorf("group %d: %w", g.ID, err)
 			}
 		}
-		found, err := h.judge(ctx, g, &j.catalog.Topology)
+		found, err := h.classify(ctx, g, &j.catalog.Topology)
 		if err != nil {
 			return fmt.Errorf("group %d: %w", g.ID, err)
 		}
@@ -170,8 +170,8 @@ func (j *job) survey(ctx context.Context) error {
 	return nil
 }
 
-// consent refuses the losses that the caller has not accepted.
-func (j *job) consent(context.Context) (err error) {
+// checkAccepted refuses the losses that the caller has not accepted.
+func (j *job) checkAccepted(context.Context) (err error) {
 	if !j.cfg.AcceptLoss && (j.report.has(Uncertain) || j.report.has(Incomplete)) {
 		err = ErrLoss
 	}

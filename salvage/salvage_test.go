@@ -28,11 +28,11 @@ var histories = map[string]struct {
 	"never written":          {[]disk{{node: 1}, {node: 2}}, "", salvage.Complete},
 	"snapshot and log":       {[]disk{{node: 1, log: "1a 1b 1c", commit: 2, compacted: 1, snapshot: "AB"}}, "ABc", salvage.Uncertain},
 	"install cut off":        {[]disk{{node: 1, log: "1a 2x 2y", commit: 1, snapshot: "AB"}}, "AB", salvage.Uncertain},
-	"damaged log":            {[]disk{{node: 1, log: "1a 1rotten", rot: "rotten"}, {node: 2, log: "1a"}}, "a", salvage.Uncertain},
-	"only log damaged":       {[]disk{{node: 1, log: "1a 1rotten", rot: "rotten"}}, "", salvage.Missing},
+	"damaged log":            {[]disk{{node: 1, log: "1a 1rotten", corrupt: "rotten"}, {node: 2, log: "1a"}}, "a", salvage.Uncertain},
+	"only log damaged":       {[]disk{{node: 1, log: "1a 1rotten", corrupt: "rotten"}}, "", salvage.Missing},
 	"gap":                    {[]disk{{node: 1, log: "1a 1b 1c", commit: 3, compacted: 2}, {node: 2, log: "1a"}}, "a", salvage.Incomplete},
 	"damaged snapshot bridged": {[]disk{
-		{node: 1, log: "1a 1b 1c 1d 1e 1f", commit: 5, compacted: 2, snapshot: "ABCDE", rot: "ABCDE"}, {node: 2, log: "1a 1b", commit: 2},
+		{node: 1, log: "1a 1b 1c 1d 1e 1f", commit: 5, compacted: 2, snapshot: "ABCDE", corrupt: "ABCDE"}, {node: 2, log: "1a 1b", commit: 2},
 	}, "abcdef", salvage.Complete},
 }
 

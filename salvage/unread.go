@@ -12,13 +12,13 @@ import (
 
 const (
 	readAttempts = 3
-	readPause    = 100 * time.Millisecond
+	readBackoff  = 100 * time.Millisecond
 )
 
 // retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about the stored bytes.
 func retryRead(ctx context.Context, read func() error) error {
 	for attempt := 1; ; attempt++ {
-		if err := read(); attempt == readAttempts || !errors.Is(err, syscall.EIO) || syncutil.Sleep(ctx, readPause) != nil {
+		if err := read(); attempt == readAttempts || !errors.Is(err, syscall.EIO) || syncutil.Sleep(ctx, readBackoff) != nil {
 			return err
 		}
 	}

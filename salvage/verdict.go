@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// judge says whether h has every acknowledged write. Such a write is in the logs of a majority, and any two majorities overlap.
-func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
+// classify says whether h has every acknowledged write. Such a write is in the logs of a majority, and any two majorities overlap.
+func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog.Topology) (Group, error) {
 	possible, err := h.memberships(ctx, g)
 	if err != nil {
 		return Group{}, err
@@ -64,17 +64,17 @@ func (h *history) memberships(ctx context.Context, g *catalog.Group) ([]wire.Mem
 	if h.snapshot != nil && h.snapshot.Header.Membership.Index > last.Index {
 		last = h.snapshot.Header.Membership
 	}
-	var stretches []stretch
+	var ranges []logRange
 	for _, r := range h.replicas {
 		if r.Membership.Index > last.Index {
 			last = r.Membership
 		}
 		if h.view != nil && r.commit >= h.view.Applied { // a catalog can be ahead of the membership that its log has stored
-			stretches = append(stretches, stretch{r, max(r.First, r.Membership.Index+1), h.view.Applied})
+			ranges = append(ranges, logRange{r, max(r.First, r.Membership.Index+1), h.view.Applied})
 		}
 	}
 	possible := []wire.Membership{last}
-	err := walk(ctx, append(stretches, h.stretches...), func(entries []wire.Entry) error {
+	err := walk(ctx, append(ranges, h.ranges...), func(entries []wire.Entry) error {
 		for i := range entries {
 			next, err := raft.MembershipAfter(last, &entries[i])
 			if err != nil {

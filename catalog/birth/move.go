@@ -28,9 +28,9 @@ type Move struct {
 
 // Move checks the list given at a restart from dir. It returns nil if there is no list, or the list has acted before.
 // Errors: *ContradictionError, *ConfigError, the file system's.
-func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
+func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
-		return nil, g.CheckList(view, authority, logs)
+		return nil, g.CheckList(view, ca, logs)
 	}
 	last, err := os.ReadFile(filepath.Join(dir, listFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -38,7 +38,7 @@ func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs,
 	}
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
-	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
+	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
 	// The first list is often left in place. It acts again only after another list, at a node that is clearly back at its first address.
 	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
@@ -46,7 +46,7 @@ func (g *Given) Move(view *catalog.View, authority *x509.Certificate, logs Logs,
 	}
 	// If the cluster has never run, a list that differs may be the correction of a first list that gave it a wrong id.
 	if !namesMembers(g.Nodes, &view.Topology) || Untouched(logs) {
-		return nil, errors.Join(g.CheckList(view, authority, logs), (&Given{Advertise: g.Advertise}).Check(view))
+		return nil, errors.Join(g.CheckList(view, ca, logs), (&Given{Advertise: g.Advertise}).Check(view))
 	}
 	if listed != self.Addr {
 		if err := plan.CheckSelf(self.ID, g.Advertise); err != nil {
@@ -95,7 +95,7 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	if c.Addr == was.Addr {
 		return nil
 	}
-	result, err := insist(ctx, func(ctx context.Context) ([]byte, error) { return meta.ProposeMeta(ctx, c.Append(nil)) })
+	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) { return meta.ProposeMeta(ctx, c.Append(nil)) })
 	if result.Outcome.Refused() {
 		return fmt.Errorf("move node %d to %s: %s", c.ID, c.Addr, result.Outcome)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func newAuthority(t *testing.T) (*pki.Authority, *x509.Certificate) {
+func newCA(t *testing.T) (*pki.Authority, *x509.Certificate) {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
 	if err != nil {
@@ -25,16 +25,16 @@ func newAuthority(t *testing.T) (*pki.Authority, *x509.Certificate) {
 }
 
 func planOf(t *testing.T) Plan {
-	_, authority := newAuthority(t)
+	_, ca := newCA(t)
 	return Plan{
-		Name: "test", Authority: authority, Groups: 4, Replication: 3,
+		Name: "test", Authority: ca, Groups: 4, Replication: 3,
 		Nodes: map[wire.NodeID]string{1: "a:7400", 2: "b:7400", 3: "c:7400", 10: "d:7400"},
 	}
 }
 
-// TestEveryNodeIsBornAlike: all nodes of a list write the same but for their identity, and each data directory gets its
+// TestEveryNodeBootstrapsAlike: all nodes of a list write the same but for their identity, and each data directory gets its
 // own generation.
-func TestEveryNodeIsBornAlike(t *testing.T) {
+func TestEveryNodeBootstrapsAlike(t *testing.T) {
 	p := planOf(t)
 	a, b := p.Of(1), p.Of(10)
 	if a.Identity.Generation == b.Identity.Generation || a.Identity.Generation == 0 {
@@ -55,7 +55,7 @@ func TestEveryNodeIsBornAlike(t *testing.T) {
 // TestClusterID: every part of a plan changes the id, so that nodes with different plans never form one cluster.
 func TestClusterID(t *testing.T) {
 	p := planOf(t)
-	_, other := newAuthority(t)
+	_, other := newCA(t)
 	variants := map[string]Plan{}
 	vary := func(name string, change func(*Plan)) {
 		v := p
@@ -112,7 +112,7 @@ func TestPlacement(t *testing.T) {
 
 // TestResetKey: the same node derives the same key at each start, another node another one.
 func TestResetKey(t *testing.T) {
-	ca, _ := newAuthority(t)
+	ca, _ := newCA(t)
 	keys := map[[32]byte]bool{}
 	for id := wire.NodeID(1); id <= 2; id++ {
 		bundle, err := ca.IssueNode("test", id, nil, time.Hour)
@@ -198,8 +198,8 @@ func TestCreateLogs(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeStaysAway: a tombstone in the catalog refuses every start.
-func TestRemovedNodeStaysAway(t *testing.T) {
+// TestRemovedNodeCannotStart: a tombstone in the catalog refuses every start.
+func TestRemovedNodeCannotStart(t *testing.T) {
 	p := planOf(t)
 	b := p.Of(1)
 	view := &catalog.View{Born: true, Identity: b.Identity, Settings: b.Settings, Topology: b.Topology, Groups: b.Groups}

@@ -11,7 +11,7 @@ import (
 
 // Between attempts to register: short, because the first election is all that is waited for.
 const (
-	registerPause   = 50 * time.Millisecond
+	registerBackoff = 50 * time.Millisecond
 	registerTimeout = 2 * time.Second
 )
 
@@ -32,7 +32,7 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 		return nil
 	}
 	c := catalog.RegisterNode{ID: identity.NodeID, Generation: identity.Generation, Addr: self.Addr, HTTP: httpAddr}
-	result, err := insist(ctx, func(ctx context.Context) ([]byte, error) {
+	result, err := proposeUntilDone(ctx, func(ctx context.Context) ([]byte, error) {
 		// RegisterNode writes the address too, and the node may have been moved while it was down. Listing a known node changes nothing,
 		// but once that is applied here, the view has the present address.
 		if _, err := meta.ProposeMeta(ctx, catalog.ListNode{ID: c.ID, Addr: c.Addr}.Append(nil)); err != nil {
@@ -54,8 +54,8 @@ func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	return err
 }
 
-// insist repeats a proposal until it has a result or ctx ends. Applying it twice must do no harm.
-func insist(ctx context.Context, propose func(context.Context) ([]byte, error)) (catalog.Result, error) {
+// proposeUntilDone repeats a proposal until it has a result or ctx ends. Applying it twice must do no harm.
+func proposeUntilDone(ctx context.Context, propose func(context.Context) ([]byte, error)) (catalog.Result, error) {
 	for {
 		try, cancel := context.WithTimeout(ctx, registerTimeout)
 		reply, err := propose(try)
@@ -63,7 +63,7 @@ func insist(ctx context.Context, propose func(context.Context) ([]byte, error)) 
 		if err == nil {
 			return catalog.ParseResult(reply)
 		}
-		if err := syncutil.Sleep(ctx, registerPause); err != nil {
+		if err := syncutil.Sleep(ctx, registerBackoff); err != nil {
 			return catalog.Result{}, err
 		}
 	}

@@ -22,8 +22,8 @@ type Given struct {
 }
 
 // Plan returns the cluster that g founds. With Bootstrap, the only node's address is Advertise, or else listen.
-func (g *Given) Plan(authority *x509.Certificate, listen string) *Plan {
-	p := &Plan{Name: g.Cluster, Authority: authority, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
+func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
+	p := &Plan{Name: g.Cluster, Authority: ca, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
 	if g.Bootstrap {
 		p.Nodes = map[wire.NodeID]string{g.Node: cmp.Or(g.Advertise, listen)}
 	}
@@ -60,8 +60,8 @@ func (g *Given) Check(view *catalog.View) error {
 
 // CheckList checks that the given list is the one the cluster was founded with, by deriving the cluster id from it. A list that
 // equals the topology passes too, because a new certificate authority changes the derived id.
-func (g *Given) CheckList(view *catalog.View, authority *x509.Certificate, logs Logs) error {
-	plan := Plan{Name: view.Identity.ClusterName, Authority: authority, Nodes: g.Nodes}
+func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) error {
+	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
 	setting := "initial-cluster"
 	if g.Bootstrap {
 		self, _ := view.Topology.Find(view.Identity.NodeID)

@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// metropolis is 64 nodes with 10,000 groups of three voters each, spread evenly.
-func metropolis() *catalog.View {
-	v := city(3, "")
+// largeCluster is 64 nodes with 10,000 groups of three voters each, spread evenly.
+func largeCluster() *catalog.View {
+	v := clusterOf(3, "")
 	var all ids
 	for n := wire.NodeID(1); n <= 64; n++ {
 		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: n, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
@@ -34,13 +34,13 @@ func metropolis() *catalog.View {
 
 // Planning happens at each change of the topology, so it has to be quick even when nothing is to be done.
 func BenchmarkPlan(b *testing.B) {
-	drained, grown := metropolis(), metropolis()
+	drained, grown := largeCluster(), largeCluster()
 	drained.Topology.Nodes[9].State = catalog.NodeLeaving
 	grown.Topology.Nodes = append(grown.Topology.Nodes, catalog.Node{ID: 65, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	for _, c := range []struct {
 		name string
 		v    *catalog.View
-	}{{"content", metropolis()}, {"leaving", drained}, {"joined", grown}} {
+	}{{"content", largeCluster()}, {"leaving", drained}, {"joined", grown}} {
 		b.Run(c.name, func(b *testing.B) {
 			b.ReportAllocs()
 			n := 0
@@ -54,7 +54,7 @@ func BenchmarkPlan(b *testing.B) {
 
 // Every leader checks each of its groups whenever something happens.
 func BenchmarkNext(b *testing.B) {
-	v := metropolis()
+	v := largeCluster()
 	b.ReportAllocs()
 	for b.Loop() {
 		g := &v.Groups[5000]

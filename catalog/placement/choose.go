@@ -50,5 +50,5 @@ func (c Conditions) Decides(ids []wire.NodeID) bool {
 
 // Placed reports whether a data group has exactly its wanted members, and enough voters.
 func Placed(v *catalog.View, g *catalog.Group) bool {
-	return g.Settled() && len(g.Voters) >= wantedVoters(v, g, newRoster(v, Conditions{}).countEligible())
+	return g.Settled() && len(g.Voters) >= wantedVoters(v, g, newNodeTable(v, Conditions{}).countEligible())
 }

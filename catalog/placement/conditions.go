@@ -53,7 +53,7 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	if len(c.Down) < 2 {
 		return nil
 	}
-	r, wanted := newRoster(v, c), map[wire.NodeID]bool{}
+	r, wanted := newNodeTable(v, c), map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
 			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup // a vote in group 0 moves without a copy
@@ -66,8 +66,8 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return missed
 	}
 	return filter(missed, func(n wire.NodeID) bool {
-		zone := slices.DeleteFunc(slices.Clone(r), func(other seat) bool { return !other.eligible || !r.find(n).sharesZone(&other) })
-		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other seat) bool { return !other.down })
+		zone := slices.DeleteFunc(slices.Clone(r), func(other nodeLoad) bool { return !other.eligible || !r.find(n).sharesZone(&other) })
+		return len(zone) >= 2 && !slices.ContainsFunc(zone, func(other nodeLoad) bool { return !other.down })
 	})
 }
 
@@ -76,8 +76,8 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	if len(c.Overdue) == 0 {
 		return nil
 	}
-	spared := slices.Concat(c.Held(v), v.Wishes().Maintenance)
-	return filter(c.Overdue, func(n wire.NodeID) bool { return !slices.Contains(spared, n) })
+	exempt := slices.Concat(c.Held(v), v.Wishes().Maintenance)
+	return filter(c.Overdue, func(n wire.NodeID) bool { return !slices.Contains(exempt, n) })
 }
 
 // absent reports whether node n is to lose its vote in group 0. Every node has a replica of that group, so a vote moves without a copy,

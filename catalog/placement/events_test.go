@@ -8,11 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// birth makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
-func birth(seed uint64, tally map[string]int, trace func(string, ...any)) *world {
+// newRandomWorld makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
+func newRandomWorld(seed uint64, tally map[string]int, trace func(string, ...any)) *world {
 	w := &world{
 		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, tally: tally, trace: trace,
-		generation: map[wire.NodeID]wire.Generation{}, groups: map[wire.GroupID]*truth{},
+		generation: map[wire.NodeID]wire.Generation{}, groups: map[wire.GroupID]*groupState{},
 	}
 	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)}, Topology: catalog.Topology{Version: 1}}
 	var all ids
@@ -53,7 +53,7 @@ func (w *world) someOf(list ids) ids {
 }
 
 func (w *world) found(g *catalog.Group) {
-	w.groups[g.ID] = &truth{id: g.ID, members: g.Origin, replicas: map[wire.NodeID]bool{}, counted: map[wire.NodeID]bool{}, broken: map[wire.NodeID]bool{}}
+	w.groups[g.ID] = &groupState{id: g.ID, members: g.Origin, replicas: map[wire.NodeID]bool{}, counted: map[wire.NodeID]bool{}, broken: map[wire.NodeID]bool{}}
 }
 
 func (w *world) register(n wire.NodeID) {
@@ -86,7 +86,7 @@ func (w *world) expendable(n wire.NodeID) bool {
 }
 
 // intactWithout reports whether t has its quorum without the replica of n.
-func (w *world) intactWithout(t *truth, n wire.NodeID) bool {
+func (w *world) intactWithout(t *groupState, n wire.NodeID) bool {
 	return majority(t.members.Voters, func(x wire.NodeID) bool { return x != n && w.intact(t, x) })
 }
 
@@ -150,12 +150,12 @@ func (w *world) event() {
 		g := w.now().Groups[w.r.IntN(len(w.now().Groups))]
 		w.apply(catalog.DeleteGroup{ID: g.ID})
 	case 12, 13:
-		w.rot(n.ID)
+		w.corruptReplica(n.ID)
 	}
 }
 
-// rot damages a replica of node n on disk. It is out of service, and stays until it is destroyed.
-func (w *world) rot(n wire.NodeID) {
+// corruptReplica damages a replica of node n on disk. It is out of service, and stays until it is destroyed.
+func (w *world) corruptReplica(n wire.NodeID) {
 	for _, id := range w.ids() {
 		t := w.groups[id]
 		if g, _ := w.now().FindGroup(id); !g.Deleted && id != wire.MetadataGroup && t.replicas[n] && !t.broken[n] && w.intactWithout(t, n) {

@@ -12,7 +12,7 @@ import (
 // A node cancels its own abandoned imports, removes no file of one before its tombstone has arrived, and accepts no command for a
 // group that is still being imported.
 func TestImports(t *testing.T) {
-	v := city(3, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1, 2}), catalog.Group{ID: 2, Deleted: true})
+	v := clusterOf(3, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1, 2}), catalog.Group{ID: 2, Deleted: true})
 	v.Imports = []catalog.Import{{ID: 3, Node: 1, Token: 7}, {ID: 4, Node: 2, Token: 8}, {ID: 5, Node: 1, Token: 9}}
 	got := placement.CalledOff(v, 1, func(token uint64) bool { return token == 7 })
 	if want := []catalog.EndImport{{ID: 5, Token: 9}}; !slices.Equal(got, want) {

@@ -25,21 +25,21 @@ func (p *planner) lead() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
-		if !g.changed && (g.moving || !p.room() || p.wantsRemoved(g)) {
+		if !g.changed && (g.moving || !p.mayChangeMore() || p.wantsRemoved(g)) {
 			continue
 		}
 		to := p.bestLeader(g)
 		if to == nil || g.leader == to.id {
 			continue
 		}
-		if now := p.roster.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			better := p.standing(g, now) != p.standing(g, to) || now.leadsMore(to) && p.harmless(leaderWork, g, now, to)
+		if now := p.nodeTable.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
+			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) || now.leadsMore(to) && p.harmless(leaderWork, g, now, to)
 			if !better || moved == p.limits.leaders {
 				continue
 			}
 			moved++
 		}
-		p.appoint(g, to)
+		p.setLeader(g, to)
 		p.change(g)
 	}
 }
@@ -47,33 +47,35 @@ func (p *planner) lead() {
 // wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such a group.
 func (p *planner) wantsRemoved(g *placed) bool {
 	removed := func(n wire.NodeID) bool {
-		s := p.roster.find(n)
+		s := p.nodeTable.find(n)
 		return s == nil || s.state == catalog.NodeRemoved
 	}
 	return slices.ContainsFunc(g.voters, removed) || slices.ContainsFunc(g.learners, removed)
 }
 
-// standing is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
-func (p *planner) standing(g *placed, s *seat) int { return 2*one(s.dead) + one(!p.mayLead(g, s)) }
+// leaderPenalty is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
+func (p *planner) leaderPenalty(g *placed, s *nodeLoad) int {
+	return 2*one(s.dead) + one(!p.mayLead(g, s))
+}
 
 // bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or nil. The lowest id wins a tie.
-func (p *planner) bestLeader(g *placed) (best *seat) {
+func (p *planner) bestLeader(g *placed) (best *nodeLoad) {
 	var lowest rank
 	for _, n := range g.voters {
-		s := p.roster.find(n)
+		s := p.nodeTable.find(n)
 		if s == nil || !s.eligible {
 			continue
 		}
-		if r := (rank{p.standing(g, s), s.leads}); best == nil || r.below(lowest) {
+		if r := (rank{p.leaderPenalty(g, s), s.leads}); best == nil || r.below(lowest) {
 			best, lowest = s, r
 		}
 	}
 	return best
 }
 
-// appoint makes to the preferred leader of g.
-func (p *planner) appoint(g *placed, to *seat) {
-	p.roster.countLeader(g.leader, -1, g.Weight)
+// setLeader makes to the preferred leader of g.
+func (p *planner) setLeader(g *placed, to *nodeLoad) {
+	p.nodeTable.countLeader(g.leader, -1, g.Weight)
 	g.leader = to.id
-	p.roster.countLeader(g.leader, 1, g.Weight)
+	p.nodeTable.countLeader(g.leader, 1, g.Weight)
 }

@@ -49,8 +49,8 @@ func CanRemove(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) err
 	if len(endangered) > 0 {
 		return &QuorumError{Node: n, Groups: endangered}
 	}
-	r := newRoster(v, Conditions{})
-	if !slices.ContainsFunc(r, func(s seat) bool { return s.eligible && s.id != n }) {
+	r := newNodeTable(v, Conditions{})
+	if !slices.ContainsFunc(r, func(s nodeLoad) bool { return s.eligible && s.id != n }) {
 		return ErrLastNode
 	}
 	return nil

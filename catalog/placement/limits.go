@@ -32,15 +32,15 @@ const (
 	steadyRounds  = 3
 	minGroupWork  = 30
 	// A node gives work to another if it has minNodeWork, and over workTolerance percent more than that one. Requests come at random,
-	// so the gap must also be chanceFactor times the root of their sum: about five standard deviations.
+	// so the gap must also be noiseFactor times the root of their sum: about five standard deviations.
 	minNodeWork   = 20 * 60
 	workTolerance = 15
-	chanceFactor  = 7
-	// A group that moves may weigh mostOfGap percent of the gap between the two nodes. If it weighed nearly all of it, the next
+	noiseFactor   = 7
+	// A group that moves may weigh maxGapPercent percent of the gap between the two nodes. If it weighed nearly all of it, the next
 	// measurement could send it back.
-	mostOfGap = 60
-	// worthCopying is how many bytes of a replica are copied for each request a minute that moves with it: 8 MiB for one a second.
-	worthCopying = 8 << 20 / 60
+	maxGapPercent = 60
+	// copyBytesPerRequest is how many bytes of a replica are copied for each request a minute that moves with it: 8 MiB for one a second.
+	copyBytesPerRequest = 8 << 20 / 60
 	// A node gives bytes to another if it has minBytesGap and over bytesTolerance percent more. The tolerance is wide because sizes
 	// rise and fall with each compaction.
 	minBytesGap    = 256 << 20
@@ -48,8 +48,8 @@ const (
 	// A node reports the sizes from minBytes on, and while it is close to filling, those from minShedBytes on.
 	minBytes     = 1 << 20
 	minShedBytes = 64 << 10
-	// minCushion is the free space below which any node is filling.
-	minCushion = 256 << 20
+	// minFreeBytes is the free space below which any node is filling.
+	minFreeBytes = 256 << 20
 	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for garbage
 	// and a rewrite.
 	footprint = 3

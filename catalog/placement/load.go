@@ -35,15 +35,15 @@ type Disk struct {
 }
 
 // Filling reports whether the node is to shed replicas, because its disk may soon be full.
-func (d Disk) Filling() bool { return d.spare() < 0 }
+func (d Disk) Filling() bool { return d.headroom() < 0 }
 
 // tight reports whether the node is too close to filling to be given replicas by choice.
-func (d Disk) tight() bool { return d.spare() < d.cushion()/2 }
+func (d Disk) tight() bool { return d.headroom() < d.minFree()/2 }
 
-// cushion returns the free space that the node is to keep. It does not depend on the size of the disk, which other programs may share.
-func (d Disk) cushion() int64 { return minCushion + d.Held/2 }
+// minFree returns the free space that the node is to keep. It does not depend on the size of the disk, which other programs may share.
+func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
-func (d Disk) spare() int64 { return d.Room - d.cushion() }
+func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
 // with returns d after replicas of the given number of bytes have come, or gone if that is negative.
 func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
@@ -62,20 +62,20 @@ type GroupReading struct {
 }
 
 // NewReading makes a node's reading from its free space, and the work and sizes of its replicas. It leaves out sizes that do not matter.
-func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
-	r := Reading{Disk: Disk{Room: room}}
+func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
+	r := Reading{Disk: Disk{Room: freeBytes}}
 	for _, size := range sizes {
 		r.Held += size
 	}
-	least := int64(minBytes)
+	minSize := int64(minBytes)
 	if r.tight() {
-		least = minShedBytes
+		minSize = minShedBytes
 	}
 	for id, w := range work {
-		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(one(sizes[id] >= least))})
+		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(one(sizes[id] >= minSize))})
 	}
 	for id, size := range sizes {
-		if _, listed := work[id]; !listed && size >= least {
+		if _, listed := work[id]; !listed && size >= minSize {
 			r.Groups = append(r.Groups, GroupReading{ID: id, Bytes: size})
 		}
 	}
@@ -128,7 +128,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
 	alike := func(a, b Disk) bool {
-		return max(a.spare()-b.spare(), b.spare()-a.spare()) <= max(a.Room, minCushion)/16
+		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
 	}
 	switch {
 	case len(groups) == 0 && len(tight) == 0:

@@ -15,7 +15,7 @@ import (
 //
 // Think of the group's total cost: 2 for each pair of voters that share a zone, plus that 1. Replacing a voter by a cheaper node lowers
 // the total by the difference, so such replacements end. They end at the best spread, because the total is convex in each zone's voters.
-func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *seat) (cost int) {
+func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *nodeLoad) (cost int) {
 	if !p.zoned {
 		return 0
 	}
@@ -24,7 +24,7 @@ func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *
 		if n == s.id || n == without {
 			continue
 		}
-		other := p.roster.find(n)
+		other := p.nodeTable.find(n)
 		if other == nil {
 			continue
 		}
@@ -39,7 +39,7 @@ func (p *planner) cost(g *placed, voters []wire.NodeID, without wire.NodeID, s *
 }
 
 // mayLead reports whether s is in one of the leader zones of g, or g has none.
-func (p *planner) mayLead(g *placed, s *seat) bool {
+func (p *planner) mayLead(g *placed, s *nodeLoad) bool {
 	return len(g.leaderZones) == 0 || slices.Contains(g.leaderZones, s.zone)
 }
 
@@ -56,21 +56,21 @@ func one(condition bool) int {
 }
 
 // replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
-func (g *placed) replicasOn(s *seat) int { return s.replicas * one(!g.meta) }
+func (g *placed) replicasOn(s *nodeLoad) int { return s.replicas * one(!g.meta) }
 
-// newcomer returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns nil
+// bestCandidate returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns nil
 // if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
-func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID) (best *seat) {
+func (p *planner) bestCandidate(g *placed, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
 	var lowest rank
-	for i := range p.roster {
-		s := &p.roster[i]
+	for i := range p.nodeTable {
+		s := &p.nodeTable[i]
 		if !s.eligible || slices.Contains(members, s.id) {
 			continue
 		}
 		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
 		r := rank{
 			one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s),
-			one(s.waiting), one(!s.holds(g) && !g.meta), one(reads), g.replicasOn(s),
+			one(s.waiting), one(!s.hasSpaceFor(g) && !g.meta), one(reads), g.replicasOn(s),
 		}
 		if best == nil || r.below(lowest) {
 			best, lowest = s, r
@@ -79,34 +79,34 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 	return best
 }
 
-// weakness ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is
+// removalRank ranks the voters of g for removal, the highest first. One that is down goes first even if the spread suffers: that is
 // corrected when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
-func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
-	s := p.roster.find(n)
+func (p *planner) removalRank(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
+	s := p.nodeTable.find(n)
 	return rank{one(s.deadFor(g)), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.replicasOn(s), one(n != g.leader)}
 }
 
 // swap returns a voter of g that should give its place to another node, and that node. It is nil if there is none. All voters must be
 // eligible. A group without a majority could not move, and would only take the turn of another.
-func (p *planner) swap(g *placed, voters []wire.NodeID) (from wire.NodeID, to *seat) {
-	if !p.zoned && !p.anyDead && !g.meta || p.roster.margin(g.Members.Voters) <= 0 {
+func (p *planner) swap(g *placed, voters []wire.NodeID) (from wire.NodeID, to *nodeLoad) {
+	if !p.zoned && !p.anyDead && !g.meta || p.nodeTable.margin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
 	}
 	var highest rank
 	for _, n := range voters {
-		s := p.roster.find(n)
+		s := p.nodeTable.find(n)
 		cost := p.cost(g, voters, n, s)
 		if !s.deadFor(g) && cost == 0 {
 			continue
 		}
-		other := p.newcomer(g, voters, n)
+		other := p.bestCandidate(g, voters, n)
 		if other == nil || other.down || other.full && !g.meta {
 			continue
 		}
 		if !s.deadFor(g) && (other.waiting && !g.meta || p.cost(g, voters, n, other) >= cost) {
 			continue
 		}
-		if r := p.weakness(g, voters, n); to == nil || !r.below(highest) {
+		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {
 			from, to, highest = n, other, r
 		}
 	}
@@ -116,18 +116,18 @@ func (p *planner) swap(g *placed, voters []wire.NodeID) (from wire.NodeID, to *s
 // refill returns the voters that g should have: as many as it wants, as few of them dead and as well spread as can be, and otherwise
 // those that it has.
 func (p *planner) refill(g *placed) []wire.NodeID {
-	voters := filter(g.voters, p.roster.eligible)
+	voters := filter(g.voters, p.nodeTable.eligible)
 	for len(voters) > g.want {
-		weakest := voters[0]
+		firstToRemove := voters[0]
 		for _, n := range voters[1:] {
-			if !p.weakness(g, voters, n).below(p.weakness(g, voters, weakest)) {
-				weakest = n
+			if !p.removalRank(g, voters, n).below(p.removalRank(g, voters, firstToRemove)) {
+				firstToRemove = n
 			}
 		}
-		voters = membership.Without(voters, weakest)
+		voters = membership.Without(voters, firstToRemove)
 	}
 	for len(voters) < g.want {
-		voters = membership.With(voters, p.newcomer(g, voters, wire.NoNode).id)
+		voters = membership.With(voters, p.bestCandidate(g, voters, wire.NoNode).id)
 	}
 	for {
 		from, to := p.swap(g, voters)
@@ -143,14 +143,14 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {
-		return p.v.Upgraded && p.roster.eligible(n) && !slices.Contains(voters, n) && (want == 0 || !p.roster.find(n).dead)
+		return p.v.Upgraded && p.nodeTable.eligible(n) && !slices.Contains(voters, n) && (want == 0 || !p.nodeTable.find(n).dead)
 	})
 	if want > 0 && len(learners) > want {
 		return learners[:want]
 	}
 	for len(learners) < want {
-		s := p.newcomer(g, slices.Concat(voters, learners), wire.NoNode)
-		if s == nil || !s.open() {
+		s := p.bestCandidate(g, slices.Concat(voters, learners), wire.NoNode)
+		if s == nil || !s.acceptsOptionalMove() {
 			break
 		}
 		learners = membership.With(learners, s.id)

@@ -14,17 +14,17 @@ func (p *planner) planMeta() {
 	if g.Group == nil {
 		return // the cluster is not founded yet
 	}
-	voters := filter(g.voters, p.roster.eligible)
+	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
-	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.roster.find(n).absent })
+	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
 	if _, to := p.swap(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
 		voters = p.refill(g)
 	}
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
 	// Once dropped it is not added again, because its old replica of group 0 was never destroyed.
 	var learners []wire.NodeID
-	for i := range p.roster {
-		s := &p.roster[i]
+	for i := range p.nodeTable {
+		s := &p.nodeTable[i]
 		here := s.state != catalog.NodeRemoved && (s.registered || s.eligible)
 		if s.state == catalog.NodeLeaving {
 			here = p.busy(s.id) && g.Wants(s.id)
@@ -52,12 +52,12 @@ func (p *planner) planMeta() {
 func (p *planner) metaSize(voters []wire.NodeID) int {
 	const few = 3
 	// A node that is down may keep a vote, but gets none. A leader that has just started does not know for how long it has been down.
-	living := slices.DeleteFunc(slices.Clone(p.roster), func(s seat) bool {
+	living := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool {
 		return !s.eligible || s.absent || s.down && !slices.Contains(voters, s.id)
 	})
 	// More than metaVoters were placed by hand. That number is stored nowhere else, so it falls only for nodes that are replaced.
 	if !p.zoned && len(voters) > metaVoters {
-		staying := filter(voters, func(n wire.NodeID) bool { return !p.roster.find(n).dead })
+		staying := filter(voters, func(n wire.NodeID) bool { return !p.nodeTable.find(n).dead })
 		return min(max(len(living), len(staying), few), len(voters))
 	}
 	size := min(max(len(living), few), p.eligible, metaVoters)
@@ -69,7 +69,7 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 
 // canSurviveZone reports whether the given number of voters can be spread over r in such a way that the loss of any one zone leaves their
 // majority.
-func (r roster) canSurviveZone(voters int) bool {
+func (r nodeTable) canSurviveZone(voters int) bool {
 	perZone, room := map[string]int{}, 0
 	for _, s := range r {
 		if s.zone == "" || perZone[s.zone] < (voters-1)/2 {

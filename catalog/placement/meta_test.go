@@ -7,7 +7,7 @@ import (
 	"flotilla/catalog/placement"
 )
 
-func TestGroupZeroIsSizedByTheLiving(t *testing.T) {
+func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 	for _, c := range []struct {
 		why, zones                string
 		absent, maintenance, want ids
@@ -20,7 +20,7 @@ func TestGroupZeroIsSizedByTheLiving(t *testing.T) {
 		{"never fewer than three", "---", ids{3}, nil, ids{1, 2, 3}},
 		{"maintenance", "----", ids{4}, ids{4}, ids{1, 2, 3, 4}},
 	} {
-		v := region(3, c.zones, 12)
+		v := zonedCluster(3, c.zones, 12)
 		meta := &v.Groups[0]
 		meta.Wishes.Maintenance = c.maintenance
 		settle(t, v, placement.Conditions{})
@@ -42,7 +42,7 @@ func TestGroupZeroIsSizedByTheLiving(t *testing.T) {
 
 func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 	for _, c := range []placement.Conditions{{Unsteady: ids{1}}, {Early: ids{1}}} {
-		v := region(3, "abbc", 12)
+		v := zonedCluster(3, "abbc", 12)
 		settle(t, v, placement.Conditions{Down: ids{1}, Overdue: ids{1}})
 		if copies := settle(t, v, c); copies > 0 {
 			t.Errorf("%+v: %d copies", c, copies)
@@ -55,7 +55,7 @@ func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 }
 
 func TestVotersPlacedByHandOutlastAReboot(t *testing.T) {
-	v := region(3, "-------", 0)
+	v := zonedCluster(3, "-------", 0)
 	v.Groups[0] = group(0, 0, eligible(v))
 	if settle(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}}); len(v.Groups[0].Voters) != 7 {
 		t.Errorf("during a reboot, the voters are %v", v.Groups[0].Voters)

@@ -69,12 +69,12 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 	case m.Index < g.Members.Index: // this replica is behind the catalog
 		return Step{}
 	}
-	d := duty{v: v, g: &g, w: &w, m: m}
+	d := stepInput{v: v, g: &g, w: &w, m: m}
 	if slices.Contains(g.Lost, w.Self) {
 		return d.handOver() // another data directory has replaced this one
 	}
-	for _, rule := range [...]func(*duty) Step{
-		(*duty).takeOutLost, (*duty).takeOutRemoved, (*duty).add, (*duty).dropLearners, (*duty).dropVoter, (*duty).prefer,
+	for _, rule := range [...]func(*stepInput) Step{
+		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners, (*stepInput).dropVoter, (*stepInput).prefer,
 	} {
 		if s := rule(&d); s.Kind != Nothing {
 			return s
@@ -93,26 +93,26 @@ func Promotable(v *catalog.View, id wire.GroupID, n wire.NodeID) bool {
 	return node.State != catalog.NodeRemoved
 }
 
-// duty holds the arguments of one call of Next.
-type duty struct {
+// stepInput holds the arguments of one call of Next.
+type stepInput struct {
 	v *catalog.View
 	g *catalog.Group
 	w *View
 	m *wire.Membership
 }
 
-// takeOutLost removes a member that lost its disk, even if its node is back. The node has forgotten its votes and entries: as the
+// removeLost removes a member that lost its disk, even if its node is back. The node has forgotten its votes and entries: as the
 // same member, it could vote twice in one term.
-func (d *duty) takeOutLost() Step {
-	return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
+func (d *stepInput) removeLost() Step {
+	return d.removeMembers(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
 
-// takeOutRemoved removes a member whose node is gone permanently.
-func (d *duty) takeOutRemoved() Step { return d.takeOut(d.removed) }
+// removeDeparted removes a member whose node is gone permanently.
+func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
-// takeOut removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
+// removeMembers removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
 // quorum: its damage may pass, and a removal that waits in the log would then be committed with its own vote.
-func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
+func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
 		switch {
 		case !gone(n) || len(d.m.Voters) == 1:
@@ -129,13 +129,13 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 }
 
 // othersServe reports whether a majority of the voters other than n is alive.
-func (d *duty) othersServe(n wire.NodeID) bool {
+func (d *stepInput) othersServe(n wire.NodeID) bool {
 	others := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n })
 	return voters.Count(others, func(x wire.NodeID) voters.Facts { return voters.Facts{Down: !d.alive(x)} }).HasQuorum()
 }
 
 // add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.
-func (d *duty) add() Step {
+func (d *stepInput) add() Step {
 	absent := func(n wire.NodeID) bool {
 		return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0
 	}
@@ -144,7 +144,7 @@ func (d *duty) add() Step {
 }
 
 // dropLearners removes unwanted learners. Group 0 only drops leaving nodes, as a joiner may be a learner before the plan has it.
-func (d *duty) dropLearners() Step {
+func (d *stepInput) dropLearners() Step {
 	return d.change(wire.ChangeRemove, filter(d.m.Learners, func(n wire.NodeID) bool {
 		node, _ := d.v.Topology.Find(n)
 		return !d.g.Wants(n) && (d.g.ID != wire.MetadataGroup || node.State == catalog.NodeLeaving)
@@ -153,11 +153,11 @@ func (d *duty) dropLearners() Step {
 
 // dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move never reduces redundancy. The
 // remaining voters must have a quorum. The leader goes last, and hands over first.
-func (d *duty) dropVoter() Step {
+func (d *stepInput) dropVoter() Step {
 	if !d.complete() {
 		return Step{}
 	}
-	extra := filter(d.m.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.g.Voters, n) && d.spares(n) })
+	extra := filter(d.m.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n) })
 	demote := filter(extra, func(n wire.NodeID) bool { return slices.Contains(d.g.Learners, n) })
 	for _, n := range append(demote, extra...) {
 		switch {
@@ -175,12 +175,12 @@ func (d *duty) dropVoter() Step {
 }
 
 // complete reports whether all wanted voters vote.
-func (d *duty) complete() bool {
+func (d *stepInput) complete() bool {
 	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
 }
 
-// spares reports whether the group keeps a quorum after voter n has left. Writes would wait for a voter that is behind.
-func (d *duty) spares(n wire.NodeID) bool {
+// keepsQuorumWithout reports whether the group keeps a quorum after voter n has left. Writes would wait for a voter that is behind.
+func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)
@@ -188,7 +188,7 @@ func (d *duty) spares(n wire.NodeID) bool {
 
 // prefer hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
 // it joined, and lacks the entries that a member needs if it has been down since before then.
-func (d *duty) prefer() Step {
+func (d *stepInput) prefer() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
 		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.willing(n) })
@@ -210,7 +210,7 @@ func (d *duty) prefer() Step {
 
 // handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter. Among the wanted
 // and among the others, those that decline come last. They take over only from a leader that is unfit too.
-func (d *duty) handOver() Step {
+func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(filter(wanted, d.willing), filter(wanted, d.fit), filter(d.m.Voters, d.willing), filter(d.m.Voters, d.fit)) {
 		if n != d.w.Self {
@@ -221,32 +221,32 @@ func (d *duty) handOver() Step {
 }
 
 // willing reports whether n can lead and does not decline to.
-func (d *duty) willing(n wire.NodeID) bool { return d.fit(n) && !slices.Contains(d.w.Unfit, n) }
+func (d *stepInput) willing(n wire.NodeID) bool { return d.fit(n) && !slices.Contains(d.w.Unfit, n) }
 
-func (d *duty) draining(n wire.NodeID) bool {
+func (d *stepInput) draining(n wire.NodeID) bool {
 	node, _ := d.v.Topology.Find(n)
 	return node.State == catalog.NodeDraining
 }
 
 // fit reports whether n can lead: it votes, is alive, and is neither behind, removed nor lost.
-func (d *duty) fit(n wire.NodeID) bool {
+func (d *stepInput) fit(n wire.NodeID) bool {
 	return slices.Contains(d.m.Voters, n) && d.current(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
 }
 
-func (d *duty) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Alive(n) }
+func (d *stepInput) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Alive(n) }
 
 // current reports whether n is alive and has caught up. The leader has the whole log.
-func (d *duty) current(n wire.NodeID) bool {
+func (d *stepInput) current(n wire.NodeID) bool {
 	return n == d.w.Self || d.alive(n) && !slices.Contains(d.w.Behind, n)
 }
 
-func (d *duty) removed(n wire.NodeID) bool {
+func (d *stepInput) removed(n wire.NodeID) bool {
 	node, _ := d.v.Topology.Find(n)
 	return node.State == catalog.NodeRemoved
 }
 
 // change returns a step that applies kind to the first wire.MaxChanges nodes of list.
-func (d *duty) change(kind wire.ChangeKind, list ...wire.NodeID) Step {
+func (d *stepInput) change(kind wire.ChangeKind, list ...wire.NodeID) Step {
 	if len(list) == 0 {
 		return Step{}
 	}

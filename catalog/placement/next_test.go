@@ -14,15 +14,15 @@ import (
 func TestNext(t *testing.T) {
 	type m = wire.Membership
 	for _, test := range []struct {
-		name     string
-		nodes    string
-		wanted   catalog.Group
-		members  m
-		down     ids
-		unfit    ids
-		behind   ids
-		restless bool
-		want     string
+		name      string
+		nodes     string
+		wanted    catalog.Group
+		members   m
+		down      ids
+		unfit     ids
+		behind    ids
+		unsettled bool
+		want      string
 	}{
 		{name: "content", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, want: "nothing"},
 		{name: "report first", wanted: group(1, 1, ids{1, 2, 4}), members: m{Index: 6, Voters: ids{1, 2, 3}}, want: "report"},
@@ -68,7 +68,7 @@ func TestNext(t *testing.T) {
 		{name: "prefer nobody who is behind", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, behind: ids{2}, want: "nothing"},
 		{name: "enough without it", wanted: group(1, 1, ids{1, 2, 4}), members: m{Voters: ids{1, 2, 3, 4}}, down: ids{2}, want: "remove 3 @5"},
 		{name: "the others before us", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 3, 4}}, want: "remove 3 @5"},
-		{name: "hand over before we go", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, restless: true, want: "transfer to 4"},
+		{name: "hand over before we go", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, unsettled: true, want: "transfer to 4"},
 		{name: "hand over to who is well", wanted: group(1, 4, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3, 4}}, down: ids{4}, want: "transfer to 2"},
 		{name: "hand over to who is fit", wanted: group(1, 4, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3, 4}}, unfit: ids{2, 4}, want: "transfer to 3"},
 		{name: "hand over though all decline", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, unfit: ids{2, 4}, want: "transfer to 4"},
@@ -77,7 +77,7 @@ func TestNext(t *testing.T) {
 		{name: "the last voter stays", wanted: group(1, 2, ids{2}), members: m{Voters: ids{1}, Learners: ids{2}}, want: "nothing"},
 
 		{name: "prefer", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, want: "transfer to 2"},
-		{name: "prefer, not so soon", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, restless: true, want: "nothing"},
+		{name: "prefer, not so soon", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, unsettled: true, want: "nothing"},
 		{name: "prefer, but it is down", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "nothing"},
 		{name: "prefer, but it has no vote", wanted: group(1, 4, ids{1, 2, 4}), members: m{Voters: ids{1, 2}, Learners: ids{4}}, want: "nothing"},
 		{name: "prefer, but it declines", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, unfit: ids{2}, want: "nothing"},
@@ -96,8 +96,8 @@ func TestNext(t *testing.T) {
 			if test.wanted.ID == wire.MetadataGroup {
 				id = wire.MetadataGroup
 			}
-			got := words(placement.Next(city(3, test.nodes, test.wanted), id, placement.View{
-				Self: 1, Members: test.members, Settled: !test.restless, Unfit: test.unfit, Behind: test.behind,
+			got := formatStep(placement.Next(clusterOf(3, test.nodes, test.wanted), id, placement.View{
+				Self: 1, Members: test.members, Settled: !test.unsettled, Unfit: test.unfit, Behind: test.behind,
 				Alive: func(n wire.NodeID) bool { return n != 1 && !slices.Contains(test.down, n) },
 			}))
 			if got != test.want {
@@ -122,7 +122,7 @@ func TestStepsAreBounded(t *testing.T) {
 		{wire.Membership{Voters: ids{1, 1001}, Learners: many[1:250]}, 5},
 	} {
 		g := group(1, 1, ids{1}, many[1:]...)
-		step := placement.Next(city(1, "1a", g), 1, placement.View{Self: 1, Members: test.members, Alive: func(wire.NodeID) bool { return true }})
+		step := placement.Next(clusterOf(1, "1a", g), 1, placement.View{Self: 1, Members: test.members, Alive: func(wire.NodeID) bool { return true }})
 		if got := len(step.Changes.Changes); step.Kind != placement.Change || got != test.want {
 			t.Errorf("%v with %d changes, want %d", step.Kind, got, test.want)
 		}
@@ -132,7 +132,7 @@ func TestStepsAreBounded(t *testing.T) {
 // Which learners vote once they have caught up.
 func TestPromotable(t *testing.T) {
 	gone := lost(group(2, 0, ids{1, 2}), 2)
-	v := city(3, "1a 2a 3r 4d", group(1, 0, ids{1, 3, 4}, 2), gone, catalog.Group{ID: 3, Deleted: true})
+	v := clusterOf(3, "1a 2a 3r 4d", group(1, 0, ids{1, 3, 4}, 2), gone, catalog.Group{ID: 3, Deleted: true})
 	for _, test := range []struct {
 		group wire.GroupID
 		node  wire.NodeID

@@ -76,8 +76,8 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 
 // planner holds the state of one call of Plan.
 type planner struct {
-	v      *catalog.View
-	roster roster
+	v         *catalog.View
+	nodeTable nodeTable
 	// eligible counts the eligible nodes. zoned and anyDead say whether some node has a zone, or is dead.
 	eligible       int
 	zoned, anyDead bool
@@ -127,18 +127,18 @@ func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 }
 
 func newPlanner(v *catalog.View, c Conditions) *planner {
-	p := &planner{v: v, roster: newRoster(v, c), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
+	p := &planner{v: v, nodeTable: newNodeTable(v, c), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
-	p.eligible, p.zoned = p.roster.countEligible(), p.roster.zoned()
+	p.eligible, p.zoned = p.nodeTable.countEligible(), p.nodeTable.zoned()
 	for _, n := range c.dead(v) {
-		if s := p.roster.find(n); s != nil {
+		if s := p.nodeTable.find(n); s != nil {
 			s.dead, p.anyDead = true, true
 		}
 	}
 	load := cmp.Or(c.Load, &Load{})
 	for n, disk := range load.Disks {
-		if s := p.roster.find(n); s != nil {
-			s.bare, s.measured = disk, true
+		if s := p.nodeTable.find(n); s != nil {
+			s.baseDisk, s.measured = disk, true
 		}
 	}
 	for i := range v.Groups {
@@ -151,7 +151,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 			p.data = append(p.data, p.place(g))
 			last := &p.data[len(p.data)-1]
 			if last.Weight = load.Groups[g.ID]; last.Bytes > 0 {
-				p.roster.countStored(last)
+				p.nodeTable.countStored(last)
 			}
 			p.count(last)
 		}
@@ -162,7 +162,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 // count adds g's wanted members and leader to the roster's counts.
 func (p *planner) count(g *placed) {
 	p.countReplicas(g, 1)
-	p.roster.countLeader(g.leader, 1, g.Weight)
+	p.nodeTable.countLeader(g.leader, 1, g.Weight)
 	if g.moving && !p.stalled(g) {
 		p.moving++
 	}
@@ -171,21 +171,21 @@ func (p *planner) count(g *placed) {
 // stalled reports whether the moving group g waits for nodes that are down: it has no majority, or one of them is to become a voter.
 func (p *planner) stalled(g *placed) bool {
 	awaited := func(n wire.NodeID) bool {
-		s := p.roster.find(n)
+		s := p.nodeTable.find(n)
 		return s != nil && s.down && !g.Members.IsVoter(n)
 	}
-	return p.roster.margin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
+	return p.nodeTable.margin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
 // countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
 func (p *planner) countReplicas(g *placed, delta int) {
-	if p.roster.count(g.voters, delta, g.Weight); p.v.Upgraded {
-		p.roster.count(g.learners, delta, g.Weight)
+	if p.nodeTable.count(g.voters, delta, g.Weight); p.v.Upgraded {
+		p.nodeTable.count(g.learners, delta, g.Weight)
 	}
 }
 
-// room reports whether this Plan may change another group.
-func (p *planner) room() bool { return len(p.chosen)+len(p.gone) < p.limits.changes }
+// mayChangeMore reports whether this Plan may change another group.
+func (p *planner) mayChangeMore() bool { return len(p.chosen)+len(p.gone) < p.limits.changes }
 
 // change notes that this Plan changes g.
 func (p *planner) change(g *placed) {
@@ -228,9 +228,9 @@ func (p *planner) busy(n wire.NodeID) bool {
 // retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It
 // may have become a voter since the last report, and stopping it could then cost the quorum.
 func (p *planner) retire() {
-	for _, s := range p.roster {
+	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
-		if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.room() {
+		if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.mayChangeMore() {
 			p.gone = append(p.gone, s.id)
 		}
 	}

@@ -22,75 +22,75 @@ func TestPlan(t *testing.T) {
 		v    *catalog.View
 		want string
 	}{
-		{"content", city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), ""},
-		{"just born", city(2, "1l 2l 3l", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2})), ""},
-		{"born with six", city(1, "1l 2l 3l 4l 5l 6l", group(0, 0, ids{1, 2, 3, 4, 5}, 6), group(1, 6, ids{6})), ""},
+		{"content", clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), ""},
+		{"just born", clusterOf(2, "1l 2l 3l", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2})), ""},
+		{"born with six", clusterOf(1, "1l 2l 3l 4l 5l 6l", group(0, 0, ids{1, 2, 3, 4, 5}, 6), group(1, 6, ids{6})), ""},
 		{"unborn", &catalog.View{}, ""},
-		{"nobody is eligible", city(1, "1d 2v 3r", group(0, 0, ids{1, 2}), group(1, 3, ids{3})), ""},
+		{"nobody is eligible", clusterOf(1, "1d 2v 3r", group(0, 0, ids{1, 2}), group(1, 3, ids{3})), ""},
 
-		{"a node joins", city(1, "1a 2a", group(0, 0, ids{1}), group(1, 1, ids{1})), "0: 1 2 @10"},
-		{"the sixth follows", city(1, "1a 2a 3a 4a 5a 6a", group(0, 0, ids{1, 2, 3, 4, 5})), "0: 1 2 3 4 5 + 6 @10"},
-		{"voters stay, whatever their ids", city(1, "1a 2a 3a 4a 5a 6a", group(0, 0, ids{2, 3, 4, 5, 6})), "0: 2 3 4 5 6 + 1 @10"},
-		{"an announced node is nobody", city(3, "1a 2l", group(0, 0, ids{1}), group(1, 1, ids{1})), ""},
-		{"draining and leaving follow group 0", city(1, "1a 2d 3v 4r", group(0, 2, ids{1, 2, 3, 4}), group(1, 1, ids{1})), "0: 1 + 2 3 @10"},
-		{"leaving ones stay in group 0 to the last", city(1, "1a 2v", group(0, 1, ids{1}, 2), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}})), ""},
-		{"group 0 keeps its leader", city(1, "1a 2a 3d", group(0, 2, ids{1, 2, 3})), "0: 1 2 + 3 by 2 @10"},
+		{"a node joins", clusterOf(1, "1a 2a", group(0, 0, ids{1}), group(1, 1, ids{1})), "0: 1 2 @10"},
+		{"the sixth follows", clusterOf(1, "1a 2a 3a 4a 5a 6a", group(0, 0, ids{1, 2, 3, 4, 5})), "0: 1 2 3 4 5 + 6 @10"},
+		{"voters stay, whatever their ids", clusterOf(1, "1a 2a 3a 4a 5a 6a", group(0, 0, ids{2, 3, 4, 5, 6})), "0: 2 3 4 5 6 + 1 @10"},
+		{"an announced node is nobody", clusterOf(3, "1a 2l", group(0, 0, ids{1}), group(1, 1, ids{1})), ""},
+		{"draining and leaving follow group 0", clusterOf(1, "1a 2d 3v 4r", group(0, 2, ids{1, 2, 3, 4}), group(1, 1, ids{1})), "0: 1 + 2 3 @10"},
+		{"leaving ones stay in group 0 to the last", clusterOf(1, "1a 2v", group(0, 1, ids{1}, 2), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}})), ""},
+		{"group 0 keeps its leader", clusterOf(1, "1a 2a 3d", group(0, 2, ids{1, 2, 3})), "0: 1 2 + 3 by 2 @10"},
 		{
 			"a node joins while group 0 moves: a learner for the time being",
-			city(1, "1a 2a 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 2 + 3 @10",
+			clusterOf(1, "1a 2a 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 2 + 3 @10",
 		},
 		{
 			"a voter of group 0 goes while it moves",
-			city(1, "1a 2d 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 3 + 2 @10",
+			clusterOf(1, "1a 2d 3a", moving(0, 0, ids{1, 2}, wire.Membership{Index: 4, Voters: ids{1}, Learners: ids{2}})), "0: 1 3 + 2 @10",
 		},
 
-		{"grow", city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1})), "1: 1 2 3 by 1 @10"},
-		{"shrink to the replication factor", city(2, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
-		{"learners of data groups go", city(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}, 2)), "1: 1 by 1 @10"},
-		{"drain", city(2, "1a 2d 3a", group(0, 0, ids{1, 3}, 2), group(1, 2, ids{1, 2})), "1: 1 3 by 1 @10"},
-		{"drain without replacement", city(3, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), group(1, 3, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
-		{"leave", city(1, "1a 2v", group(0, 0, ids{1}, 2), group(1, 2, ids{2})), "1: 1 by 1 @10"},
-		{"removed by force", city(2, "1a 2r 3a", group(0, 0, ids{1, 3}), group(1, 1, ids{1, 2})), "1: 1 3 by 1 @10"},
-		{"deleted groups need nothing", city(2, "1a 2a", group(0, 0, ids{1, 2}), catalog.Group{ID: 1, Deleted: true}), ""},
+		{"grow", clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1})), "1: 1 2 3 by 1 @10"},
+		{"shrink to the replication factor", clusterOf(2, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
+		{"learners of data groups go", clusterOf(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}, 2)), "1: 1 by 1 @10"},
+		{"drain", clusterOf(2, "1a 2d 3a", group(0, 0, ids{1, 3}, 2), group(1, 2, ids{1, 2})), "1: 1 3 by 1 @10"},
+		{"drain without replacement", clusterOf(3, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), group(1, 3, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
+		{"leave", clusterOf(1, "1a 2v", group(0, 0, ids{1}, 2), group(1, 2, ids{2})), "1: 1 by 1 @10"},
+		{"removed by force", clusterOf(2, "1a 2r 3a", group(0, 0, ids{1, 3}), group(1, 1, ids{1, 2})), "1: 1 3 by 1 @10"},
+		{"deleted groups need nothing", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), catalog.Group{ID: 1, Deleted: true}), ""},
 		{
 			"fill by the least loaded",
-			city(2, "1a 2a 3a 4d", group(0, 0, ids{1, 2, 3}, 4), group(1, 1, ids{1, 2}), group(2, 2, ids{2, 3}), group(3, 3, ids{3, 4}), group(4, 1, ids{1, 4})),
+			clusterOf(2, "1a 2a 3a 4d", group(0, 0, ids{1, 2, 3}, 4), group(1, 1, ids{1, 2}), group(2, 2, ids{2, 3}), group(3, 3, ids{3, 4}), group(4, 1, ids{1, 4})),
 			"3: 1 3 by 3 @10; 4: 1 2 by 1 @11",
 		},
 
-		{"spread", city(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}), group(2, 1, ids{1})), "1: 2 by 2 @10"},
-		{"rather a follower", city(2, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2}), group(2, 2, ids{1, 2}), group(3, 1, ids{1, 2})), "2: 2 3 by 2 @10; 1: 1 3 by 3 @11"},
-		{"no swap", city(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1}), group(2, 2, ids{2})), ""},
+		{"spread", clusterOf(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}), group(2, 1, ids{1})), "1: 2 by 2 @10"},
+		{"rather a follower", clusterOf(2, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2}), group(2, 2, ids{1, 2}), group(3, 1, ids{1, 2})), "2: 2 3 by 2 @10; 1: 1 3 by 3 @11"},
+		{"no swap", clusterOf(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1}), group(2, 2, ids{2})), ""},
 		{
 			"a group in motion is left alone",
-			city(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}}), lost(group(2, 1, ids{1}), 1)), "",
+			clusterOf(1, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1, 2}}), lost(group(2, 1, ids{1}), 1)), "",
 		},
 		{
 			"but for one on its way to who has gone",
-			city(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), moving(1, 3, ids{3}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{3}})), "1: 1 by 1 @10",
+			clusterOf(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), moving(1, 3, ids{3}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{3}})), "1: 1 by 1 @10",
 		},
 
-		{"leaders", city(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 0, ids{1, 2}), group(2, 0, ids{1, 2})), "1: 1 2 by 1 @10; 2: 1 2 by 2 @11"},
-		{"leaders stay", city(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 2, ids{1, 2})), ""},
-		{"leaders spread", city(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 2, ids{1, 2}), group(2, 2, ids{1, 2})), "1: 1 2 by 1 @10"},
+		{"leaders", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 0, ids{1, 2}), group(2, 0, ids{1, 2})), "1: 1 2 by 1 @10; 2: 1 2 by 2 @11"},
+		{"leaders stay", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 2, ids{1, 2})), ""},
+		{"leaders spread", clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}), group(1, 2, ids{1, 2}), group(2, 2, ids{1, 2})), "1: 1 2 by 1 @10"},
 
-		{"left but for group 0", city(1, "1a 2v", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), "0: 1 @10"},
-		{"on the way out of group 0", city(1, "1a 2v", moving(0, 0, ids{1}, wire.Membership{Index: 3, Voters: ids{1}, Learners: ids{2}}), group(1, 1, ids{1})), ""},
-		{"left", city(1, "1a 2v", group(0, 0, ids{1}), group(1, 1, ids{1})), "node 2 removed @10"},
-		{"out of group 0, and added to another once more", city(1, "1a 2v", group(0, 0, ids{1}), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{2}})), ""},
-		{"came back before it had left", city(1, "1a 2a", group(0, 0, ids{1}), group(1, 1, ids{1})), "0: 1 2 @10"},
-		{"left and forgotten", city(1, "1a 2r", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), "0: 1 @10"},
-		{"still a member", city(1, "1a 2v", group(0, 0, ids{1}, 2), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{2}})), ""},
-		{"still voting in group 0", city(1, "1a 2v", func() catalog.Group {
+		{"left but for group 0", clusterOf(1, "1a 2v", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), "0: 1 @10"},
+		{"on the way out of group 0", clusterOf(1, "1a 2v", moving(0, 0, ids{1}, wire.Membership{Index: 3, Voters: ids{1}, Learners: ids{2}}), group(1, 1, ids{1})), ""},
+		{"left", clusterOf(1, "1a 2v", group(0, 0, ids{1}), group(1, 1, ids{1})), "node 2 removed @10"},
+		{"out of group 0, and added to another once more", clusterOf(1, "1a 2v", group(0, 0, ids{1}), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{2}})), ""},
+		{"came back before it had left", clusterOf(1, "1a 2a", group(0, 0, ids{1}), group(1, 1, ids{1})), "0: 1 2 @10"},
+		{"left and forgotten", clusterOf(1, "1a 2r", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), "0: 1 @10"},
+		{"still a member", clusterOf(1, "1a 2v", group(0, 0, ids{1}, 2), moving(1, 1, ids{1}, wire.Membership{Index: 5, Voters: ids{1}, Learners: ids{2}})), ""},
+		{"still voting in group 0", clusterOf(1, "1a 2v", func() catalog.Group {
 			g := group(0, 0, ids{1}, 2)
 			g.Members = wire.Membership{Index: 3, Voters: ids{1, 2}}
 			return g
 		}()), ""},
-		{"draining is no leaving", city(1, "1a 2d", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), ""},
+		{"draining is no leaving", clusterOf(1, "1a 2d", group(0, 0, ids{1}, 2), group(1, 1, ids{1})), ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			plan := placement.Plan(test.v)
-			if got := changes(plan); got != test.want {
+			if got := formatChanges(plan); got != test.want {
 				t.Errorf("%s\nwant %s", got, test.want)
 			}
 			for _, c := range plan {
@@ -104,7 +104,7 @@ func TestPlan(t *testing.T) {
 
 // pair is a cluster of two, a draining node, and n groups that it has to give up.
 func pair(n int) *catalog.View {
-	v := city(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
+	v := clusterOf(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
 	for i := range n {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{3}))
 	}
@@ -170,7 +170,7 @@ func TestUrgency(t *testing.T) {
 
 // Leaderships leave a draining node at once, replicas a few at a time.
 func TestDrainMovesLeadersFirst(t *testing.T) {
-	v := city(2, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
+	v := clusterOf(2, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{wire.NodeID(1 + i%2), 3}))
 	}
@@ -187,8 +187,8 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 
 // A group that wants a node which is gone gets no preferred leader before it is placed again: the catalog would refuse
 // it, and all that comes after it.
-func TestLeadersOfBereftGroupsWait(t *testing.T) {
-	v := city(2, "1a 2a 3r", group(0, 0, ids{1, 2}))
+func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
+	v := clusterOf(2, "1a 2a 3r", group(0, 0, ids{1, 2}))
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{1, 3}))
 	}
@@ -199,7 +199,7 @@ func TestLeadersOfBereftGroupsWait(t *testing.T) {
 
 // Hand-overs for the sake of spread are few at a time.
 func TestFewLeadersMoveAtATime(t *testing.T) {
-	v := city(2, "1a 2a", group(0, 0, ids{1, 2}))
+	v := clusterOf(2, "1a 2a", group(0, 0, ids{1, 2}))
 	for i := range 100 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 1, ids{1, 2}))
 	}
@@ -212,18 +212,18 @@ func TestFewLeadersMoveAtATime(t *testing.T) {
 func TestPlanWritesNothing(t *testing.T) {
 	v := pair(50)
 	before := v.Digest()
-	first := changes(placement.Plan(v))
+	first := formatChanges(placement.Plan(v))
 	if v.Digest() != before {
 		t.Error("the snapshot changed")
 	}
-	if again := changes(placement.Plan(v)); again != first {
+	if again := formatChanges(placement.Plan(v)); again != first {
 		t.Errorf("planned %s, then %s", first, again)
 	}
 }
 
 // A fourth node gets its share of 10,000 groups in few plans, and little moves twice.
 func TestBulkMovesAreFew(t *testing.T) {
-	v := city(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
+	v := clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}))
 	chooser := placement.NewChooser(v)
 	for i := range 10_000 {
 		c := chooser.Next("")
@@ -233,9 +233,9 @@ func TestBulkMovesAreFew(t *testing.T) {
 		}
 	}
 	if plan := placement.Plan(v); len(plan) > 0 {
-		t.Fatalf("new groups are planned again: %s", changes(plan))
+		t.Fatalf("new groups are planned again: %s", formatChanges(plan))
 	}
-	v = city(3, "1a 2a 3a 4a", v.Groups...)
+	v = clusterOf(3, "1a 2a 3a 4a", v.Groups...)
 	if len(placement.PlanBulk(v, placement.BulkIfLarge)) > 0 {
 		t.Error("data groups move before group 0")
 	}

@@ -30,8 +30,8 @@ func TestRandomTopologies(t *testing.T) {
 			t.Parallel()
 			tally := map[string]int{}
 			for seed := part; seed < n; seed += parts {
-				if err := live(uint64(seed), tally, func(string, ...any) {}); err != nil {
-					_ = live(uint64(seed), tally, t.Logf)
+				if err := simulate(uint64(seed), tally, func(string, ...any) {}); err != nil {
+					_ = simulate(uint64(seed), tally, t.Logf)
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 			}
@@ -47,9 +47,9 @@ func TestRandomTopologies(t *testing.T) {
 	}
 }
 
-// live runs one simulation, and returns the first violation.
-func live(seed uint64, tally map[string]int, trace func(string, ...any)) error {
-	w := birth(seed, tally, trace)
+// simulate runs one simulation, and returns the first violation.
+func simulate(seed uint64, tally map[string]int, trace func(string, ...any)) error {
+	w := newRandomWorld(seed, tally, trace)
 	for range w.r.IntN(40) {
 		if w.err != nil {
 			return w.err
@@ -60,7 +60,7 @@ func live(seed uint64, tally map[string]int, trace func(string, ...any)) error {
 		w.round()
 	}
 	trace("calm")
-	w.calm = true
+	w.faultFree = true
 	for _, n := range w.now().Topology.Nodes {
 		w.up[n.ID] = n.State != catalog.NodeRemoved && w.generation[n.ID] != 0
 	}
@@ -71,19 +71,19 @@ func live(seed uint64, tally map[string]int, trace func(string, ...any)) error {
 		}
 		w.round()
 	}
-	w.rest()
+	w.checkConverged()
 	return w.err
 }
 
 // plan has the metadata leader plan, by an old view sometimes, and checks what it wants.
 func (w *world) plan() {
 	v := w.now()
-	if !w.calm && w.chance(10) {
+	if !w.faultFree && w.chance(10) {
 		v = w.log[max(0, len(w.log)-1-w.r.IntN(3))]
 	}
 	plan := placement.Plan(v)
 	for i, c := range plan {
-		if !w.calm && w.chance(5) {
+		if !w.faultFree && w.chance(5) {
 			return // the leader died
 		}
 		outcome := w.apply(c)
@@ -99,7 +99,7 @@ func (w *world) plan() {
 		}
 	}
 	if len(plan) > 0 && w.err == nil {
-		w.vet(v, plan)
+		w.checkPlan(v, plan)
 	}
 }
 
@@ -118,8 +118,8 @@ func subset(list, of ids) bool {
 	return len(only(list, func(n wire.NodeID) bool { return slices.Contains(of, n) })) == len(list)
 }
 
-// vet checks a plan that was made on v.
-func (w *world) vet(v *catalog.View, plan []catalog.Change) {
+// checkPlan checks a plan that was made on v.
+func (w *world) checkPlan(v *catalog.View, plan []catalog.Change) {
 	can := eligible(v)
 	replication := min(int(v.Settings.Replication), len(can))
 	low, high, good := spread(v)
@@ -183,16 +183,16 @@ func spread(v *catalog.View) (low, high int, good bool) {
 	return low, high, good
 }
 
-// rest checks that a cluster that has converged is as it should be.
-func (w *world) rest() {
+// checkConverged checks that a cluster that has converged is as it should be.
+func (w *world) checkConverged() {
 	v := w.now()
 	if plan := placement.Plan(v); len(plan) > 0 {
-		w.fail("planned at rest: %s", changes(plan))
+		w.fail("planned at rest: %s", formatChanges(plan))
 	}
 	if low, high, good := spread(v); !good || high-low > 1 {
 		w.fail("at rest nodes have %d to %d replicas, right ones: %v", low, high, good)
 	}
-	w.restOfMeta(v)
+	w.checkMetaConverged(v)
 	leads := map[wire.NodeID]int{}
 	for g := range v.Live() {
 		t := w.groups[g.ID]
@@ -223,8 +223,8 @@ func (w *world) rest() {
 	}
 }
 
-// restOfMeta checks group 0 and the states of nodes.
-func (w *world) restOfMeta(v *catalog.View) {
+// checkMetaConverged checks group 0 and the states of nodes.
+func (w *world) checkMetaConverged(v *catalog.View) {
 	can := eligible(v)
 	g, _ := v.FindGroup(wire.MetadataGroup)
 	if len(g.Voters) != min(len(can), 5) || !subset(g.Voters, can) {

@@ -44,8 +44,8 @@ func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
 		return high-low >= minBytesGap && 100*high > (100+bytesTolerance)*low
 	}
-	chance := chanceFactor * math.Sqrt(float64(high+low))
-	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > chance
+	noise := noiseFactor * math.Sqrt(float64(high+low))
+	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > noise
 }
 
 // Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes, so its
@@ -83,7 +83,7 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	}
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
-	if !countOnly && !slices.ContainsFunc(p.roster, func(s seat) bool { return s.down && s.replicas > 0 }) {
+	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
 		r.ForWork = p.even(replicaWork, maxMovingData-p.moving)
 		if len(p.chosen) == 0 {
 			r.ForBytes = p.even(replicaBytes, maxMovingData-p.moving)
@@ -97,17 +97,17 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 // Shifts returns the next Conditions.Shifts, given the catalog after the commands were proposed. Those that have had no effect do not
 // count. Nor do those for space: a node is to get its replicas back once it has space for them.
 func (r *Relief) Shifts(now *catalog.View) (shifts []Shift) {
-	seats := newRoster(now, Conditions{Shifts: r.shifts})
+	nodeLoads := newNodeTable(now, Conditions{Shifts: r.shifts})
 	for _, c := range r.Commands[r.ForRoom:] {
 		was, _ := r.from.FindGroup(c.ID)
 		if g, _ := now.FindGroup(c.ID); g.Leader == c.Leader && slices.Equal(g.Voters, c.Voters) {
-			seats.count(was.Voters, -1, Weight{})
-			seats.count(g.Voters, 1, Weight{})
-			seats.countLeader(was.Leader, -1, Weight{})
-			seats.countLeader(g.Leader, 1, Weight{})
+			nodeLoads.count(was.Voters, -1, Weight{})
+			nodeLoads.count(g.Voters, 1, Weight{})
+			nodeLoads.countLeader(was.Leader, -1, Weight{})
+			nodeLoads.countLeader(g.Leader, 1, Weight{})
 		}
 	}
-	for _, s := range seats {
+	for _, s := range nodeLoads {
 		if shift := (Shift{s.id, s.shift.Replicas + s.replicas, s.shift.Leads + s.leads}); shift != (Shift{Node: s.id}) {
 			shifts = append(shifts, shift)
 		}
@@ -127,11 +127,11 @@ func (l *Load) anyBusy() bool {
 // shed moves replicas off the nodes that are filling, until they will have a small margin, and returns how many. The node that lacks
 // most comes first. A move that is under way counts as done.
 func (p *planner) shed() (moved int) {
-	filling := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return s.down || !s.disk().Filling() })
-	slices.SortStableFunc(filling, func(a, b *seat) int { return cmp.Compare(a.disk().spare(), b.disk().spare()) })
+	filling := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return s.down || !s.disk().Filling() })
+	slices.SortStableFunc(filling, func(a, b *nodeLoad) int { return cmp.Compare(a.disk().headroom(), b.disk().headroom()) })
 	for _, from := range filling {
 		for moved < maxMovingData && from.shedding < maxMovingData {
-			g, to := p.toShed(from, from.disk().cushion()/4-from.disk().spare())
+			g, to := p.toShed(from, from.disk().minFree()/4-from.disk().headroom())
 			if g == nil {
 				break
 			}
@@ -145,7 +145,7 @@ func (p *planner) shed() (moved int) {
 
 // toShed returns the smallest group whose move frees what from lacks, or else the largest, and the node that it can go to. g is nil if
 // nothing is lacking or can go. A read replica that was placed by hand stays.
-func (p *planner) toShed(from *seat, lack int64) (g *placed, to *seat) {
+func (p *planner) toShed(from *nodeLoad, lack int64) (g *placed, to *nodeLoad) {
 	if lack <= 0 {
 		return nil, nil
 	}
@@ -157,18 +157,18 @@ func (p *planner) toShed(from *seat, lack int64) (g *placed, to *seat) {
 		if !here || other.Bytes == 0 || !better {
 			continue
 		}
-		if s := p.roomiest(other, from); s != nil {
+		if s := p.mostFreeSpace(other, from); s != nil {
 			g, to = other, s
 		}
 	}
 	return g, to
 }
 
-// roomiest returns the node with the most space that can take the place of from in g, or nil. It must have said how much space it has.
-func (p *planner) roomiest(g *placed, from *seat) (best *seat) {
-	for i := range p.roster {
-		s := &p.roster[i]
-		if s.measured && s.open() && s.holds(g) && (best == nil || s.disk().spare() > best.disk().spare()) && p.canMove(g, from, s) {
+// mostFreeSpace returns the node with the most space that can take the place of from in g, or nil. It must have said how much space it has.
+func (p *planner) mostFreeSpace(g *placed, from *nodeLoad) (best *nodeLoad) {
+	for i := range p.nodeTable {
+		s := &p.nodeTable[i]
+		if s.measured && s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil || s.disk().headroom() > best.disk().headroom()) && p.canMove(g, from, s) {
 			best = s
 		}
 	}
@@ -177,40 +177,40 @@ func (p *planner) roomiest(g *placed, from *seat) (best *seat) {
 
 // even makes up to limit moves from nodes with much of m to nodes with little, and returns how many.
 func (p *planner) even(m measure, limit int) (moved int) {
-	hopeless := map[move]bool{}
+	exhausted := map[move]bool{}
 	for ; moved < limit; moved++ {
-		g, way := p.nextRelief(m, hopeless)
+		g, between := p.nextLoadMove(m, exhausted)
 		switch {
 		case g == nil:
 			return moved
 		case m == leaderWork:
-			p.appoint(g, way.to)
+			p.setLeader(g, between.to)
 			p.change(g)
 		default:
-			p.moveReplica(g, way.from, way.to)
+			p.moveReplica(g, between.from, between.to)
 		}
 	}
 	return moved
 }
 
-// nextRelief returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
+// nextLoadMove returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
 // It adds the pairs of nodes for which it has found nothing to exhausted, and does not search them again.
-func (p *planner) nextRelief(m measure, hopeless map[move]bool) (g *placed, way move) {
-	seats := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return s.down })
-	slices.SortStableFunc(seats, func(a, b *seat) int { return cmp.Compare(a.load[m], b.load[m]) })
-	for _, from := range slices.Backward(seats) {
+func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *placed, between move) {
+	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return s.down })
+	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int { return cmp.Compare(a.load[m], b.load[m]) })
+	for _, from := range slices.Backward(nodeLoads) {
 		if p.dominated(m, from) {
 			continue
 		}
-		for _, to := range seats {
-			if way = (move{from: from, to: to}); !m.uneven(from.load[m], to.load[m]) {
+		for _, to := range nodeLoads {
+			if between = (move{from: from, to: to}); !m.uneven(from.load[m], to.load[m]) {
 				break
 			}
-			if to.open() && !hopeless[way] {
-				if g = p.bestRelief(m, from, to); g != nil {
-					return g, way
+			if to.acceptsOptionalMove() && !exhausted[between] {
+				if g = p.bestLoadMove(m, from, to); g != nil {
+					return g, between
 				}
-				hopeless[way] = true
+				exhausted[between] = true
 			}
 		}
 	}
@@ -218,46 +218,46 @@ func (p *planner) nextRelief(m measure, hopeless map[move]bool) (g *placed, way 
 }
 
 // dominated reports whether one group makes nine tenths of what s has of m. Moving all the others would gain little.
-func (p *planner) dominated(m measure, s *seat) bool {
+func (p *planner) dominated(m measure, s *nodeLoad) bool {
 	return slices.ContainsFunc(p.votingOn(s.id), func(g *placed) bool {
 		counts := g.leader == s.id || m != leaderWork && slices.Contains(g.voters, s.id)
 		return counts && 10*m.of(g.Weight) >= 9*s.load[m]
 	})
 }
 
-// bestRelief returns the group whose move brings the two nodes closest together in m, or nil. The group must be busy, and so awake.
-func (p *planner) bestRelief(m measure, from, to *seat) (best *placed) {
+// bestLoadMove returns the group whose move brings the two nodes closest together in m, or nil. The group must be busy, and so awake.
+func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *placed) {
 	gap := from.load[m] - to.load[m]
 	left := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
-		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= mostOfGap*gap && after < left && p.mayRelieve(m, g, from, to) {
+		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayRelieve(m, g, from, to) {
 			best, left = g, after
 		}
 	}
 	return best
 }
 
-func (p *planner) mayRelieve(m measure, g *placed, from, to *seat) bool {
+func (p *planner) mayRelieve(m measure, g *placed, from, to *nodeLoad) bool {
 	switch m {
 	case leaderWork:
 		return g.leader == from.id && (g.changed || !g.moving) && slices.Contains(g.voters, to.id) &&
-			p.standing(g, to) <= p.standing(g, from) && p.roster.margin(g.voters) > 0 && !p.wantsRemoved(g)
+			p.leaderPenalty(g, to) <= p.leaderPenalty(g, from) && p.nodeTable.margin(g.voters) > 0 && !p.wantsRemoved(g)
 	case replicaWork:
-		return g.Work*worthCopying >= g.Bytes && to.holds(g) && p.canMove(g, from, to)
+		return g.Work*copyBytesPerRequest >= g.Bytes && to.hasSpaceFor(g) && p.canMove(g, from, to)
 	}
-	return to.holds(g) && p.canMove(g, from, to) && p.harmless(replicaWork, g, from, to)
+	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.harmless(replicaWork, g, from, to)
 }
 
 // harmless reports whether a move of g gives no cause for a move for m: it evens out the two nodes, or leaves them even with all others.
-func (p *planner) harmless(m measure, g *placed, from, to *seat) bool {
+func (p *planner) harmless(m measure, g *placed, from, to *nodeLoad) bool {
 	weight := m.of(g.Weight)
 	low, high := from.load[m]-weight, to.load[m]+weight
 	if weight == 0 || p.v.Wishes().CountOnly || high <= from.load[m] {
 		return true
 	}
-	for i := range p.roster {
-		if s := &p.roster[i]; s != from && s != to && s.eligible && !s.down && (m.uneven(high, s.load[m]) || m.uneven(s.load[m], low)) {
+	for i := range p.nodeTable {
+		if s := &p.nodeTable[i]; s != from && s != to && s.eligible && !s.down && (m.uneven(high, s.load[m]) || m.uneven(s.load[m], low)) {
 			return false
 		}
 	}

@@ -15,8 +15,8 @@ import (
 
 const mib, gib = 1 << 20, 1 << 30
 
-// market is a cluster whose groups have requests and sizes. Its nodes report as the product's do, and moves take no time.
-type market struct {
+// loadSim is a cluster whose groups have requests and sizes. Its nodes report as the product's do, and moves take no time.
+type loadSim struct {
 	t testing.TB
 	v *catalog.View
 	// weights are the true ones. If random is set, the requests come at random moments.
@@ -32,16 +32,16 @@ type market struct {
 	moved map[wire.GroupID]int
 }
 
-func newMarket(t testing.TB, v *catalog.View) *market {
+func newLoadSim(t testing.TB, v *catalog.View) *loadSim {
 	settle(t, v, placement.Conditions{})
-	return &market{
+	return &loadSim{
 		t: t, v: v, r: rand.New(rand.NewPCG(1, 23)),
 		weights: map[wire.GroupID]placement.Weight{}, disks: map[wire.NodeID]int64{}, moved: map[wire.GroupID]int{},
 	}
 }
 
 // sum adds up one figure of the groups at each node.
-func (m *market) sum(figure func(g *catalog.Group, n wire.NodeID) int64) (sums []int64) {
+func (m *loadSim) sum(figure func(g *catalog.Group, n wire.NodeID) int64) (sums []int64) {
 	for _, n := range m.v.Topology.Nodes {
 		sum := int64(0)
 		for g := range m.v.Live() {
@@ -54,17 +54,17 @@ func (m *market) sum(figure func(g *catalog.Group, n wire.NodeID) int64) (sums [
 	return sums
 }
 
-func (m *market) bytes(g *catalog.Group, _ wire.NodeID) int64 { return m.weights[g.ID].Bytes }
+func (m *loadSim) bytes(g *catalog.Group, _ wire.NodeID) int64 { return m.weights[g.ID].Bytes }
 
 // work counts twice at the leader.
-func (m *market) work(g *catalog.Group, n wire.NodeID) int64 {
+func (m *loadSim) work(g *catalog.Group, n wire.NodeID) int64 {
 	if g.Leader == n {
 		return 2 * m.weights[g.ID].Work
 	}
 	return m.weights[g.ID].Work
 }
 
-func (m *market) reading(n wire.NodeID) placement.Reading {
+func (m *loadSim) reading(n wire.NodeID) placement.Reading {
 	room, known := m.disks[n]
 	if !known {
 		room = 1 << 50
@@ -83,7 +83,7 @@ func (m *market) reading(n wire.NodeID) placement.Reading {
 }
 
 // count returns the rate that ten seconds show of the given number of requests a minute.
-func (m *market) count(work int64) int64 {
+func (m *loadSim) count(work int64) int64 {
 	if !m.random {
 		return work
 	}
@@ -92,7 +92,7 @@ func (m *market) count(work int64) int64 {
 }
 
 // rounds does what the leader of group 0 does in the given number of rounds of readings, and returns in how many of them something moved.
-func (m *market) rounds(count int) (moving int) {
+func (m *loadSim) rounds(count int) (moving int) {
 	for range count {
 		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
 		for _, n := range m.v.Topology.Nodes {
@@ -124,8 +124,8 @@ func (m *market) rounds(count int) (moving int) {
 	return moving
 }
 
-// crowd gives work to the groups that node 1 leads.
-func (m *market) crowd(work int64) {
+// loadNode1 gives work to the groups that node 1 leads.
+func (m *loadSim) loadNode1(work int64) {
 	for g := range m.v.Live() {
 		if g.Leader == 1 {
 			m.weights[g.ID] = placement.Weight{Work: work}
@@ -133,7 +133,7 @@ func (m *market) crowd(work int64) {
 	}
 }
 
-func (m *market) wantSleepersLeftAlone() {
+func (m *loadSim) wantIdleGroupsUnmoved() {
 	m.t.Helper()
 	for id := range m.moved {
 		if m.weights[id].Work == 0 {
@@ -142,11 +142,11 @@ func (m *market) wantSleepersLeftAlone() {
 	}
 }
 
-func TestBusyGroupsSpreadAndRest(t *testing.T) {
+func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 	for _, zones := range []string{"---", "-----", "aabbcc", "aaabbbccc"} {
-		m := newMarket(t, region(3, zones, 20*len(zones)))
+		m := newLoadSim(t, zonedCluster(3, zones, 20*len(zones)))
 		m.random = true
-		m.crowd(6000)
+		m.loadNode1(6000)
 		if m.rounds(2) > 0 {
 			t.Errorf("%s: a burst has moved %v", zones, m.moved)
 		}
@@ -157,7 +157,7 @@ func TestBusyGroupsSpreadAndRest(t *testing.T) {
 		if again := m.rounds(360); again > 0 {
 			t.Errorf("%s: in the next hour there were moves in %d rounds", zones, again)
 		}
-		m.wantSleepersLeftAlone()
+		m.wantIdleGroupsUnmoved()
 		if risks := m.conditions.Unmet(m.v).AtRisk; len(risks) > 0 {
 			t.Errorf("%s: at risk are %v", zones, risks)
 		}
@@ -170,35 +170,35 @@ func TestBusyGroupsSpreadAndRest(t *testing.T) {
 }
 
 func TestWhatIsNotWorthAMove(t *testing.T) {
-	for why, prepare := range map[string]func(*market){
-		"little work":        func(m *market) { m.crowd(40) },
-		"nodes are down":     func(m *market) { m.crowd(6000); m.conditions.Down = ids{4, 5} },
-		"balancing by count": func(m *market) { m.crowd(6000); m.v.Groups[0].Wishes.CountOnly = true },
-		"one group has nearly all": func(m *market) {
-			m.crowd(60)
+	for why, prepare := range map[string]func(*loadSim){
+		"little work":        func(m *loadSim) { m.loadNode1(40) },
+		"nodes are down":     func(m *loadSim) { m.loadNode1(6000); m.conditions.Down = ids{4, 5} },
+		"balancing by count": func(m *loadSim) { m.loadNode1(6000); m.v.Groups[0].Wishes.CountOnly = true },
+		"one group has nearly all": func(m *loadSim) {
+			m.loadNode1(60)
 			m.weights[slices.Min(slices.Collect(maps.Keys(m.weights)))] = placement.Weight{Work: 60_000}
 		},
-		"large groups that sleep": func(m *market) {
-			m.crowd(1)
+		"large groups that sleep": func(m *loadSim) {
+			m.loadNode1(1)
 			for id := range m.weights {
 				m.weights[id] = placement.Weight{Bytes: gib}
 			}
 			m.weights[2] = placement.Weight{Work: 60} // so that the load is looked at
 		},
 	} {
-		m := newMarket(t, region(3, "-----", 100))
+		m := newLoadSim(t, zonedCluster(3, "-----", 100))
 		if prepare(m); m.rounds(20) > 0 {
 			t.Errorf("%s: %d groups have moved", why, len(m.moved))
 		}
 	}
 }
 
-func TestChanceMovesNothing(t *testing.T) {
+func TestNoiseMovesNothing(t *testing.T) {
 	for _, c := range []struct {
 		groups int
 		work   int64
 	}{{300, 36}, {100, 60}, {60, 150}} {
-		m := newMarket(t, region(3, "-----", c.groups))
+		m := newLoadSim(t, zonedCluster(3, "-----", c.groups))
 		for id := range wire.GroupID(c.groups) {
 			m.weights[id+1] = placement.Weight{Work: c.work}
 		}
@@ -209,8 +209,8 @@ func TestChanceMovesNothing(t *testing.T) {
 }
 
 func TestMovesThatFailLeaveNoShifts(t *testing.T) {
-	m := newMarket(t, region(3, "-----", 100))
-	m.crowd(6000)
+	m := newLoadSim(t, zonedCluster(3, "-----", 100))
+	m.loadNode1(6000)
 	m.v.Groups[0].Wishes.CountOnly = true
 	m.rounds(5)
 	m.v.Groups[0].Wishes.CountOnly = false
@@ -222,7 +222,7 @@ func TestMovesThatFailLeaveNoShifts(t *testing.T) {
 
 // The groups are too small to be listed by a node with ample space.
 func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
-	m := newMarket(t, region(3, "-----", 500))
+	m := newLoadSim(t, zonedCluster(3, "-----", 500))
 	for id := range wire.GroupID(500) {
 		m.weights[id+1] = placement.Weight{Bytes: 900 << 10}
 	}
@@ -246,10 +246,10 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 }
 
 func TestLeadersStayInTheirZones(t *testing.T) {
-	v := region(3, "aabbcc", 40)
+	v := zonedCluster(3, "aabbcc", 40)
 	v.Groups[0].Wishes.LeaderZones = []string{"a"}
-	m := newMarket(t, v)
-	m.crowd(6000)
+	m := newLoadSim(t, v)
+	m.loadNode1(6000)
 	m.rounds(20)
 	leads := map[wire.NodeID]int{}
 	for id := range m.weights {
@@ -261,8 +261,8 @@ func TestLeadersStayInTheirZones(t *testing.T) {
 }
 
 func TestBytesAreEvenedOut(t *testing.T) {
-	m := newMarket(t, region(3, "------", 120))
-	m.crowd(40)
+	m := newLoadSim(t, zonedCluster(3, "------", 120))
+	m.loadNode1(40)
 	for id := range m.weights {
 		m.weights[id] = placement.Weight{Work: 40, Bytes: gib}
 	}
@@ -270,7 +270,7 @@ func TestBytesAreEvenedOut(t *testing.T) {
 	if bytes := m.sum(m.bytes); 2*slices.Max(bytes) > 3*slices.Min(bytes) || m.rounds(20) > 0 {
 		t.Errorf("the nodes have the bytes %v", bytes)
 	}
-	m.wantSleepersLeftAlone()
+	m.wantIdleGroupsUnmoved()
 }
 
 func TestAFillingDiskSheds(t *testing.T) {
@@ -284,7 +284,7 @@ func TestAFillingDiskSheds(t *testing.T) {
 		{"it is alone in its zone", "abbcc", 1 << 40, false},
 		{"the others would fill", "-----", 12*3*gib + 8*gib, false},
 	} {
-		m := newMarket(t, region(3, c.zones, 20))
+		m := newLoadSim(t, zonedCluster(3, c.zones, 20))
 		for id := range wire.GroupID(20) {
 			m.weights[id+1] = placement.Weight{Bytes: gib}
 		}
@@ -305,9 +305,9 @@ func TestAFillingDiskSheds(t *testing.T) {
 }
 
 func TestAFillingDiskShedsReadReplicas(t *testing.T) {
-	v := region(3, "-----", 1)
+	v := zonedCluster(3, "-----", 1)
 	v.Groups[1].Wishes.ReadReplicas = 1
-	m := newMarket(t, v)
+	m := newLoadSim(t, v)
 	m.weights[1], m.disks[4] = placement.Weight{Bytes: gib}, 3*gib
 	if m.rounds(3); !slices.Equal(v.Groups[1].Learners, ids{5}) {
 		t.Errorf("the read replicas are on %v", v.Groups[1].Learners)
@@ -316,15 +316,15 @@ func TestAFillingDiskShedsReadReplicas(t *testing.T) {
 
 func TestNewGroupsAvoidAFillingDisk(t *testing.T) {
 	for zones, want := range map[string]ids{"----": {2, 3, 4}, "abbc": {1, 2, 4}} {
-		if voters := (placement.Conditions{Tight: ids{1}}).NewChooser(region(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
+		if voters := (placement.Conditions{Tight: ids{1}}).NewChooser(zonedCluster(3, zones, 0)).Next("").Voters; !slices.Equal(voters, want) {
 			t.Errorf("%s: a new group is on %v", zones, voters)
 		}
 	}
 }
 
 func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
-	m := newMarket(t, region(3, "---", 60))
-	m.crowd(6000)
+	m := newLoadSim(t, zonedCluster(3, "---", 60))
+	m.loadNode1(6000)
 	m.rounds(10)
 	m.v.Topology.Nodes = append(m.v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	m.rounds(30)
@@ -342,7 +342,7 @@ func TestRandomLoads(t *testing.T) {
 	moves := 0
 	for seed := range uint64(worlds) {
 		r := rand.New(rand.NewPCG(seed, 23))
-		m := randomMarket(t, r, int(seed%5))
+		m := randomLoadSim(t, r, int(seed%5))
 		for tries := 0; m.rounds(4) > 0; tries++ {
 			if tries == 15 {
 				t.Fatalf("seed %d: no rest; the groups have moved so often: %v", seed, m.moved)
@@ -360,12 +360,12 @@ func TestRandomLoads(t *testing.T) {
 	}
 }
 
-func randomMarket(t *testing.T, r *rand.Rand, zoneCount int) *market {
+func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 	zones := make([]byte, 2+r.IntN(7))
 	for i := range zones {
 		zones[i] = "-abcd"[r.IntN(1+zoneCount)]
 	}
-	v := region(1+r.Uint64N(4), string(zones), 1+r.IntN(40))
+	v := zonedCluster(1+r.Uint64N(4), string(zones), 1+r.IntN(40))
 	for i := range v.Groups {
 		if r.IntN(8) == 0 {
 			v.Groups[i].Wishes.LeaderZones = []string{"a"}
@@ -374,7 +374,7 @@ func randomMarket(t *testing.T, r *rand.Rand, zoneCount int) *market {
 			v.Groups[i].Wishes.ReadReplicas = 1
 		}
 	}
-	m := newMarket(t, v)
+	m := newLoadSim(t, v)
 	for id := range wire.GroupID(len(v.Groups) - 1) {
 		m.weights[id+1] = placement.Weight{Work: r.Int64N(2) << r.IntN(16), Bytes: r.Int64N(2) << (18 + r.IntN(16))}
 	}
@@ -395,7 +395,7 @@ func BenchmarkRelieve(b *testing.B) {
 	for i := range zones {
 		zones[i] = "abbccccc"[i%8]
 	}
-	m := newMarket(b, region(3, string(zones), 10_000))
+	m := newLoadSim(b, zonedCluster(3, string(zones), 10_000))
 	for id := range wire.GroupID(10_000) {
 		m.weights[id+1] = placement.Weight{Work: 60 + m.r.Int64N(600), Bytes: mib + m.r.Int64N(100*mib)}
 	}

@@ -12,7 +12,7 @@ import (
 // Replicas follow what groups reported, not what is wanted.
 func TestReplicas(t *testing.T) {
 	gone := wire.Membership{Index: 5, Voters: ids{2}}
-	v := city(3, "1a 2a",
+	v := clusterOf(3, "1a 2a",
 		group(0, 0, ids{1, 2}),
 		group(1, 1, ids{1, 2}),          // here: stays
 		group(2, 1, ids{2}, 1),          // a learner: create

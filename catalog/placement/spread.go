@@ -12,15 +12,15 @@ import (
 type urgency uint8
 
 const (
-	content urgency = iota
+	wellPlaced urgency = iota
 	// misplaced: a draining node, too few voters or too many, or other read replicas than it should have.
 	misplaced
 	// poorlySpread: its voters could be spread better over the zones.
-	crowded
+	poorlySpread
 	// leaving: the group is wanted on a leaving node.
 	leaving
 	// memberLost: the group is wanted on a removed node, or on a dead one that can be replaced.
-	bereft
+	memberLost
 	// imported: the keyspace takes no writes until it has voters, so it does not wait for other moves.
 	imported
 	// rerouted: the group is moving to a node that is no longer a good choice. It already counts towards maxMoving.
@@ -33,16 +33,16 @@ func (p *planner) repair() {
 	var queues [rerouted + 1][]*placed
 	for i := range p.data {
 		g := &p.data[i]
-		if u := p.urgencyOf(g); u != content {
+		if u := p.urgencyOf(g); u != wellPlaced {
 			queues[u] = append(queues[u], g)
 		}
 	}
-	slices.SortStableFunc(queues[bereft], func(a, b *placed) int {
-		return p.roster.margin(a.Members.Voters) - p.roster.margin(b.Members.Voters)
+	slices.SortStableFunc(queues[memberLost], func(a, b *placed) int {
+		return p.nodeTable.margin(a.Members.Voters) - p.nodeTable.margin(b.Members.Voters)
 	})
-	for u := rerouted; u > content; u-- {
+	for u := rerouted; u > wellPlaced; u-- {
 		for _, g := range queues[u] {
-			if !p.room() || !g.moving && u != imported && !p.mayMove() {
+			if !p.mayChangeMore() || !g.moving && u != imported && !p.mayMove() {
 				break
 			}
 			p.replace(g, p.refill(g))
@@ -58,16 +58,16 @@ func (p *planner) urgencyOf(g *placed) urgency {
 	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
 	}
-	worst := content
+	worst := wellPlaced
 	for _, list := range [...][]wire.NodeID{g.voters, g.learners} {
 		for _, n := range list {
-			s := p.roster.find(n)
+			s := p.nodeTable.find(n)
 			switch {
 			case s != nil && s.eligible:
 			case g.moving:
 				return rerouted
 			case s == nil || s.state == catalog.NodeRemoved:
-				return bereft
+				return memberLost
 			case s.state == catalog.NodeLeaving:
 				worst = leaving
 			default:
@@ -75,20 +75,20 @@ func (p *planner) urgencyOf(g *placed) urgency {
 			}
 		}
 	}
-	if worst != content {
+	if worst != wellPlaced {
 		return worst
 	}
 	switch from, to := p.swap(g, g.voters); {
 	case to != nil && g.moving:
 		return rerouted
-	case to != nil && p.roster.find(from).dead:
-		return bereft
+	case to != nil && p.nodeTable.find(from).dead:
+		return memberLost
 	case to != nil:
-		return crowded
+		return poorlySpread
 	case !g.moving && (len(g.voters) != g.want || !slices.Equal(g.learners, p.readers(g, g.voters))):
 		return misplaced
 	}
-	return content
+	return wellPlaced
 }
 
 // replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred leader if necessary.
@@ -101,7 +101,7 @@ func (p *planner) replace(g *placed, voters []wire.NodeID) {
 		p.moving++
 	}
 	if !slices.Contains(voters, g.leader) {
-		p.appoint(g, p.bestLeader(g))
+		p.setLeader(g, p.bestLeader(g))
 	}
 	p.change(g)
 }
@@ -109,7 +109,7 @@ func (p *planner) replace(g *placed, voters []wire.NodeID) {
 // balance moves voters from nodes with many replicas to nodes with few. Each move makes the sum of squares smaller, so it ends;
 // none is made that would only swap two counts, or that would spread a group worse.
 func (p *planner) balance() {
-	for p.room() && p.mayMove() {
+	for p.mayChangeMore() && p.mayMove() {
 		g, from, to := p.nextMove()
 		if g == nil {
 			return
@@ -119,9 +119,9 @@ func (p *planner) balance() {
 }
 
 // nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
-func (p *planner) nextMove() (g *placed, from, to *seat) {
-	targets := slices.DeleteFunc(p.roster.byReplicas(1), func(s *seat) bool { return !s.open() })
-	for _, source := range p.roster.byReplicas(-1) {
+func (p *planner) nextMove() (g *placed, from, to *nodeLoad) {
+	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return !s.acceptsOptionalMove() })
+	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
 			if source.down || source.replicas-target.replicas < 2 {
 				break
@@ -141,7 +141,7 @@ func (p *planner) nextMove() (g *placed, from, to *seat) {
 }
 
 // movable returns a group that is not moving and can move between the two nodes, or nil. It prefers a group with another leader than from.
-func (p *planner) movable(from, to *seat) *placed {
+func (p *planner) movable(from, to *nodeLoad) *placed {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
 		at := p.searched[m] // groups only start to move during a plan, so none before this has become fit
@@ -170,26 +170,26 @@ func (p *planner) votingOn(n wire.NodeID) []*placed {
 
 // move is a voter's move between two nodes. led says that from is the group's preferred leader.
 type move struct {
-	from, to *seat
+	from, to *nodeLoad
 	led      bool
 }
 
 // allows reports whether g may make the move m for the numbers of replicas. It must give Relieve no cause to undo it.
 func (p *planner) allows(m move, g *placed) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
-		(m.to.holds(g) || m.from.tight && m.to.disk().with(g.Bytes).spare() >= m.from.disk().spare()) &&
+		(m.to.hasSpaceFor(g) || m.from.tight && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
 		p.harmless(replicaWork, g, m.from, m.to) && p.harmless(replicaBytes, g, m.from, m.to)
 }
 
 // canMove reports whether g is not moving and has a majority, and is spread no worse with its replica on to instead of from.
-func (p *planner) canMove(g *placed, from, to *seat) bool {
+func (p *planner) canMove(g *placed, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
 		(slices.Contains(g.learners, from.id) || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&
-		p.roster.margin(g.voters) > 0 && !p.wantsRemoved(g)
+		p.nodeTable.margin(g.voters) > 0 && !p.wantsRemoved(g)
 }
 
 // moveReplica gives the place of one voter or read replica of g to another node.
-func (p *planner) moveReplica(g *placed, from, to *seat) {
+func (p *planner) moveReplica(g *placed, from, to *nodeLoad) {
 	exchange := func(list []wire.NodeID) []wire.NodeID {
 		if !slices.Contains(list, from.id) {
 			return list

@@ -24,9 +24,9 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 		return u
 	}
 	p := newPlanner(v, c)
-	up := slices.DeleteFunc(slices.Clone(p.roster), func(s seat) bool { return !s.eligible || s.down })
+	up := slices.DeleteFunc(slices.Clone(p.nodeTable), func(s nodeLoad) bool { return !s.eligible || s.down })
 	var zones []string
-	for _, s := range p.roster {
+	for _, s := range p.nodeTable {
 		if s.state != catalog.NodeRemoved && s.zone != "" && !slices.Contains(zones, s.zone) {
 			zones = append(zones, s.zone)
 		}
@@ -40,14 +40,14 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	}
 	for i := range p.data {
 		g := &p.data[i]
-		wished := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
-		if wished && g.want < int(v.ReplicationOf(g.Group)) {
+		configured := g.Wishes.Replication > 0 || v.Wishes().Replication > 0
+		if configured && g.want < int(v.ReplicationOf(g.Group)) {
 			u.Voters = append(u.Voters, g.ID)
 		}
 		if n := int(g.Wishes.ReadReplicas); n > 0 && g.want+n > len(up) {
 			u.ReadReplicas = append(u.ReadReplicas, g.ID)
 		}
-		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(s seat) bool { return p.mayLead(g, &s) }) {
+		if len(g.leaderZones) > 0 && !slices.ContainsFunc(up, func(s nodeLoad) bool { return p.mayLead(g, &s) }) {
 			u.LeaderZones = append(u.LeaderZones, g.ID)
 		}
 	}
@@ -57,12 +57,12 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 // fatalZones returns the zones without which the voters ids have no quorum.
 func (p *planner) fatalZones(ids []wire.NodeID) (zones []string) {
 	for _, id := range ids {
-		s := p.roster.find(id)
+		s := p.nodeTable.find(id)
 		if s == nil || slices.Contains(zones, s.zone) {
 			continue
 		}
 		without := voters.Count(ids, func(n wire.NodeID) voters.Facts {
-			other := p.roster.find(n)
+			other := p.nodeTable.find(n)
 			return voters.Facts{Down: other != nil && s.sharesZone(other)}
 		})
 		if !without.HasQuorum() {

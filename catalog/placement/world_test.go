@@ -22,18 +22,18 @@ type world struct {
 	up      map[wire.NodeID]bool
 	// generation is that of each node's disk, 0 for one that has not come yet.
 	generation map[wire.NodeID]wire.Generation
-	groups     map[wire.GroupID]*truth
+	groups     map[wire.GroupID]*groupState
 	// faultFree: nothing fails, no node lags, leaders are settled.
-	calm  bool
-	busy  bool // something happened in this round
-	trace func(string, ...any)
+	faultFree bool
+	busy      bool // something happened in this round
+	trace     func(string, ...any)
 	// tally counts what happened.
 	tally map[string]int
 	err   error
 }
 
-// truth is a group as its own log has it.
-type truth struct {
+// groupState is a group as its own log has it.
+type groupState struct {
 	id      wire.GroupID
 	index   wire.Index
 	members wire.Membership
@@ -54,7 +54,7 @@ func (w *world) fail(format string, args ...any) {
 
 // view is the catalog as node n has it.
 func (w *world) view(n wire.NodeID) *catalog.View {
-	if w.calm {
+	if w.faultFree {
 		return w.now()
 	}
 	return w.log[w.applied[n]]
@@ -67,11 +67,11 @@ func (w *world) now() *catalog.View { return w.log[len(w.log)-1] }
 
 func (w *world) node(n wire.NodeID) catalog.Node { node, _ := w.now().Topology.Find(n); return node }
 
-func (w *world) functional(t *truth, n wire.NodeID) bool {
+func (w *world) functional(t *groupState, n wire.NodeID) bool {
 	return w.up[n] && t.replicas[n] && !t.broken[n]
 }
 
-func (w *world) intact(t *truth, n wire.NodeID) bool {
+func (w *world) intact(t *groupState, n wire.NodeID) bool {
 	return t.replicas[n] && !t.broken[n] && w.node(n).State != catalog.NodeRemoved
 }
 
@@ -113,19 +113,19 @@ func (w *world) apply(c catalog.Change) catalog.Outcome {
 }
 
 // lead returns the leader of t, NoNode if a majority is missing.
-func (w *world) lead(t *truth) wire.NodeID {
+func (w *world) lead(t *groupState) wire.NodeID {
 	can := only(t.members.Voters, func(n wire.NodeID) bool { return w.functional(t, n) })
 	switch {
 	case 2*len(can) <= len(t.members.Voters):
 		return wire.NoNode
-	case !slices.Contains(can, t.leader) || !w.calm && w.chance(3):
+	case !slices.Contains(can, t.leader) || !w.faultFree && w.chance(3):
 		t.leader = can[w.r.IntN(len(can))]
 	}
 	return t.leader
 }
 
 // adopt makes next the membership of t.
-func (w *world) adopt(t *truth, next wire.Membership) {
+func (w *world) adopt(t *groupState, next wire.Membership) {
 	w.trace("group %d: %v + %v @%d", t.id, next.Voters, next.Learners, next.Index)
 	w.busy = true
 	t.members, t.index = next, next.Index
@@ -137,19 +137,19 @@ func (w *world) adopt(t *truth, next wire.Membership) {
 }
 
 // step has the leader of t do what it is to do next.
-func (w *world) step(t *truth) {
+func (w *world) step(t *groupState) {
 	leader := w.lead(t)
 	if leader == wire.NoNode {
 		return
 	}
 	v := w.view(leader)
 	s := placement.Next(v, t.id, placement.View{
-		Self: leader, Members: t.members, Settled: w.calm || w.chance(50),
+		Self: leader, Members: t.members, Settled: w.faultFree || w.chance(50),
 		Alive: func(n wire.NodeID) bool { return w.serves(t, v, n) },
 	})
 	switch s.Kind {
 	case placement.Report:
-		if w.calm || w.chance(70) {
+		if w.faultFree || w.chance(70) {
 			w.apply(catalog.ReportMembers{ID: t.id, Members: t.members})
 			w.tally["reported"]++
 		}
@@ -159,7 +159,7 @@ func (w *world) step(t *truth) {
 		if !slices.Contains(t.members.Voters, s.To) || s.To == leader {
 			w.fail("group %d: transfer to node %d, no other voter of %v", t.id, s.To, t.members.Voters)
 		}
-		if w.functional(t, s.To) && (w.calm || w.chance(70)) {
+		if w.functional(t, s.To) && (w.faultFree || w.chance(70)) {
 			w.trace("group %d: led by %d", t.id, s.To)
 			t.leader, w.busy = s.To, true
 			w.tally["handed over"]++
@@ -174,12 +174,12 @@ func (w *world) heard(v *catalog.View, n wire.NodeID) bool {
 }
 
 // serves reports whether a leader with catalog v hears from n that serves t.
-func (w *world) serves(t *truth, v *catalog.View, n wire.NodeID) bool {
+func (w *world) serves(t *groupState, v *catalog.View, n wire.NodeID) bool {
 	return w.heard(v, n) && t.replicas[n] && !t.broken[n]
 }
 
 // change carries out a set of changes that was decided on by v.
-func (w *world) change(t *truth, v *catalog.View, set *wire.ChangeSet) {
+func (w *world) change(t *groupState, v *catalog.View, set *wire.ChangeSet) {
 	was := t.members
 	next, err := membership.Next(was, t.index+1, set)
 	switch {
@@ -209,7 +209,7 @@ func (w *world) change(t *truth, v *catalog.View, set *wire.ChangeSet) {
 			w.fail("group %d: the leader %d goes", t.id, n)
 		}
 	}
-	if w.calm || w.chance(80) {
+	if w.faultFree || w.chance(80) {
 		w.tally[fmt.Sprintf("changed, kind %d", set.Changes[0].Kind)]++
 		if slices.Contains(g.Lost, set.Changes[0].Node) {
 			w.tally["taken out as lost"]++
@@ -219,10 +219,10 @@ func (w *world) change(t *truth, v *catalog.View, set *wire.ChangeSet) {
 }
 
 // promote makes a voter of a learner that has caught up, as the loop does.
-func (w *world) promote(t *truth) {
+func (w *world) promote(t *groupState) {
 	leader := w.lead(t)
 	for _, n := range t.members.Learners {
-		if leader == wire.NoNode || !w.functional(t, n) || !placement.Promotable(w.view(leader), t.id, n) || !w.calm && w.chance(50) {
+		if leader == wire.NoNode || !w.functional(t, n) || !placement.Promotable(w.view(leader), t.id, n) || !w.faultFree && w.chance(50) {
 			continue
 		}
 		set := wire.OneChange(wire.ChangePromote, n)
@@ -236,8 +236,8 @@ func (w *world) promote(t *truth) {
 	}
 }
 
-// tend has node n create and destroy its replicas, as far as it has come in the log.
-func (w *world) tend(n wire.NodeID) {
+// syncReplicas has node n create and destroy its replicas, as far as it has come in the log.
+func (w *world) syncReplicas(n wire.NodeID) {
 	if w.chance(70) {
 		w.applied[n] = len(w.log) - 1
 	}
@@ -281,7 +281,7 @@ func (w *world) tend(n wire.NodeID) {
 	}
 }
 
-func (w *world) create(t *truth, n wire.NodeID) {
+func (w *world) create(t *groupState, n wire.NodeID) {
 	if t.counted[n] {
 		w.fail("group %d: node %d makes a replica anew, a member of %+v since it had one", t.id, n, t.members)
 	}
@@ -290,7 +290,7 @@ func (w *world) create(t *truth, n wire.NodeID) {
 }
 
 // lose destroys n's replica.
-func (w *world) lose(t *truth, n wire.NodeID) {
+func (w *world) lose(t *groupState, n wire.NodeID) {
 	if t.replicas[n] && t.members.Contains(n) {
 		t.counted[n] = true
 	}
@@ -312,7 +312,7 @@ func (w *world) round() {
 	}
 	for _, n := range w.now().Topology.Nodes {
 		if w.up[n.ID] && w.generation[n.ID] == n.Generation && n.Generation != 0 {
-			w.tend(n.ID)
+			w.syncReplicas(n.ID)
 		}
 	}
 }

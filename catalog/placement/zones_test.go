@@ -13,10 +13,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// region is an upgraded cluster with a node for each letter of zones, where "-" stands for no zone. Its keyspaces are placed without
+// zonedCluster is an upgraded cluster with a node for each letter of zones, where "-" stands for no zone. Its keyspaces are placed without
 // regard to the zones.
-func region(replication uint64, zones string, keyspaces int) *catalog.View {
-	v := city(replication, "")
+func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View {
+	v := clusterOf(replication, "")
 	var all ids
 	for i := range zones {
 		all = append(all, wire.NodeID(i+1))
@@ -51,7 +51,7 @@ func settle(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) 
 		}
 		copies += carryOut(v, plan)
 	}
-	t.Fatalf("no rest under %+v: %s", c, changes(c.Plan(v)))
+	t.Fatalf("no rest under %+v: %s", c, formatChanges(c.Plan(v)))
 	return copies
 }
 
@@ -69,11 +69,11 @@ func carryOut(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
 func zoneOf(v *catalog.View, n wire.NodeID) string { return v.Topology.Nodes[n-1].Zone }
 
 // maxInOneZone counts a node without a zone as a zone of its own.
-func maxInOneZone(v *catalog.View, voters ids) (most int) {
+func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 	for _, n := range voters {
-		most = max(most, len(only(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
+		highest = max(highest, len(only(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
 	}
-	return most
+	return highest
 }
 
 // bestSpread tries all sets of the given number of nodes, and returns the lowest maxInOneZone.
@@ -109,7 +109,7 @@ func TestRandomZonesAndWishes(t *testing.T) {
 		for i := range zones {
 			zones[i] = "abc-d"[r.IntN(1+int(seed%5))]
 		}
-		v := region(1+r.Uint64N(5), string(zones), r.IntN(12))
+		v := zonedCluster(1+r.Uint64N(5), string(zones), r.IntN(12))
 		for i := range v.Groups {
 			w := &v.Groups[i].Wishes
 			if r.IntN(3) == 0 {
@@ -162,7 +162,7 @@ func wishesMet(v *catalog.View, g *catalog.Group) error {
 
 func TestNoZoneHasAMajority(t *testing.T) {
 	for _, zones := range []string{"aabbcc", "aabc", "aaabc", "aaaaabbcc"} {
-		v := region(3, zones, 60)
+		v := zonedCluster(3, zones, 60)
 		if len((placement.Conditions{}).Unmet(v).AtRisk) == 0 {
 			t.Errorf("%s: no risk is reported before the replicas have moved", zones)
 		}
@@ -174,7 +174,7 @@ func TestNoZoneHasAMajority(t *testing.T) {
 			t.Errorf("%s: two nodes of one zone vote in %d and %d groups", zones, first, second)
 		}
 	}
-	v := region(3, "aabb", 4)
+	v := zonedCluster(3, "aabb", 4)
 	settle(t, v, placement.Conditions{})
 	if risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
 		t.Errorf("with two zones, at risk are %v", risks)
@@ -195,7 +195,7 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 		{"two of different zones", "aabbccdd", ids{1, 8}, ids{1}, nil, ids{1}},
 		{"the only node of its zone", "abbcc", ids{1}, ids{1}, nil, ids{1}},
 	} {
-		v := region(3, c.zones, 30)
+		v := zonedCluster(3, c.zones, 30)
 		v.Groups[0].Wishes.Maintenance = c.maintenance
 		settle(t, v, placement.Conditions{})
 		for i := range v.Groups[1:] { // a group without a majority cannot move
@@ -220,7 +220,7 @@ func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 		first, second wire.NodeID
 		replaced      bool
 	}{{"-----", 2, 4, true}, {"aabbcc", 6, 5, false}} {
-		v := region(3, c.zones, 30)
+		v := zonedCluster(3, c.zones, 30)
 		settle(t, v, placement.Conditions{})
 		settle(t, v, placement.Conditions{Down: ids{c.first}, Overdue: ids{c.first}})
 		both := ids{min(c.first, c.second), max(c.first, c.second)}
@@ -231,7 +231,7 @@ func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 }
 
 func TestMovesToANodeThatIsDownHoldUpNoOthers(t *testing.T) {
-	v := region(3, "--------", 40)
+	v := zonedCluster(3, "--------", 40)
 	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 9, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
 	for _, c := range placed(placement.Plan(v)) { // they begin, and never end
 		v.Groups[c.ID].Voters, v.Groups[c.ID].Learners, v.Groups[c.ID].Leader = c.Voters, c.Learners, c.Leader
@@ -242,7 +242,7 @@ func TestMovesToANodeThatIsDownHoldUpNoOthers(t *testing.T) {
 }
 
 func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
-	v := region(5, "aabbc", 10)
+	v := zonedCluster(5, "aabbc", 10)
 	v.Groups[0].Wishes.Replication = 3
 	if settle(t, v, placement.Conditions{Down: ids{5}}); votesOn(v, 5) > 1 {
 		t.Errorf("the node that is down is one of three voters in %d groups", votesOn(v, 5)-1)
@@ -250,7 +250,7 @@ func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
 }
 
 func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
-	v := region(5, "---------", 40)
+	v := zonedCluster(5, "---------", 40)
 	last := &v.Groups[40]
 	*last = group(last.ID, 3, ids{1, 2, 3, 4, 5})
 	for i := range v.Groups[1:40] {
@@ -263,7 +263,7 @@ func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
 }
 
 func TestNewGroupsAvoidNodesThatAreDownOrFull(t *testing.T) {
-	chooser := placement.Conditions{Down: ids{1, 4}, Full: ids{2}}.NewChooser(region(3, "aabbcc", 0))
+	chooser := placement.Conditions{Down: ids{1, 4}, Full: ids{2}}.NewChooser(zonedCluster(3, "aabbcc", 0))
 	for range 10 {
 		if voters := chooser.Next("").Voters; !slices.Equal(voters, ids{3, 5, 6}) {
 			t.Fatalf("a new group is on %v", voters)
@@ -271,9 +271,9 @@ func TestNewGroupsAvoidNodesThatAreDownOrFull(t *testing.T) {
 	}
 }
 
-func TestLearnersStayAfterTheGate(t *testing.T) {
+func TestLearnersStayAtLevel3(t *testing.T) {
 	for upgraded, want := range map[bool]ids{true: {4}, false: nil} {
-		v := region(3, "----", 0)
+		v := zonedCluster(3, "----", 0)
 		v.Upgraded, v.Groups = upgraded, append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
 		if settle(t, v, placement.Conditions{}); !slices.Equal(v.Groups[1].Learners, want) {
 			t.Errorf("upgraded %v: the learners are %v", upgraded, v.Groups[1].Learners)
@@ -287,7 +287,7 @@ func BenchmarkPlanWithZones(b *testing.B) {
 	for i := range zones {
 		zones[i] = "abbccccc"[i%8]
 	}
-	fresh, settled := region(3, string(zones), 10_000), region(3, string(zones), 10_000)
+	fresh, settled := zonedCluster(3, string(zones), 10_000), zonedCluster(3, string(zones), 10_000)
 	settle(b, settled, placement.Conditions{})
 	for name, plan := range map[string]func(){
 		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },

@@ -28,8 +28,8 @@ var (
 	parts = []string{"snap", "recv", "log"}
 	// folders may be in the target directory if they are empty.
 	folders = append([]string{"keyspaces"}, parts...)
-	// guests are the entries that are allowed in an otherwise empty target directory.
-	guests = []string{"tls", lostFound}
+	// allowedEntries are the entries that are allowed in an otherwise empty target directory.
+	allowedEntries = []string{"tls", lostFound}
 )
 
 var (
@@ -69,8 +69,8 @@ type directory struct {
 	published      bool
 }
 
-// occupy creates path with an empty building directory, and locks that until leave.
-func occupy(path string) (*directory, error) {
+// lockDirectory creates path with an empty building directory, and locks that until leave.
+func lockDirectory(path string) (*directory, error) {
 	if err := free(path); err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func free(path string) error {
 	cutOff := slices.Contains(names, buildingName) && !slices.Contains(names, catalogName)
 	for _, name := range names {
 		ours := name == buildingName || slices.Contains(parts, name)
-		if !slices.Contains(guests, name) && (!ours || !cutOff) && !emptyFolder(path, name) {
+		if !slices.Contains(allowedEntries, name) && (!ours || !cutOff) && !emptyFolder(path, name) {
 			return &NotEmptyError{Dir: path, Entry: name}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // catalog is renamed into place, and that rename is durable when Run returns.
 func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {
-		cfg := newSite(t, 1).config(t, 1)
+		cfg := newTestCluster(t, 1).config(t, 1)
 		cfg.Dir = dir
 		if _, err := Run(t.Context(), cfg); err != nil {
 			t.Fatal(err)

@@ -62,7 +62,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
-	src, err := archive.NewReader(&followed{ctx: ctx, r: f, total: info.Size(), tell: cfg.Progress})
+	src, err := archive.NewReader(&progressReader{ctx: ctx, r: f, total: info.Size(), report: cfg.Progress})
 	if err != nil {
 		return Restored{}, err
 	}
@@ -71,13 +71,13 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
-	m := &maker{cfg: cfg, src: src, last: max(src.Manifest().Epoch, src.Catalog().Epoch, epoch.Epoch(src.Meta().Epoch))}
+	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, src.Catalog().Epoch, epoch.Epoch(src.Meta().Epoch))}
 	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: src.Catalog()}
 	m.plan.BumpRevision = cfg.BumpRevision
 	if m.plan.Epoch, err = cfg.above(m.last); err != nil {
 		return Restored{}, err
 	}
-	dir, err := occupy(cfg.Dir)
+	dir, err := lockDirectory(cfg.Dir)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -88,39 +88,39 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	return r, errors.Join(err, dir.leave())
 }
 
-// followed is a reader that reports progress and fails once ctx ends.
-type followed struct {
+// progressReader is a reader that reports progress and fails once ctx ends.
+type progressReader struct {
 	ctx         context.Context
 	r           io.Reader
 	done, total int64
-	tell        func(done, total int64)
+	report      func(done, total int64)
 }
 
 // Read implements io.Reader.
-func (f *followed) Read(p []byte) (int, error) {
+func (f *progressReader) Read(p []byte) (int, error) {
 	if f.ctx.Err() != nil {
 		return 0, context.Cause(f.ctx)
 	}
 	n, err := f.r.Read(p)
 	f.done += int64(n)
-	if f.tell != nil {
-		f.tell(f.done, f.total)
+	if f.report != nil {
+		f.report(f.done, f.total)
 	}
 	return n, err
 }
 
-// maker makes a data directory's contents.
-type maker struct {
-	cfg   *Config
-	src   *archive.Reader
-	plan  birth.Refounding
-	last  epoch.Epoch // the highest of the archive
-	bases []birth.Base
-	room  room
+// builder makes a data directory's contents.
+type builder struct {
+	cfg         *Config
+	src         *archive.Reader
+	plan        birth.Refounding
+	last        epoch.Epoch // the highest of the archive
+	bases       []birth.Base
+	spaceNeeded spaceNeeded
 }
 
 // make writes the parts into dir, and the catalog into building.
-func (m *maker) make(dir, building string) (Restored, error) {
+func (m *builder) make(dir, building string) (Restored, error) {
 	groups := m.plan.Groups()
 	if err := m.states(dir, groups); err != nil {
 		return Restored{}, err
@@ -155,7 +155,7 @@ func (m *maker) make(dir, building string) (Restored, error) {
 }
 
 // states reads the archive to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
-func (m *maker) states(dir string, groups []catalog.Group) error {
+func (m *builder) states(dir string, groups []catalog.Group) error {
 	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: m.cfg.Free})
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 	for {
 		g, err := m.src.Next()
 		if errors.Is(err, io.EOF) {
-			return m.checkRoom(dir)
+			return m.checkSpace(dir)
 		}
 		if err != nil {
 			return err
@@ -186,7 +186,7 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 }
 
 // state writes one group's snapshot with the new membership.
-func (m *maker) state(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
+func (m *builder) state(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),
 	})

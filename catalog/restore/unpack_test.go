@@ -109,20 +109,20 @@ func save(t *testing.T) string {
 	return path
 }
 
-// site is where nodes of a new cluster are made.
-type site struct {
+// testCluster is where nodes of a new cluster are made.
+type testCluster struct {
 	ca      *pki.Authority
 	archive string
 	nodes   map[wire.NodeID]string
 }
 
-func newSite(t *testing.T, n int) *site {
+func newTestCluster(t *testing.T, n int) *testCluster {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &site{ca: ca, archive: save(t), nodes: map[wire.NodeID]string{}}
+	s := &testCluster{ca: ca, archive: save(t), nodes: map[wire.NodeID]string{}}
 	for id := range n {
 		s.nodes[wire.NodeID(id+1)] = fmt.Sprintf("127.0.0.1:%d", 7401+id)
 	}
@@ -130,7 +130,7 @@ func newSite(t *testing.T, n int) *site {
 }
 
 // config is that of a node of the new cluster, in a directory that is not there yet.
-func (s *site) config(t *testing.T, id wire.NodeID) Config {
+func (s *testCluster) config(t *testing.T, id wire.NodeID) Config {
 	t.Helper()
 	bundle, err := s.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour)
 	if err != nil {
@@ -151,7 +151,7 @@ type made struct {
 	heads  map[wire.GroupID]snapshotstream.Header
 }
 
-func look(t *testing.T, dir string) made {
+func inspect(t *testing.T, dir string) made {
 	t.Helper()
 	m := made{logs: map[wire.GroupID]wire.GroupState{}, states: map[wire.GroupID][]byte{}, heads: map[wire.GroupID]snapshotstream.Header{}}
 	var err error
@@ -198,7 +198,7 @@ func look(t *testing.T, dir string) made {
 // snapshot. Only settings, groups, kinds and routing are kept of the old cluster, and the epoch is higher.
 func TestRestore(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
-		s := newSite(t, n)
+		s := newTestCluster(t, n)
 		var first *made
 		held, replicas := map[wire.GroupID]int{}, []int{}
 		for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
@@ -214,7 +214,7 @@ func TestRestore(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m := look(t, cfg.Dir)
+			m := inspect(t, cfg.Dir)
 			if first == nil {
 				first = &m
 			}
@@ -293,7 +293,7 @@ func checkNode(t *testing.T, m *made, self wire.NodeID) {
 
 // An invalid config is refused with its reason and leaves nothing behind. Nor does a damaged archive or an interrupt.
 func TestRefusals(t *testing.T) {
-	s := newSite(t, 3)
+	s := newTestCluster(t, 3)
 	raw, err := os.ReadFile(s.archive)
 	if err != nil {
 		t.Fatal(err)
@@ -348,7 +348,7 @@ func TestRefusals(t *testing.T) {
 
 // A directory that holds other files is left alone; certificates may be there before.
 func TestNotEmpty(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestCluster(t, 1)
 	for _, entry := range []string{catalogName, "log", "snap", "notes.txt"} {
 		cfg := s.config(t, 1)
 		if err := os.MkdirAll(filepath.Join(cfg.Dir, entry, "deep"), 0o700); err != nil {
@@ -380,7 +380,7 @@ func TestNotEmpty(t *testing.T) {
 
 // A link to another directory stands for a volume here. Like a mount point, it must be neither replaced nor removed.
 func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestCluster(t, 1)
 	cfg, volumes := s.config(t, 1), t.TempDir()
 	for _, name := range folders {
 		volume := filepath.Join(volumes, name)
@@ -397,7 +397,7 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	if _, err := Run(t.Context(), cfg); err != nil {
 		t.Fatal(err)
 	}
-	m := look(t, cfg.Dir)
+	m := inspect(t, cfg.Dir)
 	checkNode(t, &m, 1)
 	for _, name := range []string{"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12"} {
 		if _, err := os.Stat(filepath.Join(volumes, name)); err != nil {
@@ -409,11 +409,11 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 // A restore that is interrupted before any of its steps is not mistaken for a data directory, and the next restore completes. Two
 // concurrent restores exclude each other.
 func TestCutOff(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestCluster(t, 1)
 	parts := append(slices.Clone(parts), catalogName) // version 0.2 built them all in the building directory
 	for moved := range len(parts) + 1 {
 		cfg := s.config(t, 1)
-		d, err := occupy(cfg.Dir)
+		d, err := lockDirectory(cfg.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -454,7 +454,7 @@ func TestCutOff(t *testing.T) {
 		if err := Check(cfg.Dir); err != nil {
 			t.Error(err)
 		}
-		m := look(t, cfg.Dir)
+		m := inspect(t, cfg.Dir)
 		checkNode(t, &m, 1)
 	}
 	if err := Check(filepath.Join(t.TempDir(), "missing")); err != nil {

@@ -131,8 +131,8 @@ func FuzzDecode(f *testing.F) {
 // TestFileOutlivesAKill: notes and the reverted mark reach the disk without a call of Save, and damage is reported.
 func TestFileOutlivesAKill(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var trouble error
-		cfg := Config{Dir: t.TempDir(), Generation: 7, Commits: func() uint64 { return 3 }, Trouble: func(err error) { trouble = err }}
+		var problems error
+		cfg := Config{Dir: t.TempDir(), Generation: 7, Commits: func() uint64 { return 3 }, Trouble: func(err error) { problems = err }}
 		open := func() *File {
 			cfg.Incarnation++
 			f, err := Open(cfg)
@@ -149,14 +149,14 @@ func TestFileOutlivesAKill(t *testing.T) {
 		f.Note(2, at(1, 1, 8))
 		time.Sleep(saveInterval)
 		synctest.Wait()
-		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || trouble != nil {
-			t.Errorf("seen %+v, verdict %v, trouble %v", next.Seen(2), next.Err(), trouble)
+		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || problems != nil {
+			t.Errorf("seen %+v, verdict %v, trouble %v", next.Seen(2), next.Err(), problems)
 		}
 		if err := os.Truncate(filepath.Join(cfg.Dir, FileName), 9); err != nil {
 			t.Fatal(err)
 		}
-		if open(); !errors.Is(trouble, ErrDamaged) {
-			t.Errorf("a file that was cut off: %v", trouble)
+		if open(); !errors.Is(problems, ErrDamaged) {
+			t.Errorf("a file that was cut off: %v", problems)
 		}
 	})
 }

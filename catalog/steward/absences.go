@@ -99,7 +99,7 @@ func (s *Steward) full() []wire.NodeID {
 	return s.cfg.Full()
 }
 
-func (s *Steward) tellOverdue(before, now []wire.NodeID) {
+func (s *Steward) reportOverdue(before, now []wire.NodeID) {
 	for _, n := range now {
 		if s.cfg.Overdue != nil && !slices.Contains(before, n) {
 			s.cfg.Overdue(n)

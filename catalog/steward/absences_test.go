@@ -35,7 +35,7 @@ func TestFirstNodeBackDoesNotGetItsNeighboursReplicas(t *testing.T) {
 	}
 }
 
-func TestCrashLoopDoesNotSpareADeadNeighbour(t *testing.T) {
+func TestCrashLoopDoesNotDelayReplacingADeadNeighbour(t *testing.T) {
 	at := outage()
 	for second := int64(0); second < 120; second += 10 {
 		at(second, 2, 3)

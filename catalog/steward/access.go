@@ -29,23 +29,23 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 // cannot take part afterwards.
 //
 // Clients that name no keyspace land in this one only if no other has trusted their CA before. MoveClients changes that.
-func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
-	if len(authorities) == 0 || len(authorities) > catalog.MaxAuthorities {
-		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(authorities), catalog.MaxAuthorities)
+func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
+		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(cas), catalog.MaxAuthorities)
 	}
 	var added []catalog.Authority
-	for _, c := range authorities {
-		if err := a.vetAuthority(c); err != nil {
+	for _, c := range cas {
+		if err := a.vetCA(c); err != nil {
 			return err
 		}
 		added = append(added, catalog.Authority(c.Raw))
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, authorities)
+		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
 	})
 }
 
-func (a *Admin) vetAuthority(c *x509.Certificate) error {
+func (a *Admin) vetCA(c *x509.Certificate) error {
 	sameKey := func(own *x509.Certificate) bool {
 		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 	}

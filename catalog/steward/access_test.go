@@ -14,7 +14,7 @@ import (
 type someKeyspaces struct{ KeyspaceHost }
 
 // A command that version 0.2 cannot read would stop group 0 at such a node.
-func TestAccessWaitsForTheUpgradeGate(t *testing.T) {
+func TestAccessWaitsForLevel3(t *testing.T) {
 	s, m := member(t)
 	s.cfg.Keyspaces = someKeyspaces{}
 	m.view.Topology.Nodes = []catalog.Node{{ID: 2, Addr: "a:1", Generation: 5, State: catalog.NodeActive}}

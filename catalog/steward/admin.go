@@ -32,11 +32,11 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	if err := dialable(addr); err != nil {
 		return err
 	}
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if n, found := v.Topology.Find(id); found && n.State != catalog.NodeRemoved && n.Addr != addr {
 			return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr)}
 		}
-		return catalog.ListNode{ID: id, Addr: addr}, cmp.Or(roomFor(v, id), a.vacant(v, id, addr))
+		return catalog.ListNode{ID: id, Addr: addr}, cmp.Or(checkCapacity(v, id), a.checkAddrFree(v, id, addr))
 	})
 }
 
@@ -46,7 +46,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 // would lose its majority, the error is CodeUnsafe. With Force, the node is out at once, and such a group stays without a
 // majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := known(v, id)
 		switch {
 		case err != nil:
@@ -86,7 +86,7 @@ func (a *Admin) UndrainNode(ctx context.Context, id wire.NodeID) error {
 }
 
 func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState) error {
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := known(v, id)
 		if err == nil && n.State == catalog.NodeListed {
 			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
@@ -107,13 +107,13 @@ func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error
 	if err := dialable(addr); err != nil {
 		return err
 	}
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
-		return catalog.MoveNode{ID: id, Addr: addr}, a.vacant(v, id, addr)
+	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+		return catalog.MoveNode{ID: id, Addr: addr}, a.checkAddrFree(v, id, addr)
 	})
 }
 
-// vacant fails if a node other than id is running at addr. The address of a node that is down may go to its replacement.
-func (a *Admin) vacant(v *catalog.View, id wire.NodeID, addr string) error {
+// checkAddrFree fails if a node other than id is running at addr. The address of a node that is down may go to its replacement.
+func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) error {
 	alive := a.s.alive()
 	for _, n := range v.Topology.Nodes {
 		if n.ID != id && n.Addr == addr && n.State != catalog.NodeRemoved && alive(n.ID) {
@@ -148,7 +148,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		return catalog.PlaceGroup{ID: id, Voters: voters, Learners: learners, Leader: leader, IfVersion: v.Topology.Version}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		if err := a.rehearse(ctx, decide); err != nil { // the level cannot fall again, so a wrong call must not raise it
+		if err := a.dryRun(ctx, decide); err != nil { // the level cannot fall again, so a wrong call must not raise it
 			return err
 		}
 		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
@@ -158,11 +158,11 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 			version++
 		}
 	}
-	return a.carry(ctx, decide)
+	return a.decideAndPropose(ctx, decide)
 }
 
-// rehearse returns the error with which carry would fail on the present catalog, and changes nothing.
-func (a *Admin) rehearse(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
+// dryRun returns the error with which carry would fail on the present catalog, and changes nothing.
+func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
 		change, err := decide(v)
 		if err != nil {
@@ -182,7 +182,7 @@ func (a *Admin) rehearse(ctx context.Context, decide func(*catalog.View) (catalo
 // complete it.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	recorded := false
-	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
+	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, found := v.FindGroup(id)
 		if !found || id == wire.MetadataGroup || g.Leader == to || !slices.Contains(g.Voters, to) {
 			return nil, nil
@@ -216,7 +216,7 @@ func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) e
 func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	ca, err := a.s.cfg.Authority()
 	if err != nil {
-		return "", errors.Join(errNoAuthority, err)
+		return "", errors.Join(errNoCA, err)
 	}
 	token, err := pki.NewJoinToken(a.s.cfg.TLS.Current())
 	if err != nil {
@@ -226,18 +226,18 @@ func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 		return "", &wire.Error{Code: wire.CodeBadRequest, Detail: "this node's certificate is not signed by the key kept beside it: renew it with 'flotilla cert node' first"}
 	}
 	now := time.Now()
-	put := catalog.PutToken{Hash: token.Hash(), Expires: now.Add(tokenLife).Unix(), Now: now.Unix()}
-	err = a.carry(ctx, func(*catalog.View) (catalog.Change, error) { return put, nil })
+	put := catalog.PutToken{Hash: token.Hash(), Expires: now.Add(tokenTTL).Unix(), Now: now.Unix()}
+	err = a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return put, nil })
 	return token.Text(), err
 }
 
-// carry proposes the change that decide derives from the catalog. If the catalog changed meanwhile, it calls decide again. A
+// decideAndPropose proposes the change that decide derives from the catalog. If the catalog changed meanwhile, it calls decide again. A
 // nil change with a nil error is a success.
-func (a *Admin) carry(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
-	return a.carryResult(ctx, decide, func(catalog.Result) {})
+func (a *Admin) decideAndPropose(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
+	return a.decideAndProposeResult(ctx, decide, func(catalog.Result) {})
 }
 
-func (a *Admin) carryResult(ctx context.Context, decide func(*catalog.View) (catalog.Change, error), use func(catalog.Result)) error {
+func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog.View) (catalog.Change, error), use func(catalog.Result)) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func TestAgendaFollowsChanges(t *testing.T) {
 		view.Groups, replicas = append(view.Groups, g), append(replicas, Replica{Group: id, Leads: id > 0, Members: g.Members})
 	}
 	a, peerUp := NewAgenda(), true
-	look := func(when string, visits, tasks int, changed ...wire.GroupID) {
+	take := func(when string, visits, tasks int, changed ...wire.GroupID) {
 		t.Helper()
 		o := Observation{Self: 1, View: view, Alive: func(n wire.NodeID) bool { return n == 1 || peerUp }}
 		a.Tick()
@@ -31,19 +31,19 @@ func TestAgendaFollowsChanges(t *testing.T) {
 			t.Fatalf("%s: %d data groups visited and %d tasks, want %d and %d", when, len(o.Groups)-1, len(d.Tasks), visits, tasks)
 		}
 	}
-	look("start", groups, 0)
-	look("at rest", 0, 0)
+	take("start", groups, 0)
+	take("at rest", 0, 0)
 	view = &catalog.View{Topology: view.Topology, Groups: slices.Clone(view.Groups)}
 	view.Groups[7].Leader = 2
-	look("another leader is preferred", 1, 0)
+	take("another leader is preferred", 1, 0)
 	replicas[7].Settled = true
-	look("the leader has settled", 1, 1)
-	look("the transfer has failed", 1, 1)
+	take("the leader has settled", 1, 1)
+	take("the transfer has failed", 1, 1)
 	peerUp = false
-	look("the peer is gone", groups, 0)
-	look("the peer stays away", 0, 0)
+	take("the peer is gone", groups, 0)
+	take("the peer stays away", 0, 0)
 	replicas[9].Out = true
-	look("a replica has failed", 1, 0, 9)
+	take("a replica has failed", 1, 0, 9)
 	replicas[9].Damaged = true
-	look("it turns out to be damaged", 1, 1)
+	take("it turns out to be damaged", 1, 1)
 }

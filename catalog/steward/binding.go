@@ -11,16 +11,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-var errNoRoomForBinding = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
+var errBindingsFull = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
 	"`flotilla cert unrevoke` those whose certificates have ended; `flotilla keyspace suspend` needs no room", catalog.MaxRevocations)
 
 // MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
 // from then on, wherever they landed before. The call is safe to repeat.
-func (a *Admin) MoveClients(ctx context.Context, name string, authorities ...*x509.Certificate) error {
-	if err := a.TrustAuthorities(ctx, name, authorities...); err != nil {
+func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	if err := a.TrustAuthorities(ctx, name, cas...); err != nil {
 		return err
 	}
-	for _, ca := range authorities {
+	for _, ca := range cas {
 		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Move(v, name, ca) }); err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 		case err != nil:
 			return err
 		case r.Outcome.Refused() && r.Value == catalog.MaxRevocations:
-			return errNoRoomForBinding
+			return errBindingsFull
 		case r.Outcome.Refused():
 			return cannotBeMet("%v", r.Outcome)
 		}
@@ -71,8 +71,8 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 }
 
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
-func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []*x509.Certificate) error {
-	for _, ca := range authorities {
+func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Certificate) error {
+	for _, ca := range cas {
 		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) }); err != nil {
 			return err
 		}

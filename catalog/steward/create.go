@@ -21,7 +21,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	}
 	defer a.s.births.enter()()
 	var made wire.GroupID
-	err := a.carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
+	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
 			return a.s.newGroup(v, kind)
 		}
@@ -48,11 +48,11 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 		return nil, err
 	}
 	v := a.s.cfg.Meta.View()
-	switch room := v.RoomForGroups(); {
+	switch capacity := v.RoomForGroups(); {
 	case n < 0:
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the number of groups is negative"}
-	case n > room:
-		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", room)}
+	case n > capacity:
+		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", capacity)}
 	}
 	defer a.s.births.enter()()
 	var commands []catalog.Change
@@ -76,14 +76,14 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	return made, err
 }
 
-// births lets overlapping calls that create groups share a chooser. Otherwise each would count all groups, and choose the same nodes.
-type births struct {
+// sharedChooser lets overlapping calls that create groups share a chooser. Otherwise each would count all groups, and choose the same nodes.
+type sharedChooser struct {
 	mu      sync.Mutex
 	calls   int
 	chooser *placement.Chooser
 }
 
-func (b *births) enter() (leave func()) {
+func (b *sharedChooser) enter() (leave func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.calls++
@@ -96,7 +96,7 @@ func (b *births) enter() (leave func()) {
 	}
 }
 
-func (b *births) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
+func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind string) catalog.CreateGroup {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.chooser == nil || !b.chooser.Fits(v) || !b.chooser.Conditions().Equal(c) {
@@ -108,7 +108,7 @@ func (b *births) next(v *catalog.View, c placement.Conditions, kind string) cata
 // newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
 // group 0, it may be the one that is cut off, and leaves the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
-	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.full(), Tight: s.weighing.current().Tight}
+	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.full(), Tight: s.loadState.current().Tight}
 	c := s.births.next(v, conditions, kind)
 	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(

@@ -80,7 +80,7 @@ func Decide(o *Observation) Decision {
 // plan adds to d what the leader of group 0 has to propose. Load comes last, when the groups have all else that they need.
 func (o *Observation) plan(d *Decision) {
 	placeAll := func(what string, a Action) {
-		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{a}, rest: restAfterError})
+		d.Tasks = append(d.Tasks, Task{Key: PlanKey(), What: what, Actions: []Action{a}, backoff: backoffAfterError})
 	}
 	if o.View.Topology.Version != o.Balanced {
 		if bulk := o.Conditions.PlanBulk(o.View, o.Bulk); len(bulk) > 0 {
@@ -150,13 +150,13 @@ func (o *Observation) repairTasks() (tasks []Task) {
 		}
 		return []Task{{
 			Key: TaskKey{kind: taskReplace}, What: "replace the disk here, which has lost the log of group 0",
-			Actions: []Action{ReplaceDisk{}}, rest: restAfterRefusal,
+			Actions: []Action{ReplaceDisk{}}, backoff: backoffAfterRefusal,
 		}}
 	}
 	for _, c := range placement.Broken(o.View, o.Self, damaged) {
 		c.Generation = o.View.Identity.Generation
 		t := groupTask(c.ID, "tell that the replica here is damaged", Propose{c})
-		t.rest = restAfterRefusal
+		t.backoff = backoffAfterRefusal
 		t.refusal = func(why catalog.Outcome) error {
 			return &wire.Error{Code: wire.CodeUnsafe, Group: c.ID, Detail: "it stays as it is: " + why.String()}
 		}
@@ -204,7 +204,7 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		return []Task{groupTask(r.Group, "change the members", ChangeMembers{step.Changes})}
 	case placement.Transfer:
 		t := groupTask(r.Group, fmt.Sprintf("hand leadership to node %d", step.To), Transfer{step.To})
-		t.maxRest = restAfterTransfer
+		t.maxBackoff = backoffAfterTransfer
 		return []Task{t}
 	}
 	return nil
@@ -212,7 +212,7 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 
 // planTask proposes the changes that were planned for a version of the topology.
 func planTask(version uint64, changes []catalog.Change) Task {
-	t := Task{Key: PlanKey(), What: "plan placements", rest: restAfterError}
+	t := Task{Key: PlanKey(), What: "plan placements", backoff: backoffAfterError}
 	for _, c := range changes[:min(len(changes), maxPlanned)] {
 		t.Actions = append(t.Actions, Propose{c})
 	}

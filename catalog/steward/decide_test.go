@@ -61,7 +61,7 @@ func TestSchedule(t *testing.T) {
 		t.Error("want one task per key")
 	}
 	s.End(&task, errors.New("failed"), now)
-	if s.Begin(&task, now) || !s.Begin(&task, now.Add(restAfterError)) {
+	if s.Begin(&task, now) || !s.Begin(&task, now.Add(backoffAfterError)) {
 		t.Error("want a rest after a failure")
 	}
 	for id := wire.GroupID(1); id <= maxTasks; id++ {
@@ -117,8 +117,8 @@ func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
 		Peers: func() map[wire.NodeID]wire.Generation { return nil },
 	})
 	for want, running := range []bool{true, false} {
-		n.listing = func() { s.work(9, running) }
-		s.look(t.Context())
+		n.listing = func() { s.setImportRunning(9, running) }
+		s.startDueTasks(t.Context())
 		s.tasks.Wait()
 		if n.removed != want {
 			t.Fatalf("import running %t: %d removals, want %d", running, n.removed, want)
@@ -126,9 +126,9 @@ func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
 	}
 }
 
-func TestFailingTransfersRestEverLonger(t *testing.T) {
+func TestFailingTransfersBackOff(t *testing.T) {
 	s, now, task := NewSchedule(), time.Unix(1, 0), groupTask(1, "")
-	task.maxRest = restAfterTransfer
+	task.maxBackoff = backoffAfterTransfer
 	for range 2 {
 		for _, ms := range []time.Duration{500, 1000, 2000, 4000, 8000, 10000, 10000} {
 			s.End(&task, errors.New("declined"), now)

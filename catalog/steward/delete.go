@@ -40,11 +40,11 @@ func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.Gr
 	if err != nil {
 		return 0, err
 	}
-	err = a.s.again(ctx, func() error {
-		return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) { return handOverShards(v, id, successor) })
+	err = a.s.retry(ctx, func() error {
+		return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) { return handOverShards(v, id, successor) })
 	})
 	if err == nil {
-		err = a.s.again(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
+		err = a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
 	}
 	if err != nil {
 		return successor, &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: fmt.Sprintf("group %d was made to replace it, but then: %v", successor, err)}
@@ -115,7 +115,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 		return catalog.DeleteGroup{ID: id}, a.pinClients(ctx, id)
 	}
 	if how == Force || a.s.cfg.Close == nil {
-		return a.carry(ctx, decide)
+		return a.decideAndPropose(ctx, decide)
 	}
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
@@ -129,7 +129,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 		return err
 	}
 	if g, found := v.FindGroup(id); !found || g.Deleted { // an import has acknowledged nothing
-		return a.carry(ctx, decide)
+		return a.decideAndPropose(ctx, decide)
 	}
 	if err := a.pinClients(ctx, id); err != nil {
 		return err
@@ -137,7 +137,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err := a.s.cfg.Close(ctx, id); err != nil {
 		return err
 	}
-	r, err := a.s.insist(ctx, catalog.DeleteGroup{ID: id})
+	r, err := a.s.proposeUntilDone(ctx, catalog.DeleteGroup{ID: id})
 	if err != nil || r.Outcome.Refused() {
 		return closedOnly(id, err)
 	}

@@ -41,7 +41,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 			return 0, err
 		}
 	}
-	err := s.again(ctx, func() error {
+	err := s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		if g, exists = groupOfKind(v, kind); !exists {
 			return &wire.Error{Code: wire.CodeNoLeader, Detail: fmt.Sprintf("no node has founded the group of kind %q yet", kind)}
@@ -76,7 +76,7 @@ func (a *Admin) found(ctx context.Context, kind string, write func(io.Writer) er
 	r.CloseWithError(err)
 	<-written
 	if err != nil {
-		return unstaged(err)
+		return stageError(err)
 	}
 	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, founding{state}, func(wire.GroupID) error { return nil })
 	return err
@@ -88,10 +88,10 @@ type founding struct{ Staged }
 // awaitTurn waits until no import of the kind has an id below id. It returns errFounded if there is a group of the kind.
 // Group 0 reserves ids in rising order, so of two imports the later one sees the earlier one, or the group that it has become.
 func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
-	if err := s.again(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
+	if err := s.retry(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
 		return err
 	}
-	return s.again(ctx, func() error {
+	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		if _, exists := groupOfKind(v, kind); exists {
 			return errFounded

@@ -30,15 +30,15 @@ func TestGoldenJoining(t *testing.T) {
 	}
 }
 
-func TestGoldenWeighing(t *testing.T) {
-	news := bulletin{Tight: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
+func TestGoldenLoadPoll(t *testing.T) {
+	update := loadRequest{Tight: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
 	reading := placement.NewReading(-5, map[wire.GroupID]int64{7: 600}, map[wire.GroupID]int64{7: 1, 9: 1 << 30})
-	testenv.Golden(t, "bulletin", weighService.Request.Encode(news))
-	testenv.Golden(t, "reading", weighService.Reply.Encode(&reading))
-	var newsRead bulletin
+	testenv.Golden(t, "bulletin", loadService.Request.Encode(update))
+	testenv.Golden(t, "reading", loadService.Reply.Encode(&reading))
+	var updateRead loadRequest
 	var readingRead placement.Reading
-	err := errors.Join(weighingCodec.Unmarshal(weighingCodec.Marshal(&news), &newsRead), weighingCodec.Unmarshal(weighingCodec.Marshal(&reading), &readingRead))
-	if err != nil || !reflect.DeepEqual(newsRead, news) || !reflect.DeepEqual(readingRead, reading) {
-		t.Errorf("they are read as %+v and %+v: %v", newsRead, readingRead, err)
+	err := errors.Join(loadCodec.Unmarshal(loadCodec.Marshal(&update), &updateRead), loadCodec.Unmarshal(loadCodec.Marshal(&reading), &readingRead))
+	if err != nil || !reflect.DeepEqual(updateRead, update) || !reflect.DeepEqual(readingRead, reading) {
+		t.Errorf("they are read as %+v and %+v: %v", updateRead, readingRead, err)
 	}
 }

@@ -55,18 +55,18 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	}
 	state, err := a.s.cfg.Imports.Stage(ctx, r)
 	if err != nil {
-		return 0, unstaged(err)
+		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
+	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) })
 }
 
 // importStaged makes a group of state, with the kind and name of i, and until as in catalog.EndImport. Once the group exists, it calls await.
 func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
 	defer func() { _ = state.Discard() }() // the next start removes leftovers
 	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
-	a.s.work(i.Token, true)
+	a.s.setImportRunning(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
-	defer a.s.work(i.Token, false)
+	defer a.s.setImportRunning(i.Token, false)
 	if err := a.s.importState(ctx, &i, until, state); err != nil {
 		return 0, err
 	}
@@ -78,8 +78,8 @@ func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64,
 	return i.ID, err
 }
 
-// unstaged gives an error of Importer.Stage its code.
-func unstaged(err error) error {
+// stageError gives an error of Importer.Stage its code.
+func stageError(err error) error {
 	switch {
 	case errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrHeader) || errors.As(err, new(*snapshotstream.VersionError)):
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "it cannot be imported"}
@@ -89,8 +89,8 @@ func unstaged(err error) error {
 	return err
 }
 
-// work records whether this process is running an import. Decide cancels an unfinished import that is no longer running.
-func (s *Steward) work(token uint64, on bool) {
+// setImportRunning records whether this process is running an import. Decide cancels an unfinished import that is no longer running.
+func (s *Steward) setImportRunning(token uint64, on bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if on {
@@ -110,7 +110,7 @@ func (s *Steward) working(token uint64) bool {
 // importState reserves an id, creates the replica, waits until it leads, and registers the group in the catalog.
 func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int64, state Staged) error {
 	crashpoint.Here(crashpoint.ImportStaged)
-	begun, err := s.insist(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
+	begun, err := s.proposeUntilDone(ctx, catalog.BeginImport{Kind: i.Kind, Node: i.Node, Token: i.Token, Name: i.Name})
 	if begun.Outcome == catalog.RefusedName {
 		return nameTaken(i.Name, wire.GroupID(begun.Value))
 	}
@@ -131,12 +131,12 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 		}
 		return err
 	}
-	err = s.again(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
+	err = s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
 	if err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.ImportMade)
-	r, err := s.insist(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true, Until: until})
+	r, err := s.proposeUntilDone(ctx, catalog.EndImport{ID: i.ID, Token: i.Token, Made: true, Until: until})
 	return ImportEnded(s.cfg.Meta.View(), i.ID, r, err)
 }
 
@@ -169,10 +169,10 @@ func ImportRetries(err error) bool {
 	return errors.As(err, &refused) && refused.Retryable() && refused.Code != wire.CodeStopped && refused.Code != wire.CodeQuarantined
 }
 
-// spread waits until a new group has all its wanted voters.
-func (s *Steward) spread(ctx context.Context, id wire.GroupID) error {
+// awaitVoters waits until a new group has all its wanted voters.
+func (s *Steward) awaitVoters(ctx context.Context, id wire.GroupID) error {
 	seen := uint64(0)
-	return s.again(ctx, func() error {
+	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		g, _ := v.FindGroup(id)
 		if g.Deleted || v.Topology.Version != seen && placement.Placed(v, &g) {
@@ -183,19 +183,19 @@ func (s *Steward) spread(ctx context.Context, id wire.GroupID) error {
 	})
 }
 
-// insist proposes c until it gets a result. c must be safe to apply twice.
-func (s *Steward) insist(ctx context.Context, c catalog.Change) (r catalog.Result, err error) {
-	err = s.again(ctx, func() (err error) {
+// proposeUntilDone proposes c until it gets a result. c must be safe to apply twice.
+func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r catalog.Result, err error) {
+	err = s.retry(ctx, func() (err error) {
 		r, err = s.propose(ctx, c)
 		return err
 	})
 	return r, err
 }
 
-// again repeats do while ImportRetries allows it, until ctx ends or the steward stops. It returns the last error.
-func (s *Steward) again(ctx context.Context, do func() error) error {
-	pause := time.NewTicker(ImportPause)
-	defer pause.Stop()
+// retry repeats do while ImportRetries allows it, until ctx ends or the steward stops. It returns the last error.
+func (s *Steward) retry(ctx context.Context, do func() error) error {
+	backoff := time.NewTicker(ImportPause)
+	defer backoff.Stop()
 	for {
 		err := do()
 		if !ImportRetries(err) {
@@ -206,7 +206,7 @@ func (s *Steward) again(ctx context.Context, do func() error) error {
 			return err
 		case <-s.ended:
 			return err
-		case <-pause.C:
+		case <-backoff.C:
 		}
 	}
 }

@@ -49,21 +49,21 @@ func TestGateOpensForGroups(t *testing.T) {
 }
 
 // Retries end when the caller's context ends, when the node stops, and on a final error.
-func TestAgainEnds(t *testing.T) {
+func TestRetryEnds(t *testing.T) {
 	busy := &wire.Error{Code: wire.CodeNoLeader}
 	left, leave := context.WithCancel(t.Context())
 	leave()
-	if err := New(Config{}).again(left, func() error { return busy }); !errors.Is(err, busy) {
+	if err := New(Config{}).retry(left, func() error { return busy }); !errors.Is(err, busy) {
 		t.Error(err)
 	}
 	s := New(Config{})
 	close(s.ended)
-	if err := s.again(t.Context(), func() error { return busy }); !errors.Is(err, busy) {
+	if err := s.retry(t.Context(), func() error { return busy }); !errors.Is(err, busy) {
 		t.Error(err)
 	}
 	tries := 0
 	final := &wire.Error{Code: wire.CodeQuarantined}
-	err := New(Config{}).again(t.Context(), func() error {
+	err := New(Config{}).retry(t.Context(), func() error {
 		if tries++; tries < 3 {
 			return busy
 		}

@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// joinPause is how long a joiner waits after it has failed at all members.
-const joinPause = 500 * time.Millisecond
+// joinBackoff is how long a joiner waits after it has failed at all members.
+const joinBackoff = 500 * time.Millisecond
 
 // Joiner is a node that asks to be admitted to a cluster: first Certify, if it has no certificate, then Enter.
 type Joiner struct {
@@ -75,15 +75,15 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 	if err != nil {
 		return Start{}, err
 	}
-	if !a.sound(id) {
+	if !a.isValid(id) {
 		return Start{}, errors.New("the member's answer makes no sense")
 	}
 	identity := catalog.Identity{ClusterID: a.ClusterID, ClusterName: a.Cluster, NodeID: id, Generation: generation}
 	return Start{Identity: identity, View: &a.View, Base: a.Base}, nil
 }
 
-// sound reports whether the reply is consistent and has node as a member of group 0.
-func (a *admitted) sound(node wire.NodeID) bool {
+// isValid reports whether the reply is consistent and has node as a member of group 0.
+func (a *admitted) isValid(node wire.NodeID) bool {
 	b := &a.Base
 	return b.Index == a.View.Applied && b.Index > 0 && b.Term > 0 && b.Members.Index <= b.Index && b.Members.Contains(node) && !b.Members.Joint()
 }
@@ -109,7 +109,7 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certified, 
 // enough: another member may hold the CA's key, or know a token that was just made.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
-	told := map[string]string{}
+	reported := map[string]string{}
 	for {
 		var final error
 		open := false // some member may admit the node later
@@ -133,15 +133,15 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			default:
 				final = err
 			}
-			if j.Tell != nil && ctx.Err() == nil && told[addr] != err.Error() {
-				told[addr] = err.Error()
+			if j.Tell != nil && ctx.Err() == nil && reported[addr] != err.Error() {
+				reported[addr] = err.Error()
 				j.Tell(addr, err)
 			}
 		}
 		if final != nil && !open {
 			return final
 		}
-		if err := syncutil.Sleep(ctx, joinPause); err != nil {
+		if err := syncutil.Sleep(ctx, joinBackoff); err != nil {
 			return errors.Join(err, last)
 		}
 	}

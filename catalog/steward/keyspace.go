@@ -80,9 +80,9 @@ func (a *Admin) ImportKeyspaceState(ctx context.Context, name string, state io.R
 	}
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
 	if err != nil {
-		return 0, unstaged(err)
+		return 0, stageError(err)
 	}
-	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, 0, staged, func(id wire.GroupID) error { return a.s.spread(ctx, id) })
+	return a.importStaged(ctx, catalog.Import{Kind: catalog.KeyspaceKind, Name: name}, 0, staged, func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) })
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged before the call.
@@ -164,11 +164,11 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	if v.UsesKeyspaces {
 		return nil
 	}
-	doubtful := v.Doubtful(func(n catalog.Node) bool { return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n) })
-	if len(doubtful) == 0 {
+	unconfirmed := v.Doubtful(func(n catalog.Node) bool { return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n) })
+	if len(unconfirmed) == 0 {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v", doubtful)}
+	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v", unconfirmed)}
 }
 
 // vetName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.

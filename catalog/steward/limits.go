@@ -16,19 +16,19 @@ const (
 	maxPlanned = 64
 	// taskTimeout bounds one task. Decide returns an unfinished task again.
 	taskTimeout = 10 * time.Second
-	// restAfterError is the backoff before a failed task is tried again.
-	restAfterError = 500 * time.Millisecond
-	// restAfterRefusal is the backoff before damage is reported again. The usual cause is another repair, which takes a while.
-	restAfterRefusal = 2 * time.Second
-	// restAfterTransfer is the backoff after transfers that keep failing: a leader takes no proposals while it tries.
-	restAfterTransfer = 10 * time.Second
+	// backoffAfterError is the backoff before a failed task is tried again.
+	backoffAfterError = 500 * time.Millisecond
+	// backoffAfterRefusal is the backoff before damage is reported again. The usual cause is another repair, which takes a while.
+	backoffAfterRefusal = 2 * time.Second
+	// backoffAfterTransfer is the backoff after transfers that keep failing: a leader takes no proposals while it tries.
+	backoffAfterTransfer = 10 * time.Second
 	// LookEvery is the interval at which a steward checks unfinished groups again, and at which a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
 	// WeighEvery is the interval at which the leader of group 0 asks the nodes for their load, and so how often anything moves for that.
 	WeighEvery = 10 * time.Second
-	// gatherPerGroup, times the number of groups, is how long a steward of a large cluster lets changes accumulate after a pass.
+	// batchDelayPerGroup, times the number of groups, is how long a steward of a large cluster lets changes accumulate after a pass.
 	// Each commit of the catalog copies the table of groups, so a larger table needs larger batches.
-	gatherPerGroup = 4 * time.Microsecond
+	batchDelayPerGroup = 4 * time.Microsecond
 
 	// absentAfter is how long a node may be down before it loses its vote in group 0, unless replace-after is shorter.
 	absentAfter = time.Minute
@@ -55,8 +55,8 @@ const (
 	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that command's next attempt.
 	yieldFor = time.Second
 
-	// tokenLife is how long a join token is valid, long enough to carry it from one terminal to another.
-	tokenLife = 10 * time.Minute
+	// tokenTTL is how long a join token is valid, long enough to carry it from one terminal to another.
+	tokenTTL = 10 * time.Minute
 	// tokenWait is how long a member waits for an unknown token to appear in its catalog, which may lag by up to an election.
 	tokenWait = time.Second
 

@@ -14,11 +14,11 @@ import (
 // Every node judges by what it sees itself, so this needs no group 0. It is safe for concurrent use.
 type probation struct {
 	mu    sync.Mutex
-	peers map[wire.NodeID]*conduct
+	peers map[wire.NodeID]*peerHistory
 }
 
-// conduct is what this node has seen of one peer.
-type conduct struct {
+// peerHistory is what this node has seen of one peer.
+type peerHistory struct {
 	incarnation wire.Incarnation
 	up          bool
 	upSince     time.Time
@@ -34,11 +34,11 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.peers == nil {
-		p.peers = map[wire.NodeID]*conduct{}
+		p.peers = map[wire.NodeID]*peerHistory{}
 	}
 	for n, incarnation := range connected {
 		if p.peers[n] == nil {
-			p.peers[n] = &conduct{incarnation: incarnation, up: true, upSince: now}
+			p.peers[n] = &peerHistory{incarnation: incarnation, up: true, upSince: now}
 		}
 	}
 	for n, c := range p.peers {
@@ -47,13 +47,13 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence 
 		case !up:
 			c.up, c.excused = false, c.excused || len(connected) == 0
 		case incarnation != c.incarnation || !c.up && !c.excused:
-			*c = conduct{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
+			*c = peerHistory{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
 		case !c.up:
 			c.up, c.excused = true, false
 		case now.Sub(c.upSince) >= maxProbation*silence:
 			c.failures = 0
 		}
-		if c.unsteady = up && now.Sub(c.upSince) < c.term(silence); c.unsteady {
+		if c.unsteady = up && now.Sub(c.upSince) < c.probationPeriod(silence); c.unsteady {
 			unsteady = append(unsteady, n)
 		}
 	}
@@ -61,8 +61,8 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence 
 	return unsteady
 }
 
-// term returns how long the peer must stay up. A single restart costs nothing.
-func (c *conduct) term(silence time.Duration) time.Duration {
+// probationPeriod returns how long the peer must stay up. A single restart costs nothing.
+func (c *peerHistory) probationPeriod(silence time.Duration) time.Duration {
 	if c.failures < 2 {
 		return 0
 	}

@@ -131,7 +131,7 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 
 // SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
-	return a.carry(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
+	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
 }
 
 // derivedName returns name with a suffix, cut so that it is still a name.
@@ -189,7 +189,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 ) (id wire.GroupID, oldName string, err error) {
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
 	if err != nil {
-		return 0, "", unstaged(err)
+		return 0, "", stageError(err)
 	}
 	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil { // only now, so that a bad input does not raise the level
 		return 0, "", errors.Join(err, staged.Discard())
@@ -219,9 +219,9 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 
 // prepareSwap gives the successor id the settings of a keyspace, and waits until it is on all its voters that are up, and those are a majority.
 func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string) error {
-	_, err := s.insist(ctx, catalog.PrepareSwap{ID: id, Name: name})
+	_, err := s.proposeUntilDone(ctx, catalog.PrepareSwap{ID: id, Name: name})
 	if err == nil {
-		err = s.again(ctx, func() error {
+		err = s.retry(ctx, func() error {
 			v, alive := s.cfg.Meta.View(), s.alive()
 			g, _ := v.FindGroup(id)
 			awaited := func(n wire.NodeID) bool { return alive(n) && !g.Members.IsVoter(n) }
@@ -241,7 +241,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 // swap moves a name from old, which may be 0, to the successor id. It returns the name that old has then.
 func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, replacedSuffix(old))
-	r, err := s.insist(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
+	r, err := s.proposeUntilDone(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
 	switch {
 	case err != nil:
 		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the keyspace was replaced is not known"}

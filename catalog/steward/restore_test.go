@@ -16,7 +16,7 @@ func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
 	}
 }
 
-func TestThePassingNamesOfLongNamesAreNames(t *testing.T) {
+func TestTemporaryNamesOfLongNamesAreValid(t *testing.T) {
 	for _, name := range []string{"a", strings.Repeat("x", 63), "a" + strings.Repeat("-", 61) + "z"} {
 		for _, derived := range []string{successorName(name), derivedName(name, "-replaced-9223372036854775807")} {
 			if err := catalog.CheckKeyspaceName(derived); err != nil {

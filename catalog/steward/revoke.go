@@ -84,11 +84,11 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 		keepName = certauth.BeforeUnrevoke(v, r)
 		return keepName
 	})
-	full := err == errNoRoomForBinding // errors.Is would match every error with the same code
+	full := err == errBindingsFull // errors.Is would match every error with the same code
 	if err != nil && !full {
 		return err
 	}
-	err = a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	err = a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
 			return nil, nil
 		}

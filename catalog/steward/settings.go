@@ -117,7 +117,7 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 	if !found {
 		return badRequest("%.40q is no setting here: there are %s", name, strings.Join(slices.Sorted(maps.Keys(table)), ", "))
 	}
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, _ := v.FindGroup(id)
 		was, shown := g.Wishes, s.show(v, &g)
 		if err := s.set(v, &g, strings.TrimSpace(value)); err != nil {

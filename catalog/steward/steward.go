@@ -82,9 +82,9 @@ type Steward struct {
 	woken      chan struct{}
 	ended      chan struct{} // closed when Run ends
 	tasks      sync.WaitGroup
-	births     births
+	births     sharedChooser
 	precedence precedence
-	weighing   weighing
+	loadState  loadState
 	probation  probation
 	// balanced is the last Decision.Balanced, and conditions are those under which it was found. Only Run uses them, and absences.
 	balanced   uint64
@@ -110,7 +110,7 @@ func New(cfg Config) *Steward {
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
 	s.restorer, _ = cfg.EtcdFiles.(Restorer)
-	s.weighing.readAt = time.Now()
+	s.loadState.readAt = time.Now()
 	return s
 }
 
@@ -130,7 +130,7 @@ func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
 	defer close(s.ended)
 	if s.cfg.Gauge != nil {
-		s.tasks.Go(func() { s.keepWeighing(ctx) })
+		s.tasks.Go(func() { s.pollLoad(ctx) })
 	}
 	if s.cfg.Keyspaces != nil {
 		s.tasks.Go(func() { s.keepExpiring(ctx) })
@@ -138,8 +138,8 @@ func (s *Steward) Run(ctx context.Context) {
 	interval := ticks.NewTicker(LookEvery)
 	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
-		s.look(ctx)
-		if v := s.agenda.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
+		s.startDueTasks(ctx)
+		if v := s.agenda.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
 		}
 		select {
@@ -155,8 +155,8 @@ func (s *Steward) Run(ctx context.Context) {
 	}
 }
 
-// look starts the tasks of the groups that are due, as far as the schedule has capacity.
-func (s *Steward) look(ctx context.Context) {
+// startDueTasks starts the tasks of the groups that are due, as far as the schedule has capacity.
+func (s *Steward) startDueTasks(ctx context.Context) {
 	s.mu.Lock()
 	for id := range s.mu.touched {
 		s.agenda.Touch(id)
@@ -168,7 +168,7 @@ func (s *Steward) look(ctx context.Context) {
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
 		if s.agenda.Keep(&d); d.Weighed {
-			s.weighing.change(func() { s.weighing.fresh = false })
+			s.loadState.change(func() { s.loadState.fresh = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
@@ -194,9 +194,9 @@ func (s *Steward) observe() *Observation {
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
 	}
-	s.weighing.observe(o)
+	s.loadState.observe(o)
 	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
-		s.tellOverdue(s.conditions.Overdue, o.Conditions.Overdue)
+		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
 	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())

@@ -12,7 +12,7 @@ import (
 )
 
 // A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
-func TestStuckStepsAreTold(t *testing.T) {
+func TestStuckStepsAreReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var told []StepFailed
 		stuck := func(ctx context.Context) error {
@@ -26,9 +26,9 @@ func TestStuckStepsAreTold(t *testing.T) {
 		if len(told) != 1 || told[0].Group != 1 || !errors.Is(told[0].Err, context.DeadlineExceeded) {
 			t.Errorf("told %+v", told)
 		}
-		life, end := context.WithCancel(t.Context())
-		s.start(life, &second)
-		end()
+		ctx, cancel := context.WithCancel(t.Context())
+		s.start(ctx, &second)
+		cancel()
 		s.tasks.Wait()
 		if len(told) != 1 {
 			t.Errorf("told of the node's end, too: %+v", told)
@@ -36,41 +36,41 @@ func TestStuckStepsAreTold(t *testing.T) {
 	})
 }
 
-// slowBirth is a node that needs a replica of group 1. Creating it lasts until finish is closed.
-type slowBirth struct {
+// slowCreate is a node that needs a replica of group 1. Creating it lasts until finish is closed.
+type slowCreate struct {
 	Engine
 	finish   chan struct{}
 	observed func() // called when Replica has its answer
 	created  atomic.Int32
 }
 
-func (n *slowBirth) Changed() []wire.GroupID       { return []wire.GroupID{1} }
-func (n *slowBirth) HasSnapshot(wire.GroupID) bool { return false }
+func (n *slowCreate) Changed() []wire.GroupID       { return []wire.GroupID{1} }
+func (n *slowCreate) HasSnapshot(wire.GroupID) bool { return false }
 
-func (n *slowBirth) Replica(id wire.GroupID) (Replica, bool) {
+func (n *slowCreate) Replica(id wire.GroupID) (Replica, bool) {
 	if id == 1 {
 		defer n.observed()
 	}
 	return Replica{Group: id}, n.created.Load() > 0
 }
 
-func (n *slowBirth) Create(context.Context, *catalog.Group) error {
+func (n *slowCreate) Create(context.Context, *catalog.Group) error {
 	<-n.finish
 	n.created.Add(1)
 	return nil
 }
 
 // Each Create makes a state machine. A second one would open the files of the first, and never be closed.
-func TestTaskThatEndsDuringALookIsNotRepeated(t *testing.T) {
-	n := &slowBirth{finish: make(chan struct{}), observed: func() {}}
+func TestTaskThatEndsDuringAPassIsNotRepeated(t *testing.T) {
+	n := &slowCreate{finish: make(chan struct{}), observed: func() {}}
 	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}
 	s := New(Config{Self: 1, Engine: n, Meta: oneView{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
-	s.look(t.Context())
+	s.startDueTasks(t.Context())
 	n.observed = func() {
 		close(n.finish)
 		s.tasks.Wait()
 	}
-	s.look(t.Context())
+	s.startDueTasks(t.Context())
 	if s.tasks.Wait(); n.created.Load() != 1 {
 		t.Errorf("the replica was created %d times", n.created.Load())
 	}

@@ -15,13 +15,13 @@ type Task struct {
 	What    string
 	Actions []Action
 
-	rest    time.Duration               // how long the key is blocked after a failure
-	maxRest time.Duration               // if set, the backoff doubles up to this with each further failure
-	refusal func(catalog.Outcome) error // nil if every refusal is harmless
+	backoff    time.Duration               // how long the key is blocked after a failure
+	maxBackoff time.Duration               // if set, the backoff doubles up to this with each further failure
+	refusal    func(catalog.Outcome) error // nil if every refusal is harmless
 }
 
 func groupTask(id wire.GroupID, what string, actions ...Action) Task {
-	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, rest: restAfterError}
+	return Task{Key: TaskKey{Group: id}, What: what, Actions: actions, backoff: backoffAfterError}
 }
 
 // Stops reports whether the result of an action ends the task, and with what error. r is zero except after Propose.
@@ -91,14 +91,14 @@ func (ReplaceDisk) action()   {}
 // Schedule decides which tasks may start. It queues nothing, because Decide returns a task again for as long as it is needed.
 // It is not safe for concurrent use.
 type Schedule struct {
-	running   map[TaskKey]bool
-	notBefore map[TaskKey]time.Time
-	rested    map[TaskKey]time.Duration // the last backoff, while a key keeps failing
+	running     map[TaskKey]bool
+	notBefore   map[TaskKey]time.Time
+	lastBackoff map[TaskKey]time.Duration // the last backoff, while a key keeps failing
 }
 
 // NewSchedule returns an empty schedule.
 func NewSchedule() *Schedule {
-	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}, rested: map[TaskKey]time.Duration{}}
+	return &Schedule{running: map[TaskKey]bool{}, notBefore: map[TaskKey]time.Time{}, lastBackoff: map[TaskKey]time.Duration{}}
 }
 
 // Begin marks t as running. It returns false if t's key is in use or is backing off after a failure, or if too many tasks run.
@@ -114,12 +114,12 @@ func (s *Schedule) Begin(t *Task, now time.Time) bool {
 func (s *Schedule) End(t *Task, err error, now time.Time) {
 	delete(s.running, t.Key)
 	if err == nil {
-		delete(s.rested, t.Key)
+		delete(s.lastBackoff, t.Key)
 		delete(s.notBefore, t.Key)
 		return
 	}
-	rest := max(t.rest, min(2*s.rested[t.Key], t.maxRest))
-	s.notBefore[t.Key], s.rested[t.Key] = now.Add(rest), rest
+	backoff := max(t.backoff, min(2*s.lastBackoff[t.Key], t.maxBackoff))
+	s.notBefore[t.Key], s.lastBackoff[t.Key] = now.Add(backoff), backoff
 }
 
 // Running reports whether a task with key is running.

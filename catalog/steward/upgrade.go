@@ -68,7 +68,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		if n.Generation == 0 {
 			row.Level = 0
-		} else if says := s.saysLevel(n); row.Up && says < row.Level { // it has gone back, and has yet to register that
+		} else if says := s.advertisedLevel(n); row.Up && says < row.Level { // it has gone back, and has yet to register that
 			row.Version, row.Level = "", says
 		}
 		u.Nodes, u.Top = append(u.Nodes, row), max(u.Top, row.Level)
@@ -124,7 +124,7 @@ func (s *Steward) proposeTop(ctx context.Context) (unfit []wire.NodeID, err erro
 		return nil, err
 	}
 	v := s.cfg.Meta.View()
-	if unfit = v.Doubtful(func(n catalog.Node) bool { return s.saysLevel(n) >= level.Top }); len(unfit) == 0 {
+	if unfit = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top }); len(unfit) == 0 {
 		_, err = s.propose(ctx, catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v)})
 	}
 	return unfit, err
@@ -162,7 +162,7 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 		if !alive(n.ID) && n.Generation != 0 {
 			return n.Upgraded
 		}
-		if s.saysLevel(n) < level.Tenants {
+		if s.advertisedLevel(n) < level.Tenants {
 			return false
 		}
 		c.Seen = append(c.Seen, n.ID)
@@ -179,7 +179,7 @@ func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, dec
 	if s.cfg.Meta.View().Level() >= to {
 		return nil
 	}
-	return s.Admin().carryResult(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return s.Admin().decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if v.Level() >= to {
 			return nil, nil
 		}
@@ -210,14 +210,14 @@ func (s *Steward) vetRaise(c catalog.Change, to catalog.Level) error {
 // runningBelow returns the connected nodes that do not know a level.
 func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
 	alive := s.alive()
-	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.saysLevel(n) >= l })
+	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.advertisedLevel(n) >= l })
 }
 
-// saysLevel returns the highest level that n knew when it last connected. One that has not connected counts as the oldest.
-func (s *Steward) saysLevel(n catalog.Node) catalog.Level {
-	said := catalog.Node{Upgraded: s.cfg.Upgraded != nil && s.cfg.Upgraded(n)}
+// advertisedLevel returns the highest level that n knew when it last connected. One that has not connected counts as the oldest.
+func (s *Steward) advertisedLevel(n catalog.Node) catalog.Level {
+	advertised := catalog.Node{Upgraded: s.cfg.Upgraded != nil && s.cfg.Upgraded(n)}
 	if s.cfg.TopLevel != nil {
-		said.TopLevel = s.cfg.TopLevel(n)
+		advertised.TopLevel = s.cfg.TopLevel(n)
 	}
-	return said.Level()
+	return advertised.Level()
 }

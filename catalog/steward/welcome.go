@@ -97,7 +97,7 @@ func (s *Steward) admit(ctx context.Context, q *admit) error {
 func Admission(view *catalog.View, id wire.NodeID, generation wire.Generation, addr, version string) (catalog.AdmitNode, error) {
 	n, _ := view.Topology.Find(id)
 	c := catalog.AdmitNode{ID: id, Generation: generation, Old: n.Generation, Addr: addr, HTTP: n.HTTP, Version: version}
-	return c, roomFor(view, id)
+	return c, checkCapacity(view, id)
 }
 
 // Admitted reports whether the command from Admission has admitted node id. An error is a final refusal.
@@ -133,8 +133,8 @@ func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Genera
 	}
 }
 
-// roomFor refuses a new node if the cluster is full.
-func roomFor(v *catalog.View, id wire.NodeID) error {
+// checkCapacity refuses a new node if the cluster is full.
+func checkCapacity(v *catalog.View, id wire.NodeID) error {
 	nodes := 0
 	for _, n := range v.Topology.Nodes {
 		if n.ID == id {
@@ -166,7 +166,7 @@ func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, bas
 	return a.append(nil)
 }
 
-var errNoAuthority = &wire.Error{
+var errNoCA = &wire.Error{
 	Code:   wire.CodeBadRequest,
 	Detail: "this node does not keep the key of the cluster's certificate authority: put ca.key beside ca.crt, or make the joiner a certificate with 'flotilla cert node'",
 }
@@ -197,7 +197,7 @@ func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 	}
 	ca, err := s.cfg.Authority()
 	if err != nil {
-		return nil, errNoAuthority
+		return nil, errNoCA
 	}
 	if n, _ := s.cfg.Meta.View().Topology.Find(q.Node); q.Node == wire.NoNode || n.Generation != 0 {
 		return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is known already: a token makes new nodes only", q.Node)}

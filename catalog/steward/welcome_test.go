@@ -106,7 +106,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 
 // A caller without a token writes nothing to group 0's log. With a token it gets one certificate, even if another member has
 // just made the token, but does not become a member.
-func TestStrangersWriteNothing(t *testing.T) {
+func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, m := member(t)
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
@@ -197,7 +197,7 @@ func TestNodesThatAClusterCanHave(t *testing.T) {
 }
 
 // A node makes a token only if its key is that of the CA by which joiners verify the members.
-func TestTokenOfTheAuthorityKept(t *testing.T) {
+func TestTokenNeedsTheKeyOfTheClustersCA(t *testing.T) {
 	s, m := member(t)
 	admin := s.Admin()
 	text, err := admin.JoinToken(t.Context())

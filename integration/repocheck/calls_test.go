@@ -28,7 +28,7 @@ func TestCallsBetweenNodesAreTyped(t *testing.T) {
 				continue
 			}
 			// The released steward.Gauge passes bytes, so the host only relays them. Package steward has the typed service.
-			if f.pkg() != "." || !strings.Contains(types.ExprString(call), "weighService") {
+			if f.pkg() != "." || !strings.Contains(types.ExprString(call), "loadService") {
 				t.Errorf("%s: %s passes raw bytes: declare a calls.Service, in a variable whose name ends in Service",
 					fset.Position(call.Pos()), types.ExprString(call.Fun))
 			}

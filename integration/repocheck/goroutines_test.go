@@ -14,7 +14,7 @@ var worksForKeyspaces = []string{"mvcc", "server/keyspaces", "server/etcd", "ser
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
-	"repair.Repairer.lend", "backup.Shipper.whileFollowed", "backup.download.try", "backup.Shipper.Abandon", "keyspaces.askUntil",
+	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try", "backup.Shipper.Abandon", "keyspaces.askUntil",
 	"keyspaces.files.store", "etcd.conn.cutAt", "etcd.call.recvRequest", "etcd.grpcReceiver.recvFrom", "etcd.conn.cutIfCrowding", "etcd.conn.scheduleRecheck",
 	"etcd.passwordChecks.finish", "etcd.Server.askWhileAlive", "etcd.Server.Close", "etcd.workQueue.run", "etcd.issuedTokens.keep",
 	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read", "etcd.call.refuseWatches",

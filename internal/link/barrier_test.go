@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-func TestReadsShareOnlyAQuestionThatBeganAfterThem(t *testing.T) {
+func TestReadsShareOnlyARequestThatBeganAfterThem(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		b, asked := newSharedBarrier(), int64(0)
 		ask := func(context.Context) (int64, error) {

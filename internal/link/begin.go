@@ -175,7 +175,7 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 }
 
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
-	r.setTrouble(copyingSnapshot, nil) // the caller waits for the outcome of the next try
+	r.setProblem(copyingSnapshot, nil) // the caller waits for the outcome of the next try
 	err := r.configure(ctx, func(s *linkwire.Source, n *linkNotes) {
 		if *s = wanted; r.link().State == linkwire.Diverged {
 			n.Discard, n.Restored = r.id, ""

@@ -74,7 +74,7 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	switch {
 	case err == nil:
 		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
-	case r.life.Err() != nil:
+	case r.ctx.Err() != nil:
 		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)

@@ -60,11 +60,11 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 // comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not protect
 // the source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
 func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
-	hold := c.r.tenant.Memory.Reservation()
-	defer hold.Close()
+	reservation := c.r.tenant.Memory.Reservation()
+	defer reservation.Close()
 	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
 	var ours pb.RangeResponse
-	if err := c.r.askCopy(budget.WithCopy(ctx, hold), mvccwire.OpRangeChunk, request, &ours); err != nil {
+	if err := c.r.askCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours); err != nil {
 		return nil, err
 	}
 	if p.next = nil; ours.More {
@@ -84,17 +84,17 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	}); err != nil {
 		return nil, err
 	}
-	hold.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
+	reservation.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
 	d := firstDifference(ours.Kvs, theirs.Kvs)
-	if hold.Close(); d != nil {
+	if reservation.Close(); d != nil {
 		d.Detail = fmt.Sprintf("at revision %d, %s", request.Revision, d.Detail)
 	}
-	return d, restSource(ctx, asked)
+	return d, throttleSource(ctx, asked)
 }
 
-// restSource waits as long as a request to the source has taken, so a busy source is read more slowly.
-func restSource(ctx context.Context, asked time.Time) error {
-	return syncutil.Sleep(ctx, min(time.Since(asked), maxCompareRest))
+// throttleSource waits as long as a request to the source has taken, so a busy source is read more slowly.
+func throttleSource(ctx context.Context, asked time.Time) error {
+	return syncutil.Sleep(ctx, min(time.Since(asked), maxCompareSleep))
 }
 
 // firstDifference compares the sorted keys of the copy with those of the source.

@@ -42,7 +42,7 @@ func TestCompareNamesTheFirstDifference(t *testing.T) {
 	}
 }
 
-func TestCompareDoubtsADifferenceThatShowsOnce(t *testing.T) {
+func TestCompareIgnoresADifferenceThatShowsOnce(t *testing.T) {
 	for _, second := range []error{nil, mvccwire.ErrCompacted} {
 		reads := 0
 		d, err := (&comparer{r: &runner{}}).confirmed(t.Context(), func(context.Context) (*Difference, error) {

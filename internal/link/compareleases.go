@@ -33,9 +33,9 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 	if err != nil {
 		return nil, err
 	}
-	hold := c.r.tenant.Memory.Reservation()
-	defer hold.Close()
-	hold.Count(8 * int64(cap(ids)))
+	reservation := c.r.tenant.Memory.Reservation()
+	defer reservation.Close()
+	reservation.Count(8 * int64(cap(ids)))
 	c.result.Leases = 0
 	for from, more := int64(math.MinInt64), true; more; {
 		page, err := c.r.machine.LeasesFrom(from, leasesAtOnce)
@@ -55,7 +55,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 		if err := c.correctTTLs(ctx, member, common); err != nil {
 			return nil, err
 		}
-		if err := restSource(ctx, asked); err != nil {
+		if err := throttleSource(ctx, asked); err != nil {
 			return nil, err
 		}
 		c.result.Leases += len(common)

@@ -26,7 +26,7 @@ type copyProgress struct {
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
 	if _, _, caughtUp := f.lag.read(time.Now(), f.revision()); cause != nil && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
-		f.setTrouble(replaying, fmt.Errorf("a new copy is out of date already, so the source may keep less history than a copy takes: %w", cause))
+		f.setProblem(replaying, fmt.Errorf("a new copy is out of date already, so the source may keep less history than a copy takes: %w", cause))
 	}
 	err := f.copySnapshot(ctx, cause)
 	if fetched := f.copying.bytes.Swap(0); ctx.Err() != nil || err != nil && fetched == 0 {
@@ -35,14 +35,14 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
 		err = &Problem{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
 	}
-	f.setTrouble(copyingSnapshot, err)
+	f.setProblem(copyingSnapshot, err)
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
 	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbe) == nil; {
 		// An administrator who asks for another try clears the problem.
-		if f.machine.Summary().Quota != quota || err != nil && f.troubles.all()[copyingSnapshot].Kind == "" {
+		if f.machine.Summary().Quota != quota || err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
 			break
 		}
 		_, _ = f.probe(ctx, f.source) // for the report
@@ -72,7 +72,7 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 		return err
 	}
 	defer snapshot.Close()
-	r.setTrouble(connecting, nil)
+	r.setProblem(connecting, nil)
 	r.lag.observe(time.Now(), revision, 0)
 	if cause != nil {
 		r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)

@@ -10,7 +10,7 @@ import (
 func (m *Manager) DelayLeases(id flotilla.GroupID, d time.Duration) error {
 	r := m.enter(id)
 	defer r.calls.Done()
-	if err := r.leases.turn.Acquire(r.life, 1); err != nil {
+	if err := r.leases.turn.Acquire(r.ctx, 1); err != nil {
 		return err
 	}
 	defer r.leases.turn.Release(1)

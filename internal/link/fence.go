@@ -37,7 +37,7 @@ func (r *runner) watchFence(ctx context.Context) {
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
-		_ = r.tendFence(ctx) // it has reported the problem
+		_ = r.reconcileFence(ctx) // it has reported the problem
 		timer.Stop()
 		if l := r.link(); l.Attempt != 0 || len(l.Unlifted) > 0 {
 			timer.Reset(fenceInterval)
@@ -50,8 +50,8 @@ func (r *runner) watchFence(ctx context.Context) {
 	}
 }
 
-// tendFence waits for an attempt under way, and then does what the link's state calls for. It reports and returns what is wrong.
-func (r *runner) tendFence(ctx context.Context) (err error) {
+// reconcileFence waits for an attempt under way, and then does what the link's state calls for. It reports and returns what is wrong.
+func (r *runner) reconcileFence(ctx context.Context) (err error) {
 	if err := r.fencing.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (r *runner) tendFence(ctx context.Context) (err error) {
 		err = &Problem{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
 	}
 	if ctx.Err() == nil {
-		r.setTrouble("fence", err)
+		r.setProblem("fence", err)
 	}
 	return err
 }

@@ -30,7 +30,7 @@ func (m *Manager) Finish(ctx context.Context, id flotilla.GroupID, o FinishOptio
 
 func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finishReply, _ error) {
 	l, _, err := r.m.node.ReadLink(ctx, r.id)
-	if r.life.Err() != nil {
+	if r.ctx.Err() != nil {
 		return reply, errInterrupted
 	}
 	if err != nil {
@@ -41,8 +41,8 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 			"with `flotilla keyspace delete`, which leaves the source as it is", l.State)
 	}
 	var breach *Problem
-	switch err := r.tendFence(ctx); {
-	case r.life.Err() != nil:
+	switch err := r.reconcileFence(ctx); {
+	case r.ctx.Err() != nil:
 		return reply, errInterrupted
 	case ctx.Err() != nil:
 		return reply, ctx.Err()
@@ -87,8 +87,8 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 }
 
 func (r *runner) serveSettle(ctx context.Context, none struct{}) (struct{}, error) {
-	switch err := r.tendFence(ctx); {
-	case r.life.Err() != nil:
+	switch err := r.reconcileFence(ctx); {
+	case r.ctx.Err() != nil:
 		return none, errInterrupted
 	case err != nil && r.link().Follows():
 		return none, conflictf("%v", err)

@@ -42,7 +42,7 @@ func (r *runner) follow(ctx context.Context) {
 		f := follower{runner: r, timeout: silentWatch}
 		r.while(ctx, active, f.step)
 		for _, work := range []string{connecting, replaying, copyingSnapshot} {
-			r.setTrouble(work, nil)
+			r.setProblem(work, nil)
 		}
 	}
 }
@@ -81,23 +81,23 @@ func (f *follower) step(ctx context.Context) {
 		f.reconnect = 0
 	}
 	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
-	switch t := troubleOf(err); {
+	switch t := problemFromError(err); {
 	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy was overtaken
 	case errors.Is(err, errSilentWatch):
-		f.setTrouble(replaying, err)
+		f.setProblem(replaying, err)
 		f.timeout = min(2*f.timeout, maxSilentWatch)
 	case t.Kind == Restored:
-		f.setTrouble(connecting, err)
+		f.setProblem(connecting, err)
 		if f.noteRestored(ctx, t.Detail) == nil {
 			f.reconnect = recheckRestored
 		}
 	case t.Kind == QuotaFull:
-		f.setTrouble(replaying, err)
+		f.setProblem(replaying, err)
 		f.awaitSpace(ctx, maxRecopy)
 	case t.Kind == Stalled && source.KindOf(err) == "":
-		f.setTrouble(replaying, err)
+		f.setProblem(replaying, err)
 	default:
-		f.setTrouble(connecting, err)
+		f.setProblem(connecting, err)
 	}
 	_ = syncutil.Sleep(ctx, f.reconnect)
 }

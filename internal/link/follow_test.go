@@ -114,7 +114,7 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 			w.setProxies(hang)
 			w.put("k", "1")
 			w.compactSource(w.put("k", "2"))
-			w.awaitTrouble(link.Unreachable)
+			w.awaitProblem(link.Unreachable)
 			if lag := w.report().Lag; lag < 5*time.Second {
 				t.Errorf("the lag behind a silent source is %v", lag)
 			}
@@ -199,7 +199,7 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 				s.whileStopped(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup))) })
 				afterwards(s)
 				w.setProxies(pass)
-				w.awaitTrouble(link.Restored)
+				w.awaitProblem(link.Restored)
 
 				// The evidence goes, and so does the leader that saw it.
 				w.ok(s.source.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
@@ -208,7 +208,7 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 				s.compactSource(s.put("k", "6"))
 				w.whileStopped(func(string) error { return nil })
 				time.Sleep(5 * time.Second)
-				w.awaitTrouble(link.Restored)
+				w.awaitProblem(link.Restored)
 				if r := w.report(); r.Group != id || r.Revision != last {
 					t.Errorf("the copy was group %d at revision %d: %+v", id, last, r)
 				}
@@ -222,12 +222,12 @@ func TestFullQuotaAndReplacedSourceAreNamed(t *testing.T) {
 		admin := w.running().Host.Admin()
 		w.follow(link.Options{Quota: 1000})
 		w.put("k", strings.Repeat("v", 2000))
-		w.awaitTrouble(link.QuotaFull)
+		w.awaitProblem(link.QuotaFull)
 		w.follow(link.Options{Quota: 1 << 20})
 		w.awaitHealthy()
 		w.ok(nil, admin.DeleteKeyspace(t.Context(), "default"))
 		w.Create("default")
-		w.awaitTrouble(link.Replaced)
+		w.awaitProblem(link.Replaced)
 	})
 }
 

@@ -122,7 +122,7 @@ func (r *runner) whyNotForward() heldError {
 	case Refusal(r.link()) != nil:
 		return errHeldBySwitch // the calling node reads the link again
 	case r.trusted() != nil:
-		return errHeldByDoubt
+		return errHeldByUncertainty
 	}
 	return ""
 }
@@ -145,7 +145,7 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	defer r.writers.sending()()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
-	defer context.AfterFunc(r.life, func() { _ = syncutil.Sleep(ctx, drainTimeout); cancel() })()
+	defer context.AfterFunc(r.ctx, func() { _ = syncutil.Sleep(ctx, drainTimeout); cancel() })()
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
@@ -211,11 +211,11 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 // heldBy returns what a client gets for an error of the source or of the stream.
 func (r *runner) heldBy(err error) heldError {
 	s := r.verified.Load()
-	switch kind := troubleOf(err).Kind; {
+	switch kind := problemFromError(err).Kind; {
 	case source.KindOf(err) == source.Corrupt:
 		return errHeldByFence
 	case kind == Restored, kind == Replaced:
-		return errHeldByDoubt
+		return errHeldByUncertainty
 	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.life.Err() != nil):
 		return errHeldBySource
 	}

@@ -130,11 +130,11 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 			clients.Go(func() {
 				for !done.Load() && !t.Failed() {
 					_, putErr := c.Put(t.Context(), putK)
-					least := 1 + written.Add(1)
+					minVersion := 1 + written.Add(1)
 					got, err := c.Range(t.Context(), getK)
 					ttl, renewErr := c.keepAliveOnce(t.Context(), 1)
-					if putErr != nil || err != nil || got.Kvs[0].Version < least || ttl != 10 {
-						t.Errorf("node %d: put: %v; read of version %d: %v, %v; keep-alive: %d, %v", node, putErr, least, got, err, ttl, renewErr)
+					if putErr != nil || err != nil || got.Kvs[0].Version < minVersion || ttl != 10 {
+						t.Errorf("node %d: put: %v; read of version %d: %v, %v; keep-alive: %d, %v", node, putErr, minVersion, got, err, ttl, renewErr)
 					}
 				}
 			})

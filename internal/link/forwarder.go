@@ -42,11 +42,11 @@ var ErrSwitched = errors.New("the keyspace no longer follows a source")
 type heldError string
 
 const (
-	errHeldBySwitch = heldError("the switch from its source is taking long")
-	errHeldByFence  = heldError("its source is fenced by the alarm CORRUPT")
-	errHeldByLag    = heldError("it has fallen behind its source")
-	errHeldByDoubt  = heldError("its source was restored or replaced")
-	errHeldBySource = heldError("it has no working connection to its source")
+	errHeldBySwitch      = heldError("the switch from its source is taking long")
+	errHeldByFence       = heldError("its source is fenced by the alarm CORRUPT")
+	errHeldByLag         = heldError("it has fallen behind its source")
+	errHeldByUncertainty = heldError("its source was restored or replaced")
+	errHeldBySource      = heldError("it has no working connection to its source")
 )
 
 func (e heldError) Error() string {

@@ -135,7 +135,7 @@ func (w *world) awaitEqual() {
 	})
 }
 
-func (w *world) awaitTrouble(kind link.Kind) {
+func (w *world) awaitProblem(kind link.Kind) {
 	w.t.Helper()
 	w.within(10*time.Second, string(kind), func() bool {
 		return slices.ContainsFunc(w.report().Problems, func(t link.Problem) bool { return t.Kind == kind })

@@ -101,7 +101,7 @@ func (r *runner) checkLineage(ctx context.Context, member *source.Client, revisi
 		}
 		from = end
 	}
-	if err := l.verdict(); err != nil || l.newest == nil {
+	if err := l.result(); err != nil || l.newest == nil {
 		return err
 	}
 	return r.checkValue(ctx, member, l.newest)

@@ -52,7 +52,7 @@ func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Cont
 			return leaderReply[R]{}, nil
 		}
 		defer r.calls.Done()
-		ctx, cancel := during(ctx, r.life)
+		ctx, cancel := during(ctx, r.ctx)
 		defer cancel()
 		reply, err := handle(r, ctx, q.Request)
 		if errors.Is(err, errInterrupted) {
@@ -111,8 +111,8 @@ func conflictf(format string, args ...any) error {
 }
 
 // during returns a context that ends with ctx or with life.
-func during(ctx, life context.Context) (context.Context, context.CancelFunc) {
+func during(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	stop := context.AfterFunc(life, cancel)
+	stop := context.AfterFunc(other, cancel)
 	return ctx, func() { stop(); cancel() }
 }

@@ -58,20 +58,20 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	if err != nil {
 		return err
 	}
-	hold := r.tenant.Memory.Reservation()
-	defer hold.Close()
-	hold.Count(24 * int64(len(ids)))                       // each id, and its place among the uncertain
+	reservation := r.tenant.Memory.Reservation()
+	defer reservation.Close()
+	reservation.Count(24 * int64(len(ids)))                // each id, and its place among the uncertain
 	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then
 		return err
 	}
-	doubtful, gone, err := r.diffLeases(ids)
+	uncertain, gone, err := r.diffLeases(ids)
 	if err == nil && len(gone) > 0 {
 		err = r.replayCommands(ctx, linkwire.Leases(nil, gone)...)
 	}
 	if err != nil {
 		return err
 	}
-	for some := range slices.Chunk(doubtful, leasesAtOnce) {
+	for some := range slices.Chunk(uncertain, leasesAtOnce) {
 		if err := r.copyTTLs(ctx, member, some); err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 }
 
 // diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their TTL here, or 0 if they are missing.
-func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int64, _ error) {
+func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
 	var genuine []int64
 	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
@@ -90,7 +90,7 @@ func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int6
 		}
 		for _, ours := range page {
 			for from = ours.ID + 1; len(ids) > 0 && ids[0] < ours.ID; ids = ids[1:] {
-				doubtful = append(doubtful, linkwire.Lease{ID: ids[0]})
+				uncertain = append(uncertain, linkwire.Lease{ID: ids[0]})
 			}
 			if len(ids) == 0 || ids[0] != ours.ID {
 				gone = append(gone, ours.ID)
@@ -98,7 +98,7 @@ func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int6
 			}
 			ids = ids[1:]
 			if _, known := slices.BinarySearch(r.leases.genuine, ours.ID); used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
-				doubtful = append(doubtful, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
+				uncertain = append(uncertain, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
 			} else if known {
 				genuine = append(genuine, ours.ID)
 			}
@@ -106,10 +106,10 @@ func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int6
 		more = len(page) == leasesAtOnce && from != math.MinInt64
 	}
 	for _, id := range ids {
-		doubtful = append(doubtful, linkwire.Lease{ID: id})
+		uncertain = append(uncertain, linkwire.Lease{ID: id})
 	}
 	r.leases.genuine = genuine
-	return doubtful, gone, nil
+	return uncertain, gone, nil
 }
 
 // copyTTLs asks the source about leases, and grants those whose TTL here is another.

@@ -31,11 +31,11 @@ const (
 
 	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
 	mirrorInterval = 3 * idleProbe
-	// mirrorRest is how many times its own duration a poll then sleeps, up to maxMirrorRest. So a million leases are listed less often.
-	mirrorRest    = 10
-	maxMirrorRest = 5 * time.Minute
-	// restPerLease bounds the sleep after a list of leases by its length.
-	restPerLease = maxMirrorRest / 1_000_000
+	// mirrorBackoffFactor is how many times its own duration a poll then sleeps, up to maxMirrorBackoff. So a million leases are listed less often.
+	mirrorBackoffFactor = 10
+	maxMirrorBackoff    = 5 * time.Minute
+	// backoffPerLease bounds the sleep after a list of leases by its length.
+	backoffPerLease = maxMirrorBackoff / 1_000_000
 	// etcd 3.4 has no Auth revision. Its users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
 	listUsersInterval = 30 * time.Second
 	copyUsersInterval = time.Hour
@@ -62,9 +62,9 @@ const (
 	minBump      = 500_000
 	minLossyBump = 100
 
-	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareRest bounds the sleep after it.
+	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareSleep bounds the sleep after it.
 	comparePageKeys = 500
-	maxCompareRest  = 50 * time.Millisecond
+	maxCompareSleep = 50 * time.Millisecond
 	// compareTries is how often a step of a comparison is tried while the source changes. A page of keys is cheap, and gets more tries.
 	compareTries     = 3
 	comparePageTries = 20

@@ -53,8 +53,8 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 	}
 }
 
-// verdict returns the result, after the last key.
-func (l *lineage) verdict() error {
+// result returns the result, after the last key.
+func (l *lineage) result() error {
 	unexplained := l.compacted - l.copied - l.puts
 	switch {
 	case l.exact && l.lost > 0:

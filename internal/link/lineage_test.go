@@ -35,7 +35,7 @@ func TestLineage(t *testing.T) {
 		} else {
 			err = l.present(c.ours, c.theirs)
 		}
-		if err = cmp.Or(err, l.verdict()); (err != nil) != c.restored {
+		if err = cmp.Or(err, l.result()); (err != nil) != c.restored {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

@@ -34,9 +34,9 @@ type Manager struct {
 	// afterStep, if set, lets a test act between two steps of a switch.
 	afterStep func(crashpoint.Point)
 
-	// life ends with Close, which waits for running.
-	life    context.Context
-	end     context.CancelFunc
+	// ctx ends with Close, which waits for running.
+	ctx     context.Context
+	cancel  context.CancelFunc
 	running sync.WaitGroup
 
 	mu      sync.Mutex
@@ -49,7 +49,7 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 		node: n, host: n.Host(), log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), dial: cfg.Dial,
 		snapshots: semaphore.NewWeighted(maxSnapshots), runners: map[flotilla.GroupID]*runner{},
 	}
-	m.life, m.end = context.WithCancel(context.Background())
+	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.serve()
 	n.RunLinks(m.lead)
 	return m
@@ -70,7 +70,7 @@ func (m *Manager) serve() {
 // Close ends the runners and waits for them. The links go on at the next leaders.
 func (m *Manager) Close() {
 	m.mu.Lock()
-	m.end()
+	m.cancel()
 	m.mu.Unlock()
 	m.running.Wait()
 }
@@ -83,8 +83,8 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 		return
 	}
 	defer r.source.Close()
-	defer r.end()
-	defer context.AfterFunc(m.life, r.end)()
+	defer r.cancel()
+	defer context.AfterFunc(m.ctx, r.cancel)()
 	if m.add(r) {
 		defer m.remove(r)
 		r.run()
@@ -95,7 +95,7 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 func (m *Manager) add(r *runner) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.life.Err() != nil {
+	if m.ctx.Err() != nil {
 		return false
 	}
 	m.running.Add(1)
@@ -117,7 +117,7 @@ func (m *Manager) enter(id flotilla.GroupID) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.runners[id]
-	if r == nil || r.life.Err() != nil {
+	if r == nil || r.ctx.Err() != nil {
 		return nil
 	}
 	r.calls.Add(1)

@@ -17,8 +17,8 @@ import (
 func (s *session) keepMirroring(ctx context.Context) error {
 	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not back off for that.
 	none := func() time.Duration { return 0 }
-	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * restPerLease }
-	longest := func() time.Duration { return maxMirrorRest }
+	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease }
+	longest := func() time.Duration { return maxMirrorBackoff }
 	var polls errgroup.Group
 	polls.Go(func() error { return s.poll(ctx, "copying compactions", s.r.mirrorCompaction, none) })
 	polls.Go(func() error { return s.poll(ctx, "copying leases", s.r.mirrorLeases, byLeases) })
@@ -27,8 +27,8 @@ func (s *session) keepMirroring(ctx context.Context) error {
 }
 
 // poll calls mirror again and again. After a slow call it backs off, for maxBackoff at most.
-func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, maxRest func() time.Duration) error {
-	defer s.r.setTrouble(work, nil)
+func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, maxBackoff func() time.Duration) error {
+	defer s.r.setProblem(work, nil)
 	for failures := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, untilNext(mirrorInterval)) {
 		if s.r.link().State != linkwire.Following {
 			continue
@@ -37,12 +37,12 @@ func (s *session) poll(ctx context.Context, work string, mirror func(context.Con
 		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error { return mirror(ctx, s.member) })
 		if failures++; err == nil {
 			failures = 0
-			s.r.setTrouble(work, nil)
-		} else if kind := troubleOf(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
-			s.r.setTrouble(work, fmt.Errorf("%s: %w", work, err))
+			s.r.setProblem(work, nil)
+		} else if kind := problemFromError(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
+			s.r.setProblem(work, fmt.Errorf("%s: %w", work, err))
 		}
-		if rest := min(mirrorRest*time.Since(began), maxRest()); rest > mirrorInterval {
-			_ = syncutil.Sleep(ctx, min(rest, maxMirrorRest))
+		if backoff := min(mirrorBackoffFactor*time.Since(began), maxBackoff()); backoff > mirrorInterval {
+			_ = syncutil.Sleep(ctx, min(backoff, maxMirrorBackoff))
 		}
 	}
 	return ctx.Err()

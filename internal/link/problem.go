@@ -27,8 +27,8 @@ var (
 	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
-// byGravity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
-var byGravity = []Kind{Restored, Replaced, Credentials, QuotaFull, Unreachable, Stalled}
+// bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
+var bySeverity = []Kind{Restored, Replaced, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
 type Problem struct {
@@ -43,8 +43,8 @@ func restoredf(format string, args ...any) error {
 	return &Problem{Restored, "the source was restored or has lost data: " + fmt.Sprintf(format, args...)}
 }
 
-// troubleOf classifies an error, which must not be nil.
-func troubleOf(err error) Problem {
+// problemFromError classifies an error, which must not be nil.
+func problemFromError(err error) Problem {
 	if t, ok := errors.AsType[*Problem](err); ok {
 		return *t
 	}
@@ -62,14 +62,14 @@ func troubleOf(err error) Problem {
 	return Problem{Stalled, err.Error()}
 }
 
-// troubles has the current problem of each activity of a runner.
-type troubles struct {
+// problemSet has the current problem of each activity of a runner.
+type problemSet struct {
 	mu sync.Mutex
 	of map[string]Problem
 }
 
 // swap replaces the problem of an activity. The zero Problem stands for none.
-func (ts *troubles) swap(work string, t Problem) (old Problem) {
+func (ts *problemSet) swap(work string, t Problem) (old Problem) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	if ts.of == nil {
@@ -79,20 +79,20 @@ func (ts *troubles) swap(work string, t Problem) (old Problem) {
 	return old
 }
 
-func (ts *troubles) all() map[string]Problem {
+func (ts *problemSet) all() map[string]Problem {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	return maps.Clone(ts.of)
 }
 
-// setTrouble notes the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
-func (r *runner) setTrouble(work string, err error) {
+// setProblem notes the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
+func (r *runner) setProblem(work string, err error) {
 	var t Problem
 	if err != nil {
-		t = troubleOf(err)
+		t = problemFromError(err)
 	}
-	switch old := r.troubles.swap(work, t); {
-	case old.Kind == t.Kind || r.life.Err() != nil:
+	switch old := r.problemSet.swap(work, t); {
+	case old.Kind == t.Kind || r.ctx.Err() != nil:
 	case err != nil:
 		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", t.Kind, "detail", t.Detail)
 	default:
@@ -100,9 +100,9 @@ func (r *runner) setTrouble(work string, err error) {
 	}
 }
 
-// presentTroubles returns one problem of each kind, the most severe first.
-func (r *runner) presentTroubles() (list []Problem) {
-	l, all := r.link(), r.troubles.all()
+// currentProblems returns one problem of each kind, the most severe first.
+func (r *runner) currentProblems() (list []Problem) {
+	l, all := r.link(), r.problemSet.all()
 	if reason := notesOf(l).Restored; reason != "" && l.Follows() {
 		list = append(list, Problem{Restored, reason})
 	}
@@ -119,14 +119,14 @@ func (r *runner) presentTroubles() (list []Problem) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b Problem) int {
-		return cmp.Compare(slices.Index(byGravity, a.Kind), slices.Index(byGravity, b.Kind))
+		return cmp.Compare(slices.Index(bySeverity, a.Kind), slices.Index(bySeverity, b.Kind))
 	})
 	return list
 }
 
 // trusted returns a *Problem while the source is known to be restored or replaced.
 func (r *runner) trusted() error {
-	for _, t := range r.presentTroubles() {
+	for _, t := range r.currentProblems() {
 		if t.Kind == Restored || t.Kind == Replaced {
 			return &t
 		}
@@ -136,7 +136,7 @@ func (r *runner) trusted() error {
 
 // explained adds the most severe problem to the error of a wait.
 func (r *runner) explained(err error) error {
-	if list := r.presentTroubles(); len(list) > 0 {
+	if list := r.currentProblems(); len(list) > 0 {
 		return fmt.Errorf("%w (%w)", &list[0], err)
 	}
 	return err

@@ -32,7 +32,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	}
 	report := r.report()
 	result.Final, result.Revision = report.Revision, report.Revision
-	if r.life.Err() != nil {
+	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}
 	if result.Refusal() != nil || ctx.Err() != nil {

@@ -18,8 +18,8 @@ type eventQueue struct {
 
 // queuedEvents is whole revisions.
 type queuedEvents struct {
-	events []*mvccpb.Event
-	hold   *budget.Reservation
+	events      []*mvccpb.Event
+	reservation *budget.Reservation
 }
 
 func newEventQueue(account *budget.Account) *eventQueue {
@@ -40,9 +40,9 @@ func (q *eventQueue) push(ctx context.Context, events []*mvccpb.Event) error {
 	if err := q.space.Acquire(ctx, queueWeight(size)); err != nil {
 		return err
 	}
-	hold := q.account.Reservation()
-	hold.Count(size)
-	q.responses <- queuedEvents{events, hold}
+	reservation := q.account.Reservation()
+	reservation.Count(size)
+	q.responses <- queuedEvents{events, reservation}
 	return nil
 }
 
@@ -65,8 +65,8 @@ func (q *eventQueue) drain(batch []queuedEvents) []queuedEvents {
 
 func (q *eventQueue) release(batch []queuedEvents) {
 	for _, response := range batch {
-		q.space.Release(queueWeight(response.hold.Size()))
-		response.hold.Close()
+		q.space.Release(queueWeight(response.reservation.Size()))
+		response.reservation.Close()
 	}
 }
 

@@ -59,7 +59,7 @@ func (m *Manager) Reports() (list []Report) {
 func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) { return r.report(), nil }
 
 func (r *runner) report() Report {
-	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Problems: r.presentTroubles()}
+	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Problems: r.currentProblems()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
 	report.ComparedKeys = r.comparing.keys.Load()
 	if now := time.Now(); report.Link.Follows() {

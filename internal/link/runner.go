@@ -32,8 +32,8 @@ type runner struct {
 	// dialed has the settings from which source was made.
 	dialed linkwire.Source
 
-	life context.Context
-	end  context.CancelFunc
+	ctx    context.Context
+	cancel context.CancelFunc
 	// calls counts the handlers of leaderServices.
 	calls sync.WaitGroup
 	// configuring is held from reading the link's Source until its replacement is committed.
@@ -46,14 +46,14 @@ type runner struct {
 
 	// Each of these is safe for concurrent use.
 
-	troubles troubles
-	writers  writerLog
-	overdue  atomic.Int64 // the last revision for which a forwarded write has timed out waiting
-	lag      lagMeter
-	copying  copyProgress
-	verified atomic.Pointer[session] // the last one whose source continued the copy's history
-	leases   leaseMirror
-	users    userMirror
+	problemSet problemSet
+	writers    writerLog
+	overdue    atomic.Int64 // the last revision for which a forwarded write has timed out waiting
+	lag        lagMeter
+	copying    copyProgress
+	verified   atomic.Pointer[session] // the last one whose source continued the copy's history
+	leases     leaseMirror
+	users      userMirror
 }
 
 // task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of a panic.
@@ -77,7 +77,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	r.comparing.turn = fair.NewGate(1)
 	r.fencing = fair.NewGate(1)
 	r.lag.start(time.Now())
-	r.life, r.end = context.WithCancel(ctx)
+	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r, nil
 }
 
@@ -101,8 +101,8 @@ func (r *runner) run() {
 	var tasks sync.WaitGroup
 	for _, t := range r.tasks() {
 		tasks.Go(func() {
-			if r.m.node.Guard().Persist(r.id, t.name, func() error { t.run(r.life); return nil }) != nil {
-				r.end()
+			if r.m.node.Guard().Persist(r.id, t.name, func() error { t.run(r.ctx); return nil }) != nil {
+				r.cancel()
 			}
 		})
 	}
@@ -116,7 +116,7 @@ func (r *runner) watchSettings(ctx context.Context) {
 	})
 	r.configuring.Lock() // the call that made the change gets its answer first
 	defer r.configuring.Unlock()
-	r.end()
+	r.cancel()
 }
 
 func (r *runner) name() string        { return r.m.host.View().NameOf(r.id) }

@@ -32,8 +32,8 @@ type session struct {
 	responses, through atomic.Int64
 	// listening says that the session waits for the watch, and not for this cluster.
 	listening atomic.Bool
-	// stirred is notified at each response.
-	stirred chan struct{}
+	// activity is notified at each response.
+	activity chan struct{}
 }
 
 // runSession follows the source through one member until that fails. It never returns nil.
@@ -45,7 +45,7 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	work, ctx := errgroup.WithContext(ctx)
 	s := &session{
 		r: r, member: member, life: ctx, first: revision,
-		checked: make(chan struct{}), queue: newEventQueue(r.tenant.Memory), stirred: make(chan struct{}, 1),
+		checked: make(chan struct{}), queue: newEventQueue(r.tenant.Memory), activity: make(chan struct{}, 1),
 	}
 	defer s.queue.close()
 	start := func(name string, loop func(context.Context) error) {
@@ -73,10 +73,10 @@ func (s *session) offer(ctx context.Context) error {
 			return err
 		}
 	}
-	s.r.setTrouble(connecting, nil)
-	s.r.setTrouble(copyingSnapshot, nil)
+	s.r.setProblem(connecting, nil)
+	s.r.setProblem(copyingSnapshot, nil)
 	if s.r.revision() >= s.first {
-		s.r.setTrouble(replaying, nil)
+		s.r.setProblem(replaying, nil)
 	}
 	s.r.verified.Store(s)
 	if _, err := s.r.probe(ctx, s.member); err != nil {
@@ -93,7 +93,7 @@ func (s *session) keepProbing(ctx context.Context, timeout time.Duration) error 
 		idle.Reset(untilNext(idleProbe))
 		select {
 		case <-idle.C:
-		case <-s.stirred:
+		case <-s.activity:
 			_ = syncutil.Sleep(ctx, untilNext(busyProbe))
 		case <-ctx.Done():
 			return ctx.Err()
@@ -138,7 +138,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 		if l := r.link(); !l.Replays() {
 			return nil, fmt.Errorf("the link's state is %v: %w", l.State, mvccwire.ErrLinkChanged)
 		}
-		for _, t := range r.presentTroubles() {
+		for _, t := range r.currentProblems() {
 			switch t.Kind {
 			case Restored, Replaced, Credentials, QuotaFull, Unreachable:
 				return nil, &t
@@ -158,11 +158,11 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 			return err
 		}
 		bound, cancel := during(ctx, s.life)
-		if err = do(bound, s.member); err != nil && troubleOf(err).Kind == Unreachable {
+		if err = do(bound, s.member); err != nil && problemFromError(err).Kind == Unreachable {
 			_ = syncutil.Sleep(bound, busyProbe) // the session may be about to notice
 		}
 		cancel()
-		if err == nil || ctx.Err() != nil || s.life.Err() == nil && troubleOf(err).Kind != Unreachable {
+		if err == nil || ctx.Err() != nil || s.life.Err() == nil && problemFromError(err).Kind != Unreachable {
 			return err
 		}
 	}

@@ -92,7 +92,7 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	s.responses.Add(1)
 	s.through.Store(events[len(events)-1].Kv.ModRevision)
 	s.r.lag.hear(time.Now())
-	syncutil.Notify(s.stirred)
+	syncutil.Notify(s.activity)
 	return events, nil
 }
 
@@ -134,7 +134,7 @@ func (s *session) replay(ctx context.Context) error {
 		if err := s.replayBatch(ctx, batch); err != nil {
 			return err
 		}
-		s.r.setTrouble(replaying, nil)
+		s.r.setProblem(replaying, nil)
 		if l := s.r.link(); !l.Forward && l.State == linkwire.Following {
 			_ = syncutil.Sleep(ctx, replayInterval-time.Since(began))
 		}

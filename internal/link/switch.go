@@ -115,7 +115,7 @@ func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwi
 func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	l, revision, err := r.m.node.ReadLink(ctx, r.id)
 	switch {
-	case r.life.Err() != nil:
+	case r.ctx.Err() != nil:
 		return result, errInterrupted
 	case err != nil:
 		return result, err
@@ -127,7 +127,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun}
 	result = SwitchResult{Checks: checks.run(ctx)}
 	result.Revision, result.Leases = r.revision(), checks.leases
-	if r.life.Err() != nil {
+	if r.ctx.Err() != nil {
 		return result, errInterrupted
 	}
 	if result.Refusal() != nil {
@@ -158,7 +158,7 @@ func (r *runner) repeatSwitch(ctx context.Context, l linkwire.Link, revision int
 	if !o.DryRun && l.Attempt != 0 {
 		err = r.raiseFence(ctx, l)
 	}
-	if err := cmp.Or(r.tendFence(ctx), err); err != nil {
+	if err := cmp.Or(r.reconcileFence(ctx), err); err != nil {
 		check = warned("%v", err)
 	}
 	result.Checks = []Check{check.named("fence")}

@@ -148,7 +148,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 		w.wantWriter("source")
 
 		abort("may still be fenced", func() { w.setProxies(refuse) })
-		w.awaitTrouble(link.StillFenced)
+		w.awaitProblem(link.StillFenced)
 		w.wantErrorWith("alarm list", w.links().Settle(t.Context(), w.id()))
 		w.setProxies(pass)
 		w.awaitUnfenced()
@@ -188,11 +188,11 @@ func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
 		fence := w.wantSwitch(despiteWriters).Fence
 		time.Sleep(time.Second)
 		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
-		w.awaitTrouble(link.Disarmed)
+		w.awaitProblem(link.Disarmed)
 		w.put("stray", "1")
 		w.wantSwitch(link.SwitchOptions{})
 		w.wantWriter("copy")
-		w.awaitTrouble(link.Written)
+		w.awaitProblem(link.Written)
 		w.setProxies(refuse)
 		w.wantErrorWith("revisions 3 to 3", w.finish(link.FinishOptions{}))
 		w.ok(nil, w.finish(link.FinishOptions{Force: true}))
@@ -209,10 +209,10 @@ func TestSwitchWithoutTheSourceFencesItWhenItReturns(t *testing.T) {
 		if r := w.wantSwitch(lost); r.Final != missed-1 || r.Revision < 1e9 || !strings.Contains(r.Notes[0], "after revision 2 is missing") {
 			t.Errorf("promoted with %+v", r)
 		}
-		w.awaitTrouble(link.Unfenced)
+		w.awaitProblem(link.Unfenced)
 		w.wantErrorWith("not fenced", w.finish(link.FinishOptions{}))
 		w.setProxies(pass)
-		w.awaitTrouble(link.Written)
+		w.awaitProblem(link.Written)
 		w.wantWriter("copy")
 	})
 }

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// maxSightings bounds each list of a writerLog. It exceeds the writes that can await their answers after their events have come.
-	maxSightings = 512
-	// maxSightedKey is how much of a key an unmatchedWrite keeps.
-	maxSightedKey = 512
+	// maxUnmatched bounds each list of a writerLog. It exceeds the writes that can await their answers after their events have come.
+	maxUnmatched = 512
+	// maxUnmatchedKey is how much of a key an unmatchedWrite keeps.
+	maxUnmatchedKey = 512
 )
 
-// sighting is a revision of the source that no forwarded write accounts for.
-type sighting struct {
+// unmatchedWrite is a revision of the source that no forwarded write accounts for.
+type unmatchedWrite struct {
 	revision int64
 	at       time.Time
 	// key is that of its first put, or without one of its first delete.
@@ -44,9 +44,9 @@ type writerLog struct {
 	latest int64
 	early  map[int64]struct{}
 	// puts and deletes have the latest unmatched writes, oldest first. A revision without a put may be the expiry of a lease.
-	puts, deletes []sighting
+	puts, deletes []unmatchedWrite
 	// displaced is the last unmatched write for which puts had no space.
-	displaced sighting
+	displaced unmatchedWrite
 	// unknownAt is when a forwarded write last ended without an answer.
 	unknownAt time.Time
 	// renewals loses its expired leases whenever it has grown to sweepAt.
@@ -99,14 +99,14 @@ func (w *writerLog) noteEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(events) > 0 {
-		telling, revision := events[0], events[0].Kv.ModRevision
+		informative, revision := events[0], events[0].Kv.ModRevision
 		for ; len(events) > 0 && events[0].Kv.ModRevision == revision; events = events[1:] {
-			if telling.Type != mvccpb.Event_PUT && events[0].Type == mvccpb.Event_PUT {
-				telling = events[0]
+			if informative.Type != mvccpb.Event_PUT && events[0].Type == mvccpb.Event_PUT {
+				informative = events[0]
 			}
 		}
 		if _, forwarded := w.early[revision]; !forwarded && revision > w.latest {
-			w.addLocked(telling, now)
+			w.addLocked(informative, now)
 		}
 		delete(w.early, revision)
 		w.latest = max(w.latest, revision)
@@ -114,12 +114,12 @@ func (w *writerLog) noteEvents(events []*mvccpb.Event, now time.Time) {
 }
 
 func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
-	s := sighting{e.Kv.ModRevision, now, bytes.Clone(e.Kv.Key[:min(len(e.Kv.Key), maxSightedKey)])}
+	s := unmatchedWrite{e.Kv.ModRevision, now, bytes.Clone(e.Kv.Key[:min(len(e.Kv.Key), maxUnmatchedKey)])}
 	if e.Type != mvccpb.Event_PUT {
-		w.deletes = append(w.deletes[len(w.deletes)/maxSightings:], s)
+		w.deletes = append(w.deletes[len(w.deletes)/maxUnmatched:], s)
 		return
 	}
-	if w.puts = append(w.puts, s); len(w.puts) > maxSightings {
+	if w.puts = append(w.puts, s); len(w.puts) > maxUnmatched {
 		w.displaced, w.puts = w.puts[0], w.puts[1:]
 	}
 }
@@ -135,7 +135,7 @@ func (w *writerLog) noteForwarded(revision int64) {
 		w.early[revision] = struct{}{}
 		return
 	}
-	same := func(s sighting) bool { return s.revision == revision }
+	same := func(s unmatchedWrite) bool { return s.revision == revision }
 	w.puts, w.deletes = slices.DeleteFunc(w.puts, same), slices.DeleteFunc(w.deletes, same)
 }
 
@@ -169,18 +169,20 @@ func (w *writerLog) renewedAt(lease int64) time.Time {
 	return w.renewals[lease].at
 }
 
-// sightings is a part of a writerLog.
-type sightings struct {
+// unmatchedWrites is a part of a writerLog.
+type unmatchedWrites struct {
 	since, unknownAt time.Time
-	puts, deletes    []sighting
+	puts, deletes    []unmatchedWrite
 }
 
 // observed returns the unmatched writes since from, up to a revision.
-func (w *writerLog) observed(from time.Time, through int64) sightings {
+func (w *writerLog) observed(from time.Time, through int64) unmatchedWrites {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	outside := func(s sighting) bool { return s.revision <= w.baseline || s.revision > through || s.at.Before(from) }
-	o := sightings{w.since, w.unknownAt, slices.DeleteFunc(slices.Clone(w.puts), outside), slices.DeleteFunc(slices.Clone(w.deletes), outside)}
+	outside := func(s unmatchedWrite) bool {
+		return s.revision <= w.baseline || s.revision > through || s.at.Before(from)
+	}
+	o := unmatchedWrites{w.since, w.unknownAt, slices.DeleteFunc(slices.Clone(w.puts), outside), slices.DeleteFunc(slices.Clone(w.deletes), outside)}
 	if len(o.puts) == 0 && w.displaced.revision > w.baseline && !w.displaced.at.Before(from) {
 		o.puts = append(o.puts, w.displaced)
 	}

@@ -17,8 +17,8 @@ import (
 // their keep-alives, so a forgotten holder of a lock would go on believing that it holds it.
 
 const (
-	// leasesPerLook is the number of leases whose remaining times count as read at one moment.
-	leasesPerLook = 128
+	// leasesPerPoll is the number of leases whose remaining times count as read at one moment.
+	leasesPerPoll = 128
 	// renewalSlack allows for the rounding of a lease's time, and for the drift between the source's clock and ours.
 	renewalSlack = 500 * time.Millisecond
 )
@@ -78,7 +78,7 @@ func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found 
 	return found, err
 }
 
-func (r *runner) findEvidence(ctx context.Context, seen sightings, from time.Time) (string, error) {
+func (r *runner) findEvidence(ctx context.Context, seen unmatchedWrites, from time.Time) (string, error) {
 	if len(seen.puts) > 0 {
 		return seen.puts[len(seen.puts)-1].describe("put"), nil
 	}
@@ -96,12 +96,12 @@ func (r *runner) findEvidence(ctx context.Context, seen sightings, from time.Tim
 	return r.findRenewal(ctx, leases, from)
 }
 
-func (s sighting) describe(what string) string {
+func (s unmatchedWrite) describe(what string) string {
 	return fmt.Sprintf("the source took a %s of %.100q (revision %d) %v ago that was not forwarded", what, s.key, s.revision, time.Since(s.at).Round(time.Second))
 }
 
 // mayBeExpiry reports whether the key that s has deleted had a lease which is not among the live ones, or whether the copy cannot tell.
-func (r *runner) mayBeExpiry(ctx context.Context, s sighting, living []int64) (bool, error) {
+func (r *runner) mayBeExpiry(ctx context.Context, s unmatchedWrite, live []int64) (bool, error) {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
 	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)))
 	if err != nil {
@@ -117,14 +117,14 @@ func (r *runner) mayBeExpiry(ctx context.Context, s sighting, living []int64) (b
 		return true, nil
 	}
 	lease := numberIn(pair, etcdfield.KeyValueLease)
-	_, lives := slices.BinarySearch(living, lease)
-	return lease != 0 && !lives, err
+	_, isLive := slices.BinarySearch(live, lease)
+	return lease != 0 && !isLive, err
 }
 
 // findRenewal needs no polling, because the time that a lease has used up tells when it was last renewed. The source rounds the
 // remaining time down, so the result is never too late.
 func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (string, error) {
-	for part := range slices.Chunk(ids, leasesPerLook) {
+	for part := range slices.Chunk(ids, leasesPerPoll) {
 		asked := time.Now()
 		leases, err := r.source.TimeToLive(ctx, part...)
 		if err == nil {

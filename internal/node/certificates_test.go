@@ -14,7 +14,7 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
-func TestReloadThatReplacesEveryAuthorityWarns(t *testing.T) {
+func TestReloadThatReplacesEveryCAWarns(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		check := func(err error) {
 			t.Helper()

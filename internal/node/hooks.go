@@ -66,7 +66,7 @@ func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
 	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 }
 
-func (n *Node) prepareRecovery(ctx context.Context, id flotilla.GroupID, keptUpTo flotilla.Index) (newLife bool, _ error) {
+func (n *Node) prepareRecovery(ctx context.Context, id flotilla.GroupID, keptUpTo flotilla.Index) (newHistory bool, _ error) {
 	if s := n.Shipper(); s != nil {
 		return s.PrepareRecovery(ctx, id, keptUpTo)
 	}

@@ -107,7 +107,7 @@ func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands 
 		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
 			uncertain = uncertain || lacks(reply)
-			return voters.Facts{Down: !known, InDoubt: lacks(reply)}
+			return voters.Facts{Down: !known, Uncertain: lacks(reply)}
 		}).SureOfQuorum()
 		return sure, uncertain
 	}

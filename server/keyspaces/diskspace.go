@@ -81,7 +81,7 @@ func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla
 		o, known := offers[id]
 		full := known && !has(o.headroomFor(g))
 		anyFull = anyFull || full
-		return voters.Facts{Down: !known, InDoubt: full}
+		return voters.Facts{Down: !known, Uncertain: full}
 	})
 	return !anyFull || tally.SureOfQuorum()
 }

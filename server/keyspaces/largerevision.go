@@ -89,7 +89,7 @@ func tooLarge(revision int64, err error) string {
 	why := err.Error()
 	if e, ok := errors.AsType[*budget.Error](err); ok && e.Final() {
 		why = fmt.Sprintf("it needs at least %d MiB of memory, and the node's memory budget (--memory) allows one response %d MiB: "+
-			"watch with fragments, without previous values, or from revision %d on", (e.Needed+mib-1)/mib, e.Most/mib, revision+1)
+			"watch with fragments, without previous values, or from revision %d on", (e.Needed+mib-1)/mib, e.Max/mib, revision+1)
 	}
 	return fmt.Sprintf("flotilla: revision %d is too large for a watch without fragments: %s", revision, why)
 }
@@ -115,7 +115,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
 		if needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse); needed > most {
-			return &budget.Error{Needed: needed, Most: most}
+			return &budget.Error{Needed: needed, Max: most}
 		}
 		return nil
 	})

@@ -32,7 +32,7 @@ var (
 
 // Source makes the files of one node. It is safe for concurrent use.
 type Source struct {
-	life  context.Context
+	ctx   context.Context
 	host  *flotilla.Host
 	files map[string]func() ([]byte, error)
 	// making keeps one goroutine for a file that hangs, however often it is asked for.
@@ -42,9 +42,9 @@ type Source struct {
 
 // NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
 // Recordings end with ctx.
-func NewSource(life context.Context, host *flotilla.Host, metrics prometheus.Gatherer, documents map[string]func() any) *Source {
+func NewSource(ctx context.Context, host *flotilla.Host, metrics prometheus.Gatherer, documents map[string]func() any) *Source {
 	started := time.Now().UTC()
-	s := &Source{life: life, host: host, files: map[string]func() ([]byte, error){
+	s := &Source{ctx: ctx, host: host, files: map[string]func() ([]byte, error){
 		"goroutines.txt": profile("goroutine", 1), "heap.pprof": profile("heap", 0),
 		"settings.json": func() ([]byte, error) { return RedactedJSON(settingsOf(host.View())) },
 		"process.json": func() ([]byte, error) {
@@ -96,7 +96,7 @@ func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	write, shared := s.files[q.File], &s.making
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
-		write, shared = func() ([]byte, error) { return record(s.life, length) }, &recordings
+		write, shared = func() ([]byte, error) { return record(s.ctx, length) }, &recordings
 	}
 	if write == nil {
 		f.Problem = "the node has no such file"

@@ -38,8 +38,8 @@ const (
 	defaulting
 	// creating makes keyspaces with their quota and settings, and lets existing ones inherit again.
 	creating
-	// homing has the trusts that decide where a CA's clients land, one at a time.
-	homing
+	// bindingCAs has the trusts that decide where a CA's clients land, one at a time.
+	bindingCAs
 	// admitting changes the other trusts, and then opens and resumes.
 	admitting
 	// resizing changes existing quotas. It comes last, because only it needs the quorum of a keyspace.
@@ -76,7 +76,7 @@ func (p *Plan) Apply(ctx context.Context, c *client.Client, o Options) error {
 	r := run{Options: o, client: c}
 	for when := range phases {
 		steps := p.steps[when]
-		if when != defaulting && when != homing {
+		if when != defaulting && when != bindingCAs {
 			r.concurrently(ctx, steps)
 		} else if when == defaulting && len(steps) > 0 && len(r.failed) > 0 || !r.inOrder(ctx, steps) {
 			break
@@ -138,15 +138,15 @@ func (r *run) note(s step, err error) {
 func create(ctx context.Context, c *client.Client, name string) error {
 	for {
 		_, err := c.CreateKeyspace(ctx, name)
-		doubt := errors.Is(err, client.ErrOutcomeUnknown)
-		if !doubt && !errors.Is(err, client.ErrPrecondition) {
+		uncertain := errors.Is(err, client.ErrOutcomeUnknown)
+		if !uncertain && !errors.Is(err, client.ErrPrecondition) {
 			return err
 		}
 		state, unread := Read(ctx, c, name)
 		switch {
 		case unread == nil && len(state.Keyspaces) > 0:
 			return nil
-		case unread != nil || !doubt:
+		case unread != nil || !uncertain:
 			return err
 		}
 	}

@@ -28,8 +28,8 @@ const (
 
 	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace fits one request.
 	maxSettings, maxSettingBytes = 32, 400
-	// maxFaults bounds the mistakes that one error lists. A generated file repeats the same one for every keyspace.
-	maxFaults = 10
+	// maxMistakes bounds the mistakes that one error lists. A generated file repeats the same one for every keyspace.
+	maxMistakes = 10
 )
 
 // ErrInvalid says that a description is wrong, or that the cluster cannot meet it. Nothing has been changed.
@@ -105,19 +105,19 @@ func ParseQuota(text string) (int64, error) {
 	return quota, nil
 }
 
-// faults are the mistakes in a description.
-type faults []string
+// mistakes are the mistakes in a description.
+type mistakes []string
 
-func (list faults) Is(target error) bool { return target == ErrInvalid }
+func (list mistakes) Is(target error) bool { return target == ErrInvalid }
 
-func (list faults) Error() string {
-	if len(list) > maxFaults {
-		return fmt.Sprintf("%v\nand %d more", list[:maxFaults], len(list)-maxFaults)
+func (list mistakes) Error() string {
+	if len(list) > maxMistakes {
+		return fmt.Sprintf("%v\nand %d more", list[:maxMistakes], len(list)-maxMistakes)
 	}
 	return strings.Join(list, "\n")
 }
 
-func (list faults) orNil() error {
+func (list mistakes) orNil() error {
 	if len(list) == 0 {
 		return nil
 	}
@@ -126,8 +126,8 @@ func (list faults) orNil() error {
 
 // checker collects the mistakes in a file.
 type checker struct {
-	file   *File
-	faults faults
+	file     *File
+	mistakes mistakes
 }
 
 func (c *checker) refuse(at place, format string, args ...any) {
@@ -135,7 +135,7 @@ func (c *checker) refuse(at place, format string, args ...any) {
 	if line := c.file.lines[at]; line > 0 {
 		text = fmt.Sprintf("%s:%d: %s", c.file.name, line, text)
 	}
-	c.faults = append(c.faults, text)
+	c.mistakes = append(c.mistakes, text)
 }
 
 func subject(keyspace string) string {
@@ -159,7 +159,7 @@ func (f *File) declaration() (ops.Declaration, error) {
 	q := ops.Declaration{Settings: c.settings("", f.Cluster.Settings)}
 	for _, k := range f.Keyspaces {
 		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
-			c.faults = append(c.faults, err.Error())
+			c.mistakes = append(c.mistakes, err.Error())
 			continue
 		} else if seen[k.Name] {
 			c.refuse(place{k.Name, "name"}, "it is declared twice")
@@ -167,7 +167,7 @@ func (f *File) declaration() (ops.Declaration, error) {
 		seen[k.Name] = true
 		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{Name: k.Name, Settings: c.settings(k.Name, k.Settings), Trust: c.trust(k)})
 	}
-	return q, c.faults.orNil()
+	return q, c.mistakes.orNil()
 }
 
 func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {

@@ -35,7 +35,7 @@ const (
 type parser struct {
 	file     File
 	dir      string
-	faults   faults
+	mistakes mistakes
 	expanded int
 }
 
@@ -44,27 +44,27 @@ type parser struct {
 func Parse(name, text, dir string) (File, error) {
 	documents, err := yamlflags.Documents(name, text)
 	if err != nil {
-		return File{}, faults{err.Error()}
+		return File{}, mistakes{err.Error()}
 	}
 	if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
-		return File{}, faults{name + " is empty: to declare nothing, write `keyspaces: []`"}
+		return File{}, mistakes{name + " is empty: to declare nothing, write `keyspaces: []`"}
 	}
 	p := parser{file: File{name: name, lines: map[place]int{}}, dir: dir}
 	for _, d := range documents {
 		p.document(d)
 	}
 	if p.expanded > maxExpanded {
-		return File{}, faults{fmt.Sprintf("%s: its aliases and files expand to more than %s", name, textutil.FormatSize(maxExpanded))}
+		return File{}, mistakes{fmt.Sprintf("%s: its aliases and files expand to more than %s", name, textutil.FormatSize(maxExpanded))}
 	}
-	return p.file, p.faults.orNil()
+	return p.file, p.mistakes.orNil()
 }
 
 func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
 func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
 	text := fmt.Sprintf("%s:%d: ", p.file.name, n.Line) + fmt.Sprintf(format, args...)
-	if p.expanded += len(text); !slices.Contains(p.faults[:min(len(p.faults), maxFaults)], text) { // an alias repeats its anchor's mistake
-		p.faults = append(p.faults, text)
+	if p.expanded += len(text); !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) { // an alias repeats its anchor's mistake
+		p.mistakes = append(p.mistakes, text)
 	}
 }
 
@@ -119,9 +119,9 @@ func (p *parser) keyspace(n *yaml.Node) {
 		case "trust":
 			k.Trust = p.trust(f)
 		case "open":
-			k.Open = new(p.truth(f))
+			k.Open = new(p.boolean(f))
 		case "suspended":
-			k.Suspended = new(p.truth(f))
+			k.Suspended = new(p.boolean(f))
 		default:
 			p.unknown(f, defaultSettings(), "name", "quota", "settings", "trust", "open", "suspended")
 		}
@@ -160,7 +160,7 @@ func (p *parser) trust(list field) CAs {
 	all := CAs{}
 	for _, item := range p.items(list) {
 		var ca CA
-		before := len(p.faults)
+		before := len(p.mistakes)
 		for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,", 0) {
 			switch f.key.Value {
 			case "pem":
@@ -168,12 +168,12 @@ func (p *parser) trust(list field) CAs {
 			case "file":
 				ca.File = p.text(f)
 			case "home":
-				ca.Home = p.truth(f)
+				ca.Home = p.boolean(f)
 			default:
 				p.unknown(f, nil, "file", "pem", "home")
 			}
 		}
-		if len(p.faults) > before {
+		if len(p.mistakes) > before {
 			continue
 		}
 		if (ca.PEM == "") == (ca.File == "") {
@@ -306,7 +306,7 @@ func (p *parser) typographic(n *yaml.Node) bool {
 	return found
 }
 
-func (p *parser) truth(f field) bool {
+func (p *parser) boolean(f field) bool {
 	text := p.text(f)
 	value, ok := textutil.ParseBool(text)
 	if !ok && text != "" {

@@ -98,8 +98,8 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*Plan, error) {
 	if p.trustBytes > int(d.FreeTrustBytes) {
 		p.refuse(place{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
 	}
-	if len(p.faults) > 0 {
-		return nil, p.faults
+	if len(p.mistakes) > 0 {
+		return nil, p.mistakes
 	}
 	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
 	return &p.plan, nil

@@ -79,7 +79,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, has *ops.DescribedKeyspace) 
 			p.addTrust(has.Name, parsed(ca))
 		}
 		if ca.Home && (i < 0 || !has.Trust[i].Home) {
-			p.add(homing, Change{Keyspace: has.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
+			p.add(bindingCAs, Change{Keyspace: has.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
 				_, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: has.Name, Authority: ca.DER})
 				return err
 			})
@@ -108,7 +108,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, has *ops.DescribedKeyspace) 
 func (p *planner) addTrust(name string, cert *x509.Certificate) {
 	use, when := p.issuers[certauth.IDOf(cert)], admitting
 	if use.first == name && (use.shared || use.chained || use.declared) {
-		when = homing
+		when = bindingCAs
 	}
 	if use.first != name {
 		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both", nameOf(cert), use.first))

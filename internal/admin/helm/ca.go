@@ -11,19 +11,19 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// authority is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
-type authority struct {
+// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
+type caIssuer struct {
 	release *Release
 	signer  *pki.Authority
 	// trusted is the whole ca.crt. While one CA replaces another, it has both.
 	trusted []byte
 }
 
-func (r *Release) authorityName() string { return r.Name + "-ca" }
+func (r *Release) caSecretName() string { return r.Name + "-ca" }
 
-// createAuthority makes a CA, unless the operator has.
-func (r *Release) createAuthority(ctx context.Context) error {
-	if _, err := r.readSecret(ctx, r.authorityName()); !errors.Is(err, ErrNotFound) {
+// createCA makes a CA, unless the operator has.
+func (r *Release) createCA(ctx context.Context) error {
+	if _, err := r.readSecret(ctx, r.caSecretName()); !errors.Is(err, ErrNotFound) {
 		return err
 	}
 	ca, err := pki.CreateCA(r.Cluster)
@@ -34,28 +34,28 @@ func (r *Release) createAuthority(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Log.Info("making an authority", "secret", r.authorityName())
-	return r.API.Apply(ctx, secretKind, r.authorityName(), r.labels(), map[string]any{"data": data})
+	r.Log.Info("making an authority", "secret", r.caSecretName())
+	return r.API.Apply(ctx, secretKind, r.caSecretName(), r.labels(), map[string]any{"data": data})
 }
 
-func (r *Release) openAuthority(ctx context.Context) (*authority, error) {
-	data, err := r.readSecret(ctx, r.authorityName())
+func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
+	data, err := r.readSecret(ctx, r.caSecretName())
 	if errors.Is(err, ErrNotFound) {
 		return nil, &RefusalError{
-			fmt.Sprintf("the Secret %s is gone, and the nodes would not trust a new authority", r.authorityName()),
+			fmt.Sprintf("the Secret %s is gone, and the nodes would not trust a new authority", r.caSecretName()),
 			"put it back, with ca.crt and ca.key; to give up the cluster and its data, " + r.startOver(),
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	a := &authority{release: r, trusted: data[pki.CAFile]}
+	a := &caIssuer{release: r, trusted: data[pki.CAFile]}
 	_, err = inDirectory(files{pki.CAFile: a.trusted, pki.CAKeyFile: data[pki.CAKeyFile]}, func(dir string) (err error) {
 		a.signer, err = pki.LoadCA(dir)
 		return err
 	})
 	if err != nil {
-		return nil, &RefusalError{fmt.Sprintf("the Secret %s: %v", r.authorityName(), err), "it needs ca.crt and ca.key, as 'flotilla cert init' writes them"}
+		return nil, &RefusalError{fmt.Sprintf("the Secret %s: %v", r.caSecretName(), err), "it needs ca.crt and ca.key, as 'flotilla cert init' writes them"}
 	}
 	if own := a.signer.Cluster(); own != "" && own != r.Cluster {
 		return nil, &RefusalError{fmt.Sprintf("the authority is that of cluster %s, not of %s", own, r.Cluster), "set the value 'cluster' to " + own}
@@ -64,24 +64,24 @@ func (r *Release) openAuthority(ctx context.Context) (*authority, error) {
 }
 
 // order keeps a certificate that fits and has more than half of the validity left.
-func (a *authority) order(ctx context.Context, c certificate) error {
+func (a *caIssuer) order(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
 	leaf, err := c.leafIn(data)
-	if err == nil && time.Until(leaf.NotAfter) > a.release.Validity/2 && a.vouchesFor(leaf, data) {
+	if err == nil && time.Until(leaf.NotAfter) > a.release.Validity/2 && a.hasSigned(leaf, data) {
 		return nil
 	}
 	return a.issue(ctx, c)
 }
 
-// vouchesFor reports whether the current key has signed leaf, and its Secret has the current ca.crt.
-func (a *authority) vouchesFor(leaf *x509.Certificate, data files) bool {
+// hasSigned reports whether the current key has signed leaf, and its Secret has the current ca.crt.
+func (a *caIssuer) hasSigned(leaf *x509.Certificate, data files) bool {
 	return bytes.Equal(data[pki.CAFile], a.trusted) && leaf.CheckSignatureFrom(a.signer.Certificate) == nil
 }
 
-func (a *authority) issue(ctx context.Context, c certificate) error {
+func (a *caIssuer) issue(ctx context.Context, c certificate) error {
 	r := a.release
 	bundle, certFile, keyFile, err := a.sign(c)
 	if err != nil {
@@ -100,7 +100,7 @@ func (a *authority) issue(ctx context.Context, c certificate) error {
 }
 
 // sign also returns the names under which the bundle writes itself.
-func (a *authority) sign(c certificate) (bundle *pki.Bundle, certFile, keyFile string, err error) {
+func (a *caIssuer) sign(c certificate) (bundle *pki.Bundle, certFile, keyFile string, err error) {
 	if c.name.Role == pki.RoleNode {
 		bundle, err = a.signer.IssueNode(c.name.Cluster, c.name.Node, c.hosts, a.release.Validity)
 		return bundle, pki.NodeFile, pki.NodeKeyFile, err
@@ -109,6 +109,6 @@ func (a *authority) sign(c certificate) (bundle *pki.Bundle, certFile, keyFile s
 	return bundle, pki.ClientFile, pki.ClientKeyFile, err
 }
 
-func (a *authority) withdraw(ctx context.Context, c certificate) error {
+func (a *caIssuer) withdraw(ctx context.Context, c certificate) error {
 	return a.release.API.Delete(ctx, secretKind, c.secret)
 }

@@ -46,11 +46,11 @@ func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
 		return certManager{r}, nil
 	}
 	if fresh {
-		if err := r.createAuthority(ctx); err != nil {
+		if err := r.createCA(ctx); err != nil {
 			return nil, err
 		}
 	}
-	return r.openAuthority(ctx)
+	return r.openCA(ctx)
 }
 
 func (r *Release) client(suffix string, rights pki.Rights) certificate {

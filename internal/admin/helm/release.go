@@ -30,8 +30,8 @@ const (
 	MaxReplicas = 64
 	// answerTimeout is how long a cluster has to answer before it counts as down. That is several elections.
 	answerTimeout = 15 * time.Second
-	// lookInterval is the interval between two polls of something that is awaited.
-	lookInterval = time.Second
+	// pollInterval is the interval between two polls of something that is awaited.
+	pollInterval = time.Second
 )
 
 // Nodes is the running cluster, as *client.Client shows it. One goroutine calls it.
@@ -84,7 +84,7 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 		return err
 	}
 	if list.Replicas == 0 {
-		if err := r.recall(ctx, list); err != nil {
+		if err := r.recoverRoster(ctx, list); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	if err := refuseOlderImage(ctx, nodes); err != nil {
 		return err
 	}
-	list.learn(st, r.address)
+	list.updateFromStatus(st, r.address)
 	stay, leave := list.split(st, replicas)
 	if err := refuseShortage(ctx, nodes, st, stay, leave); err != nil {
 		return err
@@ -181,7 +181,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 		if st, err = nodes.Status(ctx); err != nil {
 			return err
 		}
-		list.learn(st, r.address)
+		list.updateFromStatus(st, r.address)
 		if _, leave = list.split(st, replicas); len(leave) > 0 {
 			return fmt.Errorf("node %d is %s, and has %d replicas left", leave[0].ID, leave[0].State, leave[0].Replicas)
 		}
@@ -192,20 +192,20 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 // refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
 // go on with fewer. A pod whose node is drained, removed or has never started takes none.
 func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
-	takers := 0
+	eligible := 0
 	for _, n := range stay {
 		if n.State != "draining" && n.State != "listed" {
-			takers++
+			eligible++
 		}
 	}
 	for _, g := range st.Groups {
-		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > takers {
+		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > eligible {
 			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 			surveyed, _ := nodes.Survey(ctx) // only for the name of a keyspace
 			cancel()
 			return &RefusalError{
 				survey.NameGroups(fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
-					takers, len(g.WantedVoters), g.ID), surveyed.Names()),
+					eligible, len(g.WantedVoters), g.ID), surveyed.Names()),
 				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
 			}
 		}
@@ -297,7 +297,7 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 			last = err.Error()
 			r.Log.Info("waiting", "because", last)
 		}
-		if err := syncutil.Sleep(ctx, lookInterval); err != nil {
+		if err := syncutil.Sleep(ctx, pollInterval); err != nil {
 			return fmt.Errorf("%s: %w", last, err)
 		}
 	}

@@ -131,7 +131,7 @@ func TestKeyspacesGetTheirOwnCertificates(t *testing.T) {
 func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	w := newWorld(t)
 	w.upgrade(1)
-	authority := w.object("secrets/f-ca")
+	caIssuer := w.object("secrets/f-ca")
 	changes := func(reason string, want bool, job func()) {
 		t.Helper()
 		before := w.secret("f-node-0")[certKey]
@@ -144,7 +144,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	changes("the same hosts", false, func() { w.upgrade(1) })
 	changes("under half of the validity", true, func() { w.Validity = 49 * time.Hour; w.upgrade(1) })
 	changes("a renewal", true, func() { w.must(w.Renew(t.Context())) })
-	if !bytes.Equal(authority, w.object("secrets/f-ca")) {
+	if !bytes.Equal(caIssuer, w.object("secrets/f-ca")) {
 		t.Error("the authority has changed")
 	}
 	w.Cluster = "other"
@@ -156,8 +156,8 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 // The stand-in for cert-manager signs what a Certificate asks for, so the jobs pass only if that is what the nodes need.
 func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 	w := newWorld(t)
-	w.must(w.createAuthority(t.Context()))
-	signer, err := w.openAuthority(t.Context())
+	w.must(w.createCA(t.Context()))
+	signer, err := w.openCA(t.Context())
 	w.must(err)
 	w.put("secrets/f-ca", nil)
 	w.Issuer, w.Keyspaces = Issuer{Name: "ours"}, []string{"team-a"}

@@ -13,22 +13,22 @@ const renewalAge = 7 * 24 * time.Hour
 
 // Renew replaces all certificates of the release.
 func (r *Release) Renew(ctx context.Context) error {
-	return r.eachCertificate(ctx, (*authority).issue)
+	return r.eachCertificate(ctx, (*caIssuer).issue)
 }
 
 // RenewDue replaces the certificates that are missing, damaged, old or from another CA. If there are none, it writes nothing.
 func (r *Release) RenewDue(ctx context.Context) error {
-	return r.eachCertificate(ctx, (*authority).issueIfDue)
+	return r.eachCertificate(ctx, (*caIssuer).issueIfDue)
 }
 
 // eachCertificate goes on after a failure, so that one bad Secret does not let the others expire. It leaves the roster alone, so it
 // cannot undo a change of size that runs beside it.
-func (r *Release) eachCertificate(ctx context.Context, do func(*authority, context.Context, certificate) error) error {
+func (r *Release) eachCertificate(ctx context.Context, do func(*caIssuer, context.Context, certificate) error) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
 		return err
 	}
-	from, err := r.openAuthority(ctx)
+	from, err := r.openCA(ctx)
 	if err != nil {
 		return err
 	}
@@ -39,13 +39,13 @@ func (r *Release) eachCertificate(ctx context.Context, do func(*authority, conte
 }
 
 // issueIfDue does not compare names and hosts. During a "helm upgrade", Prepare writes them from newer values than this process has.
-func (a *authority) issueIfDue(ctx context.Context, c certificate) error {
+func (a *caIssuer) issueIfDue(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
 	}
 	pair, err := tls.X509KeyPair(data[certKey], data[privateKey])
-	if err == nil && time.Since(pair.Leaf.NotBefore) < min(renewalAge, a.release.Validity/3) && a.vouchesFor(pair.Leaf, data) {
+	if err == nil && time.Since(pair.Leaf.NotBefore) < min(renewalAge, a.release.Validity/3) && a.hasSigned(pair.Leaf, data) {
 		return nil
 	}
 	return a.issue(ctx, c)

@@ -39,7 +39,7 @@ func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
 
 	w.put("secrets/f-ca", nil)
 	w.refuses(w.RenewDue(t.Context()), "f-ca is gone")
-	w.must(w.createAuthority(t.Context()))
+	w.must(w.createCA(t.Context()))
 	renews("with a new CA", all...)
 
 	w.Validity = time.Minute // certificates are backdated by more than a third of this

@@ -37,8 +37,8 @@ func (l *roster) setReplicas(n int) {
 	}
 }
 
-// learn corrects l by the status of a cluster that has a leader. Members that are no pods of this release play no part.
-func (l *roster) learn(st client.Status, address func(ordinal int) string) {
+// updateFromStatus corrects l by the status of a cluster that has a leader. Members that are no pods of this release play no part.
+func (l *roster) updateFromStatus(st client.Status, address func(ordinal int) string) {
 	l.Founding = false
 	for _, n := range st.Nodes {
 		ordinal := int((n.ID - 1) % idStep)
@@ -102,8 +102,8 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	return l, nil
 }
 
-// recall fills an empty roster from the nodes' certificates. If there are any, a roster has been lost, and the cluster may hold data.
-func (r *Release) recall(ctx context.Context, l *roster) error {
+// recoverRoster fills an empty roster from the nodes' certificates. If there are any, a roster has been lost, and the cluster may hold data.
+func (r *Release) recoverRoster(ctx context.Context, l *roster) error {
 	for ordinal := range MaxReplicas {
 		leaf, name, err := r.nodeCertificate(ctx, ordinal)
 		if err != nil {

@@ -45,8 +45,8 @@ func newWorld(t *testing.T) *world {
 	server := httptest.NewTLSServer(w)
 	t.Cleanup(server.Close)
 	dir := t.TempDir()
-	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": authority}) {
+	caIssuer := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": caIssuer}) {
 		w.must(os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
 	api, err := OpenKube(server.Listener.Addr().String(), dir)

@@ -35,19 +35,19 @@ func TestServicesKeepTheirBytes(t *testing.T) {
 	peerrpctest.Golden(t, reportService, "flotilla.catalog", report{Applied: 9, CanSend: true}, "9409c3c2c2", report{Applied: 7, Wants: true}, "9407c2c2c3")
 }
 
-func TestOnlyANodeThatIsLevelWithAPeerDoesWithoutALeader(t *testing.T) {
+func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 	for name, c := range map[string]struct {
-		peer                   report
-		disk                   error
-		age                    time.Duration
-		strict, wants, excused bool
+		peer                     report
+		disk                     error
+		age                      time.Duration
+		strict, wants, tolerated bool
 	}{
-		"level":                {peer: report{Applied: 10, CanSend: true}, excused: true},
+		"level":                {peer: report{Applied: 10, CanSend: true}, tolerated: true},
 		"strict":               {peer: report{Applied: 10, CanSend: true}, strict: true},
 		"alone again":          {peer: report{Applied: 10, CanSend: true}, age: time.Minute},
 		"behind":               {peer: report{Applied: 11, CanSend: true}, wants: true},
 		"behind and full":      {peer: report{Applied: 11, CanSend: true}, disk: wire.ErrNoSpace},
-		"the peer cannot send": {peer: report{Applied: 11}, excused: true},
+		"the peer cannot send": {peer: report{Applied: 11}, tolerated: true},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			r, ctx := over(engine{disk: c.disk}), BestEffort(context.Background())
@@ -57,7 +57,7 @@ func TestOnlyANodeThatIsLevelWithAPeerDoesWithoutALeader(t *testing.T) {
 			first, _ := r.answer(ctx, 2, c.peer)
 			second, _ := r.answer(ctx, 3, c.peer)
 			time.Sleep(c.age)
-			if err := r.Excuse(ctx, &wire.Error{Code: wire.CodeNoLeader}); (err == nil) != c.excused || first.Wants != c.wants || second.Wants {
+			if err := r.TolerateNoLeader(ctx, &wire.Error{Code: wire.CodeNoLeader}); (err == nil) != c.tolerated || first.Wants != c.wants || second.Wants {
 				t.Errorf("%s: the replies are %+v and %+v, and a read gets %v", name, first, second, err)
 			}
 		})

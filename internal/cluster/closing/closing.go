@@ -69,18 +69,18 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	doubt, stateless, unledAt := false, false, time.Now()
+	uncertain, stateless, leaderlessAt := false, false, time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
-		doubt, stateless = doubt || round.doubt, stateless || round.stateless
+		uncertain, stateless = uncertain || round.uncertain, stateless || round.stateless
 		switch placed, _ := c.View().FindGroup(id); {
 		case round.closed || round.dead || placed.Deleted || c.View().Swept(id):
 			return nil
 		case round.oldLeader == wire.NoNode:
-			unledAt = time.Now()
+			leaderlessAt = time.Now()
 		case round.able != wire.NoNode:
 			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.able) // the next round shows the outcome
-		case time.Since(unledAt) > c.ElectionTimeout:
+		case time.Since(leaderlessAt) > c.ElectionTimeout:
 			return nil
 		}
 		// A round that the deadline cuts short would leave the outcome unknown, so none begins just before it.
@@ -93,7 +93,7 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		next = "a replica has lost its state: bring all nodes back in reach and let transfers end; use --unsafe-force only if that " +
 			"mends nothing, or if the missing nodes are stopped for good"
 	}
-	if doubt {
+	if uncertain {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
 	}
 	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
@@ -109,7 +109,7 @@ type closeRound struct {
 	// stateless says that a member is out of service until a peer sends it a state.
 	stateless bool
 	// uncertain says that a request has an unknown outcome.
-	doubt bool
+	uncertain bool
 	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
 	oldLeader, able wire.NodeID
 }
@@ -133,7 +133,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		case code == wire.CodeConflict: // no proposal ends with that
 			stateless++
 		case code == wire.CodeUnknownOutcome:
-			round.doubt = true
+			round.uncertain = true
 		case code == wire.CodeNotLeader && placed.Members.IsVoter(a.Node):
 			round.able = max(round.able, a.Node)
 		case code == wire.CodeUnreachable: // it is down, or its version lacks the service

@@ -26,8 +26,8 @@ const (
 	// parkedFor is how long a reply waits for the next fetch.
 	parkedFor = 10 * time.Second
 	// A piece that the fence or a full lane has refused is asked for again, fetchTries times in all.
-	fetchTries = 20
-	fetchPause = 50 * time.Millisecond
+	fetchTries   = 20
+	fetchBackoff = 50 * time.Millisecond
 
 	// wholeMark begins a call's reply that was not parked. ticketMark begins a ticket, and no msgpack value.
 	wholeMark  = 0xc0
@@ -119,10 +119,10 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	}
 	number, size, err := readPair(ticket[1:])
 	var reply []byte // without a budget it grows with what arrives, not with what the ticket declares
-	if hold := memory.From(ctx); hold != nil && err == nil {
+	if reservation := memory.From(ctx); reservation != nil && err == nil {
 		waiting, cancel := context.WithTimeout(ctx, parkedFor/2)
 		defer cancel()
-		if err := hold.Take(waiting, int64(size)); err != nil {
+		if err := reservation.Take(waiting, int64(size)); err != nil {
 			_, _ = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
 			return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no memory for the reply", Cause: err}
 		}
@@ -151,7 +151,7 @@ func (x *Exchange) fetchPiece(ctx context.Context, at wire.NodeID, request []byt
 	for try := 1; ; try++ {
 		piece, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)
-		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded || try == fetchTries || syncutil.Sleep(ctx, fetchPause) != nil {
+		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded || try == fetchTries || syncutil.Sleep(ctx, fetchBackoff) != nil {
 			return piece, err
 		}
 	}

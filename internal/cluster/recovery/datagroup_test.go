@@ -9,7 +9,7 @@ import (
 )
 
 func TestGroupPlanPassesOverNoReplica(t *testing.T) {
-	for want, spoil := range map[string]func(g *catalog.Group, second *Report){
+	for want, corrupt := range map[string]func(g *catalog.Group, second *Report){
 		"":                          func(*catalog.Group, *Report) {},
 		"nodes 5 do not answer":     func(_ *catalog.Group, r *Report) { r.Node = 9 },
 		"at node 5 does not work":   func(_ *catalog.Group, r *Report) { r.Fault = "damaged" },
@@ -20,7 +20,7 @@ func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 		g := catalog.Group{ID: 1, Members: wire.Membership{Voters: ids{1, 2, 3, 4, 5}}}
 		longer := Report{Node: 4, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 1, Last: 20}
 		newer := Report{Node: 5, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 2, Last: 10}
-		spoil(&g, &newer)
+		corrupt(&g, &newer)
 		plan, err := planGroup(&g, ids{4, 5}, map[wire.NodeID]replicaReport{4: {true, longer}, newer.Node: {true, newer}})
 		if want == "" && (err != nil || plan.Source != 5) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("want %q, got %+v, %v", want, plan, err)

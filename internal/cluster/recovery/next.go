@@ -75,8 +75,8 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		return refusal("a recovery that has not ended has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
 	}
 	silent := without(toAsk(gone, all), survivors)
-	if mute := common(silent, all.Connected); len(mute) > 0 {
-		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(mute))
+	if unreachable := common(silent, all.Connected); len(unreachable) > 0 {
+		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(unreachable))
 	} else if len(silent) > 0 {
 		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(silent))
 	}

@@ -30,8 +30,8 @@ type Facts struct {
 	Lost bool
 	// OutOfService says that its replica is quarantined or waits for repair, or that its node has failed.
 	OutOfService bool
-	// InDoubt says that it may be unable to acknowledge a write at once.
-	InDoubt bool
+	// Uncertain says that it may be unable to acknowledge a write at once.
+	Uncertain bool
 }
 
 // Works reports whether the voter counts towards a quorum.
@@ -59,7 +59,7 @@ func Count(ids []wire.NodeID, about func(wire.NodeID) Facts) Tally {
 	for _, id := range ids {
 		if f := about(id); f.Works() {
 			working++
-			if !f.InDoubt {
+			if !f.Uncertain {
 				sure++
 			}
 		}

@@ -26,8 +26,8 @@ func TestTheRule(t *testing.T) {
 		"removed":                   {three, known{1: {Removed: true}}, Tally{2, 0, 0}},
 		"lost":                      {three, known{1: {Lost: true}}, Tally{2, 0, 0}},
 		"quarantined":               {three, known{1: {OutOfService: true}}, Tally{2, 0, 0}},
-		"in doubt":                  {three, known{1: {InDoubt: true}}, Tally{3, 1, 0}},
-		"one with many faults":      {three, known{1: {Down: true, Lost: true, InDoubt: true}}, Tally{2, 0, 0}},
+		"in doubt":                  {three, known{1: {Uncertain: true}}, Tally{3, 1, 0}},
+		"one with many faults":      {three, known{1: {Down: true, Lost: true, Uncertain: true}}, Tally{2, 0, 0}},
 		"a learner does not help":   {three, known{1: {Down: true}, 2: {Lost: true}}, Tally{1, -1, -1}},
 		"joint":                     {moving, nil, Tally{3, 1, 1}},
 		"joint, one of each set":    {moving, known{2: {Down: true}, 4: {Down: true}}, Tally{2, 0, 0}},
@@ -55,7 +55,7 @@ func TestSpareIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 5000 {
 		incoming, outgoing := 1+rng.UintN(sets-1), rng.UintN(sets)*rng.UintN(2)
-		down, doubted := rng.UintN(sets)&rng.UintN(sets), rng.UintN(sets)&rng.UintN(sets)
+		down, uncertain := rng.UintN(sets)&rng.UintN(sets), rng.UintN(sets)&rng.UintN(sets)
 		survives := func(failed uint) int {
 			fewest := sets
 			for more := range uint(sets) {
@@ -66,9 +66,9 @@ func TestSpareIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 			return fewest - 1
 		}
 		m := wire.Membership{Voters: list(incoming), Outgoing: list(outgoing)}
-		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), InDoubt: has(doubted, id)} })
-		if spare, sure := survives(down), survives(down|doubted); max(got.Spare, -1) != spare || max(got.SureSpare, -1) != sure {
-			t.Fatalf("%+v with %v down and %v in doubt: %+v, want %d and %d", m, list(down), list(doubted), got, spare, sure)
+		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), Uncertain: has(uncertain, id)} })
+		if spare, sure := survives(down), survives(down|uncertain); max(got.Spare, -1) != spare || max(got.SureSpare, -1) != sure {
+			t.Fatalf("%+v with %v down and %v in doubt: %+v, want %d and %d", m, list(down), list(uncertain), got, spare, sure)
 		}
 	}
 }

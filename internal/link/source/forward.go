@@ -104,7 +104,7 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	slow := time.AfterFunc(failoverTimeout, s.suspect) // this request must wait, but later ones need not
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {
-		err = s.explain(st.life, err)
+		err = s.explain(st.ctx, err)
 		// The leader is checked before a request is proposed, and the caller before it is applied.
 		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err

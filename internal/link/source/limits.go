@@ -33,8 +33,8 @@ const (
 	rereadWait = 500 * time.Millisecond
 	// renewalGrace is how long the old credentials stay in use while the files are invalid, as between a new key and its certificate.
 	renewalGrace = 3 * time.Second
-	// loginPause is the backoff between logins that are unlikely to help. Each costs the source a bcrypt hash.
-	loginPause = 2 * time.Second
+	// loginBackoff is the backoff between logins that are unlikely to help. Each costs the source a bcrypt hash.
+	loginBackoff = 2 * time.Second
 	// maxFileBytes bounds a file of credentials.
 	maxFileBytes = 1 << 20
 

@@ -25,7 +25,7 @@ func (s *session) logIn(ctx context.Context) error {
 	if c.secrets.user == "" {
 		return nil
 	}
-	if l := c.login; l == nil || l == s.login || l.err != nil && time.Since(l.at) >= loginPause {
+	if l := c.login; l == nil || l == s.login || l.err != nil && time.Since(l.at) >= loginBackoff {
 		var response pb.AuthenticateResponse
 		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
 		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
@@ -48,5 +48,5 @@ func (s *session) needsNewLogin(err error) bool {
 		return false
 	}
 	text := statusIn(err).Message()
-	return slices.Contains(loginTexts, text) || slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginPause)
+	return slices.Contains(loginTexts, text) || slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginBackoff)
 }

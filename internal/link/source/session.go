@@ -44,7 +44,7 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 	}
 	defer s.member.release(s.conn)
 	for range 2 {
-		if err = s.greet(ctx); err == nil {
+		if err = s.handshake(ctx); err == nil {
 			err = work(s)
 		}
 		if s.sent || !s.needsNewLogin(err) {
@@ -54,14 +54,14 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 	return err
 }
 
-// greet logs in and identifies the server, unless that has been done on this connection.
-func (s *session) greet(ctx context.Context) error {
+// handshake logs in and identifies the server, unless that has been done on this connection.
+func (s *session) handshake(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	if err := s.conn.greeting.take(waiting); err != nil {
+	if err := s.conn.handshakeMu.take(waiting); err != nil {
 		return s.explain(waiting, err)
 	}
-	defer s.conn.greeting.give()
+	defer s.conn.handshakeMu.give()
 	if err := s.logIn(ctx); err != nil || s.conn.identified {
 		return err
 	}
@@ -138,7 +138,7 @@ func (s *session) explain(ctx context.Context, err error) error {
 type stream struct {
 	session *session
 	grpc    grpc.ClientStream
-	life    context.Context
+	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	close   func()
 }
@@ -146,16 +146,16 @@ type stream struct {
 // open starts a stream and sends requests on it. If it fails, no request has left this process.
 func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc, requests ...any) (_ *stream, err error) {
 	st := &stream{session: s}
-	st.life, st.cancel = context.WithCancelCause(s.outgoing(ctx))
+	st.ctx, st.cancel = context.WithCancelCause(s.outgoing(ctx))
 	s.member.retain(s.conn)
 	st.close = sync.OnceFunc(func() {
 		st.cancel(nil)
 		s.member.release(s.conn)
 	})
 	defer st.limit(s.timeout).Stop()
-	if st.grpc, err = s.conn.grpc.NewStream(st.life, &kind, method); err != nil {
+	if st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method); err != nil {
 		defer st.close()
-		return nil, s.explain(st.life, err)
+		return nil, s.explain(st.ctx, err)
 	}
 	st.grpc.Context() // this call turns off the transparent retries that WithDisableRetry leaves on
 	for _, request := range requests {
@@ -177,7 +177,7 @@ func (st *stream) receive(into response, timeout time.Duration) error {
 	if err := st.grpc.RecvMsg(into); errors.Is(err, io.EOF) {
 		return io.EOF
 	} else if err != nil {
-		return st.session.explain(st.life, err)
+		return st.session.explain(st.ctx, err)
 	}
 	return st.session.checkCluster(into.GetHeader().GetClusterId())
 }
@@ -186,7 +186,7 @@ func (st *stream) receive(into response, timeout time.Duration) error {
 func (st *stream) expect(into response, timeout time.Duration) error {
 	err := st.receive(into, timeout)
 	if errors.Is(err, io.EOF) {
-		return st.session.explain(st.life, err)
+		return st.session.explain(st.ctx, err)
 	}
 	return err
 }
@@ -194,7 +194,7 @@ func (st *stream) expect(into response, timeout time.Duration) error {
 // fail closes a stream that has outlived its attempt, and returns the error for its reader.
 func (st *stream) fail(err error) error {
 	defer st.close()
-	if errors.Is(st.life.Err(), context.Canceled) && !errors.Is(context.Cause(st.life), context.DeadlineExceeded) {
+	if errors.Is(st.ctx.Err(), context.Canceled) && !errors.Is(context.Cause(st.ctx), context.DeadlineExceeded) {
 		return context.Canceled
 	}
 	if isMemberFault(err) {

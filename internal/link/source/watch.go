@@ -18,9 +18,9 @@ import (
 
 // Watch is the stream of all changes at one member. One goroutine calls Next, and any may call Close.
 type Watch struct {
-	stream *stream
-	hold   *budget.Reservation
-	err    error
+	stream      *stream
+	reservation *budget.Reservation
+	err         error
 }
 
 // Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not resume after an error.
@@ -37,7 +37,7 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &Watch{stream: st, hold: c.cluster.cfg.Account.Reservation()}, nil
+		return &Watch{stream: st, reservation: c.cluster.cfg.Account.Reservation()}, nil
 	})
 }
 
@@ -78,7 +78,7 @@ func (st *stream) cancellation(r *pb.WatchResponse) error {
 	if !isStatus {
 		reason = "it has cancelled the watch: " + r.CancelReason
 	}
-	return st.session.explain(st.life, status.Error(codes.Unknown, reason))
+	return st.session.explain(st.ctx, status.Error(codes.Unknown, reason))
 }
 
 // Next waits for the events of one or more whole revisions. They count in the account until the next call, or Close.
@@ -89,7 +89,7 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 	events, err := w.gather()
 	if err != nil {
 		w.err = w.stream.fail(err)
-		w.hold.Close()
+		w.reservation.Close()
 	}
 	return events, w.err
 }
@@ -97,13 +97,13 @@ func (w *Watch) Next() ([]*mvccpb.Event, error) {
 // gather joins fragments. gRPC tells the size of a response only when it is in memory, so a response is counted even if the account
 // is full. The watch then waits before it reads the next one, and flow control holds back the source.
 func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
-	w.hold.Shrink(0)
-	if err := w.hold.TakeOrOverdraw(w.stream.life, nextResponseBytes); err != nil {
+	w.reservation.Shrink(0)
+	if err := w.reservation.TakeOrOverdraw(w.stream.ctx, nextResponseBytes); err != nil {
 		return nil, w.stream.session.member.errorf(Failed, "%w", err)
 	}
 	for {
 		if len(events) == 0 {
-			w.hold.Shrink(0)
+			w.reservation.Shrink(0)
 		}
 		r, err := w.receive()
 		if err != nil {
@@ -119,7 +119,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 	s := w.stream.session
 	var encoded []byte
 	if err := w.stream.grpc.RecvMsg(&encoded); err != nil {
-		return nil, s.explain(w.stream.life, err)
+		return nil, s.explain(w.stream.ctx, err)
 	}
 	size := messageCopies * int64(len(encoded))
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
@@ -127,10 +127,10 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 			size += eventBytes
 		}
 	}
-	if needed, most := w.hold.Size()+size, w.hold.Account().MaxReservation(); needed > most {
-		return nil, s.member.errorf(TooLarge, "its events need %d bytes, and a keyspace may use %d", needed, most)
+	if needed, limit := w.reservation.Size()+size, w.reservation.Account().MaxReservation(); needed > limit {
+		return nil, s.member.errorf(TooLarge, "its events need %d bytes, and a keyspace may use %d", needed, limit)
 	}
-	w.hold.Count(size)
+	w.reservation.Count(size)
 	var r pb.WatchResponse
 	if err := proto.Unmarshal(encoded, &r); err != nil {
 		return nil, s.member.errorf(Failed, "decode its events: %w", err)
@@ -149,5 +149,5 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 // Close ends the watch and frees its memory. It may be called again.
 func (w *Watch) Close() {
 	w.stream.close()
-	w.hold.Close()
+	w.reservation.Close()
 }

@@ -84,7 +84,7 @@ type Survey interface {
 // Gauge measures this node's disk for the placement of replicas.
 type Gauge interface {
 	// Room returns by how many bytes the keyspaces here may grow, and their sizes in a map that the caller may add to.
-	Room() (room int64, sizes map[wire.GroupID]int64, err error)
+	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 }
 
 // Backup keeps the log entries that the continuous backup has yet to read.
@@ -107,8 +107,8 @@ type Repair interface {
 
 // Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
 // and keep nothing, and the default Gauge asks freeBytes.
-func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
-	d := defaults{room}
+func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
+	d := defaults{freeBytes}
 	admission := part[Admission](files, d)
 	return struct {
 		Files
@@ -133,7 +133,7 @@ func part[T any](files steward.EtcdFiles, fallback T) T {
 }
 
 // defaults is the Storage of a node without keyspaces.
-type defaults struct{ room func() (int64, error) }
+type defaults struct{ freeBytes func() (int64, error) }
 
 func (defaults) Mender() repairapi.FileRepairer                 { return nil }
 func (defaults) Identify(wire.ClusterID)                        {}
@@ -147,8 +147,8 @@ func (defaults) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, fals
 func (defaults) BeforeDelete(context.Context, wire.GroupID) error { return nil }
 
 func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
-	room, err := d.room()
-	return room, map[wire.GroupID]int64{}, err
+	freeBytes, err := d.freeBytes()
+	return freeBytes, map[wire.GroupID]int64{}, err
 }
 
 // Guarded shares the guard of the keyspaces with the parts of the node that also work for them.

@@ -11,12 +11,12 @@ import (
 
 // CatalogChanged logs what an operator needs to know of the difference between two states of the catalog. Every node does.
 func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
-	logPlacing(log, before, now)
+	logSettingsAndZones(log, before, now)
 	logTenants(log, before, now)
 }
 
-// logPlacing logs the changes of the cluster's settings and of zones, which explain the moves that follow.
-func logPlacing(log *slog.Logger, before, now *catalog.View) {
+// logSettingsAndZones logs the changes of the cluster's settings and of zones, which explain the moves that follow.
+func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 	if w := now.Wishes(); !w.Equal(before.Wishes()) {
 		compaction := "unset"
 		if p, set := retention.Stored(w); set {

@@ -17,8 +17,8 @@ import (
 
 const (
 	// After a panic, Persist backs off for minBackoff. That doubles with each further panic, up to maxBackoff.
-	firstRest   = time.Second
-	longestRest = time.Minute
+	minBackoff = time.Second
+	maxBackoff = time.Minute
 	// logInterval is how often the same work of a group is logged, because clients decide how often a request panics.
 	logInterval = time.Minute
 	// keepFor is how long a record outlasts its last panic.
@@ -58,8 +58,8 @@ type Record struct {
 	Last  time.Time
 	Count int
 
-	logged time.Time
-	rest   time.Duration
+	logged  time.Time
+	backoff time.Duration
 	// failing says that no try has ended without a panic since.
 	failing bool
 }
@@ -95,7 +95,7 @@ func (g *Guard) Try(id wire.GroupID, work string, f func()) {
 func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
 	t := task{id, work}
 	before := g.recordOf(t)
-	if before.failing && time.Since(before.Last) < before.rest {
+	if before.failing && time.Since(before.Last) < before.backoff {
 		return before.Fault
 	}
 	err := g.Do(id, work, f)
@@ -121,7 +121,7 @@ func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
 // Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
 // backoff does not grow.
 func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
-	for g.Do(NoGroup, work, func() error { loop(); return nil }) != nil && syncutil.Sleep(ctx, firstRest) == nil {
+	for g.Do(NoGroup, work, func() error { loop(); return nil }) != nil && syncutil.Sleep(ctx, minBackoff) == nil {
 	}
 }
 
@@ -159,7 +159,7 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 		g.records = map[task]Record{}
 	}
 	r := g.records[task{f.Group, f.Work}]
-	r.Fault, r.Last, r.Count, r.rest = f, time.Now(), r.Count+1, min(max(2*r.rest, firstRest), longestRest)
+	r.Fault, r.Last, r.Count, r.backoff = f, time.Now(), r.Count+1, min(max(2*r.backoff, minBackoff), maxBackoff)
 	r.failing = true
 	if log = time.Since(r.logged) >= logInterval; log {
 		r.logged = r.Last

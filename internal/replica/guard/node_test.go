@@ -26,7 +26,7 @@ func TestAPanicIsReportedOnceAndByName(t *testing.T) {
 	}
 }
 
-func TestWorkRestsAfterAPanic(t *testing.T) {
+func TestWorkBacksOffAfterAPanic(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var log strings.Builder
 		g := &guard.Guard{Log: slog.New(slog.NewTextHandler(&log, nil)), IsSuspended: func(id wire.GroupID) bool { return id == 2 }}

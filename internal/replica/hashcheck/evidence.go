@@ -38,9 +38,9 @@ const (
 const (
 	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a few of them show it.
 	maxStates = 8
-	// A state is kept only if that leaves spareBytes free, and spareCopies times its size for the snapshot and file of the new replica.
-	spareBytes  = 1 << 30
-	spareCopies = 2
+	// A state is kept only if that leaves minFreeBytes free, and freeCopies times its size for the snapshot and file of the new replica.
+	minFreeBytes = 1 << 30
+	freeCopies   = 2
 	// syncBytes is how much of a state is written between two syncs, because one large sync would delay those of the log.
 	syncBytes = 4 << 20
 )
@@ -66,9 +66,9 @@ type listing struct {
 	unfinished []string                // the names of the files that were never finished
 }
 
-// condemns reports whether a mark concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
+// isMarked reports whether a mark concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
 // has forgotten its Since. Any mark of its group then counts as its own.
-func (l *listing) condemns(g wire.GroupID, since wire.Index) bool {
+func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
 	text, marked := l.marks[g]
 	return marked && (text == "" || text == markText(since) || since == wire.MaxNumber)
 }
@@ -119,24 +119,24 @@ func list(dir string) (*listing, error) {
 	return l, nil
 }
 
-// CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been rebuilt,
+// MarkedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been rebuilt,
 // sorted. Their logs are intact, but their snapshots and machines' files are not. since is Node.Since for that directory.
-func CondemnedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
+func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
 	l, err := list(filepath.Join(dataDir, EvidenceDir))
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !l.condemns(g, since(g)) }), nil
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !l.isMarked(g, since(g)) }), nil
 }
 
-// MarkPath returns the path of the file that puts a group among those of CondemnedIn.
+// MarkPath returns the path of the file that puts a group among those of MarkedIn.
 func MarkPath(dataDir string, g wire.GroupID) string {
 	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markSuffix)
 }
 
 func openEvidence(dataDir string) (*evidence, error) {
 	e := &evidence{dir: filepath.Join(dataDir, EvidenceDir), free: fileutil.FreeSpace}
-	if err := e.look(); err != nil {
+	if err := e.refresh(); err != nil {
 		return nil, err
 	}
 	for _, name := range e.listed.Load().unfinished {
@@ -149,7 +149,7 @@ func (e *evidence) path(g wire.GroupID, suffix string) string {
 	return filepath.Join(e.dir, strconv.FormatUint(uint64(g), 10)+suffix)
 }
 
-func (e *evidence) look() error {
+func (e *evidence) refresh() error {
 	l, err := list(e.dir)
 	if err == nil {
 		e.listed.Store(l)
@@ -175,7 +175,7 @@ func (e *evidence) removeMark(g wire.GroupID) error {
 func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vote, votes []vote, state *stateCopy) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err := cmp.Or(e.look(), e.listed.Load().obstacle(g)); err != nil {
+	if err := cmp.Or(e.refresh(), e.listed.Load().obstacle(g)); err != nil {
 		return err
 	}
 	if err := state.commit(); err != nil {
@@ -189,7 +189,7 @@ func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vot
 	if err == nil && sample.InService() {
 		err = fileutil.WriteAtomic(e.path(g, markSuffix), []byte(markText(since)+"\n"))
 	}
-	unlisted := e.look()
+	unlisted := e.refresh()
 	e.marking.Store(unlisted != nil)
 	return errors.Join(err, unlisted)
 }
@@ -215,11 +215,11 @@ func (e *evidence) unmark(g wire.GroupID) error {
 	if err := fileutil.SyncDir(e.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return e.look()
+	return e.refresh()
 }
 
-// tidy removes the marks of deleted groups, and notices what an operator has removed.
-func (e *evidence) tidy(deleted func(wire.GroupID) bool) (err error) {
+// cleanUp removes the marks of deleted groups, and notices what an operator has removed.
+func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	l := e.listed.Load()
 	if len(l.cases)+len(l.marks) == 0 {
 		return nil
@@ -230,7 +230,7 @@ func (e *evidence) tidy(deleted func(wire.GroupID) bool) (err error) {
 	for _, g := range groups {
 		err = cmp.Or(err, e.removeMark(g))
 	}
-	return cmp.Or(err, e.look())
+	return cmp.Or(err, e.refresh())
 }
 
 // unfinishedSuffix follows stateSuffix while the state is written.
@@ -263,7 +263,7 @@ func (c *stateCopy) write(p []byte) {
 func (c *stateCopy) append(p []byte) (err error) {
 	c.bytes += int64(len(p))
 	if c.unsynced == 0 {
-		if _, err := fileutil.CheckSpace(c.evidence.free, filepath.Dir(c.evidence.dir), spareBytes+spareCopies*c.bytes); err != nil {
+		if _, err := fileutil.CheckSpace(c.evidence.free, filepath.Dir(c.evidence.dir), minFreeBytes+freeCopies*c.bytes); err != nil {
 			return err
 		}
 	}

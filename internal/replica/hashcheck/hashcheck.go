@@ -48,14 +48,14 @@ const (
 	// firstPass bounds the delay before the first pass, so that a node which restarts often still makes one.
 	firstPass = 5 * time.Minute
 	// A group is skipped for idleFactor times as long as its hashing took, so that a large one takes a bounded share of a node's time.
-	restShare = 10
+	idleFactor = 10
 	// A call may wait one election timeout at the member, and is given up after callElections.
 	callElections = 3
 	// timeoutElections is after how many election timeouts a leader gives up on a member that hashes nothing more, and a member on
 	// a leader that does not poll. It leaves time to call nine members in turn.
 	timeoutElections = 30
-	// tidyInterval is how often the notes are written if they have changed, and kept evidence is listed again.
-	tidyInterval = 10 * time.Second
+	// cleanUpInterval is how often the notes are written if they have changed, and kept evidence is listed again.
+	cleanUpInterval = 10 * time.Second
 )
 
 // comparison names the work of this package in the report of a panic.
@@ -101,8 +101,8 @@ type Node interface {
 	Since(wire.GroupID) wire.Index
 	// DecidesWithout reports whether a group keeps its majority without this node's replica, if only the given nodes count.
 	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
-	// Condemn takes the sampled replica out of service, to be rebuilt.
-	Condemn(s Sample, why error)
+	// QuarantineDiverged takes the sampled replica out of service, to be rebuilt.
+	QuarantineDiverged(s Sample, why error)
 	// Busy reports whether more urgent work waits.
 	Busy() bool
 }
@@ -135,7 +135,7 @@ type Checker struct {
 	pacer    *throttle.Pacer
 	notes    *notes
 	evidence *evidence
-	verdicts [verdicts]atomic.Uint64
+	results  [results]atomic.Uint64
 	bytes    atomic.Uint64
 
 	// slot has an element while a session uses this node's disk and processor. So there is one at a time.
@@ -144,22 +144,22 @@ type Checker struct {
 	begun   chan *session
 	current atomic.Pointer[session] // the latest session
 
-	// rests says until when a group that is led here is left alone. Owner: the goroutine of the passes.
-	rests map[wire.GroupID]time.Time
+	// skipUntil says until when a group that is led here is left alone. Owner: the goroutine of the passes.
+	skipUntil map[wire.GroupID]time.Time
 	// laggards has the nodes that have made no progress in a round of this pass. They are left out until the next pass, or each
 	// group would wait for them in turn. Owner: the goroutine of the passes.
 	laggards map[wire.NodeID]bool
 
 	mu sync.Mutex
-	// doubts has the replicas whose last round has found a difference, which the next round must confirm.
-	doubts map[wire.GroupID]doubt
+	// unconfirmed has the replicas whose last round has found a difference, which the next round must confirm.
+	unconfirmed map[wire.GroupID]suspicion
 }
 
 // Open reads what earlier processes have noted and kept. It starts nothing.
 func Open(cfg Config) (*Checker, error) {
 	c := &Checker{
 		cfg: cfg, pacer: throttle.New(bytesPerSecond, cfg.Node.Busy), slot: make(chan struct{}, 1), begun: make(chan *session),
-		rests: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, doubts: map[wire.GroupID]doubt{},
+		skipUntil: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, unconfirmed: map[wire.GroupID]suspicion{},
 	}
 	var err error
 	if c.notes, err = openNotes(cfg.Dir, cfg.Generation); err != nil {
@@ -176,8 +176,8 @@ func (c *Checker) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() {
-		for ticks.Sleep(ctx, tidyInterval) == nil {
-			c.cfg.Guard.Try(guard.NoGroup, comparison, c.tidy)
+		for ticks.Sleep(ctx, cleanUpInterval) == nil {
+			c.cfg.Guard.Try(guard.NoGroup, comparison, c.cleanUp)
 		}
 		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveNotes)
 	})
@@ -185,14 +185,14 @@ func (c *Checker) Run(ctx context.Context) {
 		return
 	}
 	tasks.Go(func() {
-		for rest := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, rest) == nil; rest = c.cfg.Interval {
+		for sleep := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, sleep) == nil; sleep = c.cfg.Interval {
 			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
 		}
 	})
 	for {
 		select {
 		case s := <-c.begun:
-			c.cfg.Guard.Try(s.group, comparison, func() { c.attend(ctx, s) })
+			c.cfg.Guard.Try(s.group, comparison, func() { c.runSession(ctx, s) })
 			<-c.slot
 		case <-ctx.Done():
 			return
@@ -202,23 +202,23 @@ func (c *Checker) Run(ctx context.Context) {
 
 // pass checks the groups that are led here, one after the other.
 func (c *Checker) pass(ctx context.Context) {
-	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
+	maps.DeleteFunc(c.skipUntil, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
 	clear(c.laggards)
 	led := c.cfg.Node.Led()
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
 	for _, g := range led {
-		if _, rests := c.rests[g]; !rests && ctx.Err() == nil {
+		if _, skipUntil := c.skipUntil[g]; !skipUntil && ctx.Err() == nil {
 			_ = c.cfg.Guard.Attempt(g, comparison, func() error { c.check(ctx, g); return nil })
 		}
 	}
 }
 
-// tidy forgets what concerns replicas and groups that are gone, and writes the notes.
-func (c *Checker) tidy() {
+// cleanUp forgets what concerns replicas and groups that are gone, and writes the notes.
+func (c *Checker) cleanUp() {
 	guard.Locked(&c.mu, func() {
-		maps.DeleteFunc(c.doubts, func(_ wire.GroupID, d doubt) bool { return !d.sample.InService() })
+		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool { return !d.sample.InService() })
 	})
-	if err := c.evidence.tidy(c.cfg.Node.Deleted); err != nil {
+	if err := c.evidence.cleanUp(c.cfg.Node.Deleted); err != nil {
 		c.cfg.Log.Warn("the evidence of diverged replicas cannot be looked after", "error", err)
 	}
 	c.saveNotes()
@@ -242,8 +242,8 @@ func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.c
 // Stats returns the counters.
 func (c *Checker) Stats() Stats {
 	return Stats{
-		Agreed: c.verdicts[agreed].Load(), Outvoted: c.verdicts[outvoted].Load(), Inconclusive: c.verdicts[inconclusive].Load(),
-		Disputed: c.verdicts[disputed].Load() + c.verdicts[deadlocked].Load(), Bytes: c.bytes.Load(),
+		Agreed: c.results[agreed].Load(), Outvoted: c.results[outvoted].Load(), Inconclusive: c.results[inconclusive].Load(),
+		Disputed: c.results[disputed].Load() + c.results[deadlocked].Load(), Bytes: c.bytes.Load(),
 	}
 }
 
@@ -265,10 +265,10 @@ func (c *Checker) noted(has func(note) bool) []wire.GroupID {
 	})
 }
 
-// Condemned reports whether the replica of g in the data directory was found to differ. It must then stay out of service.
+// IsMarked reports whether the replica of g in the data directory was found to differ. It must then stay out of service.
 // since is as Node.Since returns it.
-func (c *Checker) Condemned(g wire.GroupID, since wire.Index) bool {
-	return c.evidence.listed.Load().condemns(g, since)
+func (c *Checker) IsMarked(g wire.GroupID, since wire.Index) bool {
+	return c.evidence.listed.Load().isMarked(g, since)
 }
 
 // Renew must be called after a replica of g has been removed with its log, and before the next one is made.

@@ -122,7 +122,7 @@ func (n *fakeNode) Sample(_ context.Context, g wire.GroupID, _ wire.Index, w io.
 
 func (n *fakeNode) Barrier(context.Context, wire.GroupID) error { return nil }
 func (n *fakeNode) Alarm(context.Context, wire.GroupID) error   { return nil }
-func (n *fakeNode) Condemn(s Sample, why error)                 { s.Quarantine(why) }
+func (n *fakeNode) QuarantineDiverged(s Sample, why error)      { s.Quarantine(why) }
 func (n *fakeNode) Busy() bool                                  { return false }
 
 func (n *fakeNode) Since(wire.GroupID) wire.Index { return 5 }
@@ -194,7 +194,7 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 }
 
 // The replica is replaced before or after its vote in the second round. The new one must be outvoted twice itself.
-func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
+func TestResultDoesNotHitALaterReplica(t *testing.T) {
 	for _, at := range []step{stepBegin, stepEnd} {
 		testenv.Bubble(t, func(t *testing.T) {
 			w, rounds := newWorld(t, 1, thirdDiffers), 0
@@ -209,7 +209,7 @@ func TestVerdictDoesNotHitALaterReplica(t *testing.T) {
 				return true
 			}
 			w.run(t, 90*time.Second)
-			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.Condemned(1, 5) {
+			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.IsMarked(1, 5) {
 				t.Errorf("replaced at step %d, %d rounds: the new replica is out of service or marked", at, rounds)
 			}
 		})
@@ -241,32 +241,32 @@ func TestEvidenceIsBounded(t *testing.T) {
 		gone, renewed := n.Diverged()[0], n.Diverged()[1]
 		n.deleted = gone
 		w.run(t, time.Minute)
-		if files, _ := filepath.Glob(n.evidence.path(gone, ".*")); len(files) != 2 || n.Condemned(gone, 5) {
+		if files, _ := filepath.Glob(n.evidence.path(gone, ".*")); len(files) != 2 || n.IsMarked(gone, 5) {
 			t.Errorf("a deleted group has left %v, want its state and report", files)
 		}
 		must(t, n.Renew(renewed))
-		if marks, err := CondemnedIn(n.cfg.Dir, n.Since); err != nil || len(marks) != maxStates-2 || n.Condemned(renewed, 5) {
+		if marks, err := MarkedIn(n.cfg.Dir, n.Since); err != nil || len(marks) != maxStates-2 || n.IsMarked(renewed, 5) {
 			t.Errorf("marks: %v, %v", marks, err)
 		}
 	})
 }
 
 func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
-	for name, hinder := range map[string]func(n *fakeNode, on bool){
+	for name, block := range map[string]func(n *fakeNode, on bool){
 		"the disk is full": func(n *fakeNode, on bool) {
-			n.evidence.free = func(string) (int64, error) { return map[bool]int64{true: spareBytes, false: 1 << 40}[on], nil }
+			n.evidence.free = func(string) (int64, error) { return map[bool]int64{true: minFreeBytes, false: 1 << 40}[on], nil }
 		},
 		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			w := newWorld(t, 1, thirdDiffers)
 			n := w.nodes[3]
-			hinder(n, true)
+			block(n, true)
 			w.run(t, 150*time.Second)
-			if len(n.out()) > 0 || n.Condemned(1, 5) || len(n.Spared()) != 1 {
+			if len(n.out()) > 0 || n.IsMarked(1, 5) || len(n.Spared()) != 1 {
 				t.Fatalf("%s: out of service: %v, spared: %v", name, n.out(), n.Spared())
 			}
-			hinder(n, false)
+			block(n, false)
 			w.run(t, 90*time.Second)
 			if len(n.out()) != 1 || len(n.Spared()) > 0 {
 				t.Errorf("after %s: out of service: %v, spared: %v", name, n.out(), n.Spared())
@@ -300,7 +300,7 @@ func TestVoteEndsWithItsReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := newWorld(t, 1, thirdDiffers)
 		w.intercept = func(to *fakeNode, q request) bool {
-			if _, doubted := to.doubtOf(1); to.id == 3 && q.Step == stepPoll && doubted {
+			if _, suspected := to.suspicionOf(1); to.id == 3 && q.Step == stepPoll && suspected {
 				w.locked(func() { w.nodes[1].replicas[1].out = true })
 			}
 			return true
@@ -336,7 +336,7 @@ func TestMarkConcernsOneReplica(t *testing.T) {
 		restarted, err := Open(w.nodes[3].cfg)
 		must(t, err)
 		for since, want := range map[wire.Index]bool{5: true, 9: false, wire.MaxNumber: true} {
-			if restarted.Condemned(1, since) != want {
+			if restarted.IsMarked(1, since) != want {
 				t.Errorf("the replica since %d is condemned: %v", since, !want)
 			}
 		}

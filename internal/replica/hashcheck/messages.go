@@ -41,20 +41,20 @@ type request struct {
 	Votes []vote `max:"votes"`
 }
 
-// standing is the status that a member reports.
-type standing uint8
+// memberStatus is the status that a member reports.
+type memberStatus uint8
 
 const (
-	unable  standing = iota // it takes no part, or no further part
-	checked                 // after stepAsk: nothing has changed since its last check
-	due                     // after stepAsk: it needs a check
-	busy                    // after stepBegin: its node is in another round
-	working                 // after stepBegin and stepPoll
-	hashed                  // after stepPoll: the reply has its vote
+	unable  memberStatus = iota // it takes no part, or no further part
+	checked                     // after stepAsk: nothing has changed since its last check
+	due                         // after stepAsk: it needs a check
+	busy                        // after stepBegin: its node is in another round
+	working                     // after stepBegin and stepPoll
+	hashed                      // after stepPoll: the reply has its vote
 )
 
 type reply struct {
-	Standing standing
+	Status memberStatus
 	// Bytes is how much it has hashed so far.
 	Bytes uint64
 	Vote  vote
@@ -81,9 +81,9 @@ func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply
 			s.end(nil)
 		}
 	case q.Step == stepAsk:
-		r.Standing = c.standingOf(q.Group)
+		r.Status = c.statusOf(q.Group)
 	case q.Step == stepBegin:
-		r.Standing = c.begin(ctx, from, &q)
+		r.Status = c.begin(ctx, from, &q)
 	case !inRound: // a late request
 	case q.Step == stepPoll:
 		r = s.poll(ctx, c.cfg.ElectionTimeout)

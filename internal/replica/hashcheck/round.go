@@ -13,7 +13,7 @@ import (
 // check runs a round for g if one is due, and a second one if the first has found a difference.
 func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 	first := c.lead(ctx, g)
-	if !slices.ContainsFunc(first, func(v verdict) bool { return v >= outvoted }) {
+	if !slices.ContainsFunc(first, func(v checkResult) bool { return v >= outvoted }) {
 		return
 	}
 	if second := c.lead(ctx, g); slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
@@ -27,7 +27,7 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 
 // lead runs one round for g, if it is due and possible, and returns the results for the replicas that have voted. While a member is
 // busy with another round, it waits.
-func (c *Checker) lead(ctx context.Context, g wire.GroupID) []verdict {
+func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
 		if replica.Leader != c.cfg.Self || !replica.Able {
@@ -52,8 +52,8 @@ type round struct {
 	*Checker
 	members wire.Membership
 	request request
-	// parties are the members that still take part, by rising id.
-	parties []wire.NodeID
+	// participants are the members that still take part, by rising id.
+	participants []wire.NodeID
 }
 
 func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
@@ -63,7 +63,7 @@ func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
 
 // quorate reports whether the participants are enough for a result.
 func (r *round) quorate() bool {
-	return len(r.parties) >= 2 && isMajority(&r.members, func(id wire.NodeID) bool { return slices.Contains(r.parties, id) })
+	return len(r.participants) >= 2 && isMajority(&r.members, func(id wire.NodeID) bool { return slices.Contains(r.participants, id) })
 }
 
 // ask finds the participants, and reports whether the round is to go on. So far, nothing is woken or read.
@@ -73,8 +73,8 @@ func (r *round) ask(ctx context.Context) bool {
 		if r.laggards[id] {
 			continue
 		}
-		if s := r.send(ctx, id, stepAsk).Standing; s == checked || s == due {
-			r.parties, wanted = append(r.parties, id), wanted || s == due
+		if s := r.send(ctx, id, stepAsk).Status; s == checked || s == due {
+			r.participants, wanted = append(r.participants, id), wanted || s == due
 		}
 	}
 	return wanted && r.quorate()
@@ -83,12 +83,12 @@ func (r *round) ask(ctx context.Context) bool {
 // begin takes the slot of each participant, and reports whether none was busy. All leaders take slots in the same order, so no
 // two wait for each other.
 func (r *round) begin(ctx context.Context) bool {
-	asked := r.parties
-	r.parties = nil
+	asked := r.participants
+	r.participants = nil
 	for _, id := range asked {
-		switch r.send(ctx, id, stepBegin).Standing {
+		switch r.send(ctx, id, stepBegin).Status {
 		case working:
-			r.parties = append(r.parties, id)
+			r.participants = append(r.participants, id)
 		case busy:
 			return false
 		}
@@ -97,14 +97,14 @@ func (r *round) begin(ctx context.Context) bool {
 }
 
 // finish takes a round that has begun to its end, and returns the results.
-func (r *round) finish(ctx context.Context) (all []verdict) {
+func (r *round) finish(ctx context.Context) (all []checkResult) {
 	var votes []vote
 	if r.quorate() && r.barrier(ctx) == nil {
 		votes = r.collect(ctx)
 	}
 	r.end(ctx, votes)
 	for _, v := range votes {
-		all = append(all, judge(v, votes, &r.members))
+		all = append(all, evaluate(v, votes, &r.members))
 	}
 	return all
 }
@@ -127,21 +127,21 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 	moved, voted := began, map[wire.NodeID]bool{}
 	for waits := true; waits && ctx.Err() == nil; {
 		votes, waits = nil, false
-		r.parties = slices.DeleteFunc(r.parties, func(id wire.NodeID) bool {
+		r.participants = slices.DeleteFunc(r.participants, func(id wire.NodeID) bool {
 			answer := r.send(ctx, id, stepPoll)
-			if p, known := last[id]; answer.Standing != unable && (!known || p.bytes != answer.Bytes) {
+			if p, known := last[id]; answer.Status != unable && (!known || p.bytes != answer.Bytes) {
 				moved = time.Now()
 				last[id] = progress{answer.Bytes, moved}
 			}
 			switch {
-			case answer.Standing == hashed && answer.Vote.Node == id:
+			case answer.Status == hashed && answer.Vote.Node == id:
 				votes = append(votes, answer.Vote)
 				waits, voted[id] = waits || !voted[id], true
-			case answer.Standing == working && time.Since(last[id].at) < r.elections(timeoutElections):
+			case answer.Status == working && time.Since(last[id].at) < r.elections(timeoutElections):
 				waits = true
 			default:
 				r.send(ctx, id, stepEnd) // frees its slot
-				if r.laggards[id] = answer.Standing == working; r.laggards[id] {
+				if r.laggards[id] = answer.Status == working; r.laggards[id] {
 					r.cfg.Log.Warn("a node does not get on with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
 				}
 				waits = true
@@ -150,14 +150,14 @@ func (r *round) collect(ctx context.Context) (votes []vote) {
 			return false
 		})
 	}
-	r.rests[r.request.Group] = time.Now().Add(restShare * moved.Sub(began))
+	r.skipUntil[r.request.Group] = time.Now().Add(idleFactor * moved.Sub(began))
 	return votes
 }
 
 // end gives the participants the votes, and so frees their slots.
 func (r *round) end(ctx context.Context, votes []vote) {
 	r.request.Votes = votes
-	for _, id := range r.parties {
+	for _, id := range r.participants {
 		r.send(ctx, id, stepEnd)
 	}
 }

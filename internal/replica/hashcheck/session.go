@@ -41,22 +41,22 @@ type session struct {
 	sample  Sample // set before waiting is closed
 }
 
-// doubt is a difference that has yet to be confirmed.
-type doubt struct {
+// suspicion is a difference that has yet to be confirmed.
+type suspicion struct {
 	sample   Sample
 	outvoted bool // otherwise there was no majority
 }
 
-// standingOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
+// statusOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
 // A spared replica is due as soon as the evidence no longer stands in the way of its repair.
-func (c *Checker) standingOf(g wire.GroupID) standing {
+func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	r, _ := c.cfg.Node.Replica(g)
 	n := c.notes.of(g)
-	_, doubted := c.doubtOf(g)
+	_, suspected := c.suspicionOf(g)
 	switch {
 	case !r.Able:
 		return unable
-	case doubted || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
+	case suspected || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
 		return due
 	case n.Spared && c.evidence.listed.Load().obstacle(g) == nil:
 		return due
@@ -64,15 +64,15 @@ func (c *Checker) standingOf(g wire.GroupID) standing {
 	return checked
 }
 
-func (c *Checker) doubtOf(g wire.GroupID) (doubt, bool) {
+func (c *Checker) suspicionOf(g wire.GroupID) (suspicion, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d, found := c.doubts[g]
+	d, found := c.unconfirmed[g]
 	return d, found && d.sample.InService()
 }
 
 // begin answers stepBegin.
-func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) standing {
+func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) memberStatus {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
 	defer cancel()
 	holder := c.current.Load()
@@ -128,11 +128,11 @@ func (s *session) poll(ctx context.Context, wait time.Duration) reply {
 	}
 	switch {
 	case isClosed(s.over), isClosed(s.voted) && !s.sample.InService():
-		return reply{Standing: unable}
+		return reply{Status: unable}
 	case isClosed(s.voted):
-		return reply{Standing: hashed, Bytes: s.bytes.Load(), Vote: s.own}
+		return reply{Status: hashed, Bytes: s.bytes.Load(), Vote: s.own}
 	}
-	return reply{Standing: working, Bytes: s.bytes.Load()}
+	return reply{Status: working, Bytes: s.bytes.Load()}
 }
 
 // end answers stepEnd.
@@ -143,14 +143,14 @@ func (s *session) end(votes []vote) {
 	}
 }
 
-// attend carries out a session, and frees the slot.
-func (c *Checker) attend(life context.Context, s *session) {
+// runSession carries out a session, and frees the slot.
+func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 	over := sync.OnceFunc(func() { close(s.over) })
 	defer over()
-	ctx, stop := context.WithCancel(life)
+	ctx, stop := context.WithCancel(sessionCtx)
 	defer stop()
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
-	if d, doubted := c.doubtOf(s.group); doubted && d.outvoted { // this round decides, so its state is the evidence
+	if d, suspected := c.suspicionOf(s.group); suspected && d.outvoted { // this round decides, so its state is the evidence
 		w.copy = c.evidence.newCopy(s.group)
 	}
 	sample, err := c.cfg.Node.Sample(ctx, s.group, s.after, w)
@@ -165,7 +165,7 @@ func (c *Checker) attend(life context.Context, s *session) {
 	stop()
 	select {
 	case <-sample.Done():
-	case <-life.Done():
+	case <-sessionCtx.Done():
 		return // the next start removes the unfinished copy
 	}
 	defer w.copy.discard()
@@ -219,28 +219,28 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	r, _ := c.cfg.Node.Replica(s.group)
 	v := inconclusive
 	if sample.InService() && r.Members.Index <= s.own.Index { // otherwise the voters at that index are no longer known
-		v = judge(s.own, votes, &r.Members)
+		v = evaluate(s.own, votes, &r.Members)
 	}
-	c.verdicts[v].Add(1)
+	c.results[v].Add(1)
 	if v == inconclusive {
 		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) { // a missed entry is worth another round
 			c.noteAttempt(s, s.own.Index)
 		}
 		return
 	}
-	earlier, doubted := c.doubtOf(s.group)
+	earlier, suspected := c.suspicionOf(s.group)
 	c.mu.Lock()
-	if delete(c.doubts, s.group); v != agreed {
-		c.doubts[s.group] = doubt{sample, v == outvoted}
+	if delete(c.unconfirmed, s.group); v != agreed {
+		c.unconfirmed[s.group] = suspicion{sample, v == outvoted}
 	}
 	c.mu.Unlock()
 	switch {
 	case v == agreed:
 		c.notes.set(note{Group: s.group, Index: s.own.Index})
-	case !doubted || earlier.outvoted != (v == outvoted):
+	case !suspected || earlier.outvoted != (v == outvoted):
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again", "group", s.group, "hashes", describe(votes))
 	case v == outvoted:
-		c.condemn(s, sample, votes, &r.Members, state)
+		c.quarantineIfSafe(s, sample, votes, &r.Members, state)
 	default:
 		c.notes.set(note{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
@@ -251,13 +251,13 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 // ErrDiverged says why a replica is out of service that a majority has outvoted.
 var ErrDiverged = errors.New("its state differs from that of a majority of its group")
 
-// condemn takes the replica out of service if the group can do without it and its state is kept. The majority may be the wrong
+// quarantineIfSafe takes the replica out of service if the group can do without it and its state is kept. The majority may be the wrong
 // ones, and this state the only correct one. Otherwise the replica stays, and is reported.
-func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
+func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
 	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
 	var others []wire.NodeID
 	for _, v := range votes {
-		if judge(v, votes, members) == agreed {
+		if evaluate(v, votes, members) == agreed {
 			others = append(others, v.Node)
 		}
 	}
@@ -267,7 +267,7 @@ func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire
 	}
 	if err != nil {
 		c.mu.Lock()
-		delete(c.doubts, s.group)
+		delete(c.unconfirmed, s.group)
 		c.mu.Unlock()
 		c.notes.set(note{Group: s.group, Index: s.own.Index, Spared: true})
 		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
@@ -277,7 +277,7 @@ func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire
 	c.notes.forget(s.group) // it is no longer spared
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
-	c.cfg.Node.Condemn(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
+	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
 }
 
 // hasher is the writer of a sample.

@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// shortBytes is the free space below which a node gives back what it can do without, whatever it hosts. It is twice the
+	// lowSpaceBytes is the free space below which a node gives back what it can do without, whatever it hosts. It is twice the
 	// reserve of the snapshots.
-	shortBytes = 256 << 20
+	lowSpaceBytes = 256 << 20
 	// A node checks its free space every reclaimInterval. After work it sleeps reclaimBackoffFactor times as long as that took, up to
-	// maxReclaimRest.
-	reclaimInterval = 500 * time.Millisecond
-	reclaimRest     = 4
-	maxReclaimRest  = 10 * time.Second
+	// maxReclaimBackoff.
+	reclaimInterval      = 500 * time.Millisecond
+	reclaimBackoffFactor = 4
+	maxReclaimBackoff    = 10 * time.Second
 	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of its size.
 	minSaving   = 1 << 20
 	savingShare = 4
@@ -35,7 +35,7 @@ const (
 // Headroom returns how many more bytes the disk of dir can take before a Reclaimer acts. It may be negative.
 func Headroom(dir string) (int64, error) {
 	free, err := fileutil.FreeSpace(dir)
-	return free - shortBytes, err
+	return free - lowSpaceBytes, err
 }
 
 // Engine is the part of multiraft.Engine that replaces a log by a snapshot.
@@ -64,7 +64,7 @@ type Reclaimer struct {
 
 // Run watches the disk until ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) {
-	for rest := reclaimInterval; ticks.Sleep(ctx, rest) == nil; {
+	for backoff := reclaimInterval; ticks.Sleep(ctx, backoff) == nil; {
 		began := time.Now()
 		sizes := r.ShortOfRoom()
 		headroom, err := Headroom(r.Dir)
@@ -72,7 +72,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 			r.dropDead(ctx)
 			r.shrinkKeyspaces(ctx, sizes)
 		}
-		rest = min(max(reclaimInterval, reclaimRest*time.Since(began)), maxReclaimRest).Round(ticks.Interval)
+		backoff = min(max(reclaimInterval, reclaimBackoffFactor*time.Since(began)), maxReclaimBackoff).Round(ticks.Interval)
 	}
 }
 
@@ -105,12 +105,12 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		if saving < max(minSaving, size/savingShare) {
 			continue
 		}
-		patient, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
+		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
 		// A reference replaces a file only if something has been applied since, and a keyspace that is idle applies nothing.
 		if s, _ := r.Engine.GroupStatus(id); refers && s.Applied == file.Index {
-			_ = r.Advance(patient, id) // the next round tries again
+			_ = r.Advance(timed, id) // the next round tries again
 		}
-		_, _ = r.Engine.MakeAnySnapshot(patient, id) // the engine logs a failure
+		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure
 		cancel()
 		r.Engine.DropTail(id)
 	}

@@ -33,8 +33,8 @@ type Rejoiner interface {
 	Isolated() bool
 	// Withdraw is quictransport.Transport.Withdraw.
 	Withdraw(why string) (dialed <-chan struct{})
-	// StandStill takes every replica out of service until the node is opened again.
-	StandStill(why error)
+	// QuarantineAll takes every replica out of service until the node is opened again.
+	QuarantineAll(why error)
 	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and rejoins at its next start.
 	Rejoin(context.Context) error
 	// Fail ends the node, and leaves the directory to the operator.
@@ -103,7 +103,7 @@ func (d *Directory) watchStarts(ctx context.Context) {
 	why := d.Starts.Err()
 	dialed := d.Node.Withdraw(why.Error())
 	d.Log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
-	d.Node.StandStill(why)
+	d.Node.QuarantineAll(why)
 	select {
 	case <-dialed:
 		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {

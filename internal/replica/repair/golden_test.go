@@ -9,14 +9,14 @@ import (
 )
 
 func TestGoldenServices(t *testing.T) {
-	peerrpctest.Golden(t, lendService, "flotilla.lend", lendRequest{Group: 300, Least: 1 << 40}, "92cd012ccf0000010000000000", peerrpc.None{}, "")
+	peerrpctest.Golden(t, stateService, "flotilla.lend", stateRequest{Group: 300, MinIndex: 1 << 40}, "92cd012ccf0000010000000000", peerrpc.None{}, "")
 	peerrpctest.Golden(t, pieceService, "flotilla.mend", pieceRequest{Group: 300, Question: []byte{7}}, "92cd012cc40107", []byte{8}, "08")
 	peerrpctest.Golden(t, copyService, "flotilla.copy", 300, "cd012c", peerrpc.None{}, "")
 }
 
-func TestLendRequestIsBounded(t *testing.T) {
+func TestStateRequestIsBounded(t *testing.T) {
 	for _, q := range [][2]uint64{{wire.MaxNumber + 1, 1}, {1, wire.MaxNumber + 1}} {
-		if got, err := lendService.Request.Decode(wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), q[0]), q[1])); err == nil {
+		if got, err := stateService.Request.Decode(wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), q[0]), q[1])); err == nil {
 			t.Errorf("%+v was accepted", got)
 		}
 	}

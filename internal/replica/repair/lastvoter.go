@@ -102,12 +102,12 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	all.of[id] = c
 	all.running.Go(func() {
 		c.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
-			c.index, err = r.checkCopy(r.life, id, all.pacer)
+			c.index, err = r.checkCopy(r.ctx, id, all.pacer)
 			return err
 		})
 		close(c.done)
 		if c.err == nil {
-			_ = syncutil.Sleep(r.life, copyCheckLasts) // it fails only if the node closes
+			_ = syncutil.Sleep(r.ctx, copyCheckLasts) // it fails only if the node closes
 		}
 		all.mu.Lock()
 		defer all.mu.Unlock()

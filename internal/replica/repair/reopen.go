@@ -23,24 +23,24 @@ const (
 	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
-	// vainAttempts is after how many I/O errors or failures to fetch a state in a row a replica counts as damaged, if its peers can
+	// maxFailedAttempts is after how many I/O errors or failures to fetch a state in a row a replica counts as damaged, if its peers can
 	// replace it.
-	vainAttempts = 6
+	maxFailedAttempts = 6
 )
 
 // reopening is the record of a replica that is, or lately was, out of service for a cause that may be transient.
 type reopening struct {
-	running bool
-	pause   time.Duration
-	due     time.Time
-	vain    int // attempts in a row that were made because of an I/O error or a missing state
+	running  bool
+	backoff  time.Duration
+	due      time.Time
+	failures int // attempts in a row that were made because of an I/O error or a missing state
 }
 
 // reopened is the end of an attempt.
 type reopened struct {
 	id wire.GroupID
-	// pause is the minimum time until the next attempt, in view of what this one has cost.
-	pause time.Duration
+	// backoff is the minimum time until the next attempt, in view of what this one has cost.
+	backoff time.Duration
 	// panicked says that a bug has ended it.
 	panicked bool
 }
@@ -65,21 +65,21 @@ func (r *Repairer) Run(ctx context.Context) {
 }
 
 func (r *reopener) run(ctx context.Context) {
-	look := time.NewTicker(r.cfg.Heartbeat)
-	defer look.Stop()
+	poll := time.NewTicker(r.cfg.Heartbeat)
+	defer poll.Stop()
 	feed := r.cfg.Replicas.Follow()
 	defer feed.Close()
 	for {
 		var ticks <-chan time.Time
 		if len(r.records) > 0 {
-			ticks = look.C
+			ticks = poll.C
 		}
 		select {
 		case <-feed.Changed():
 			r.notice(feed.Take())
 			continue
 		case end := <-r.ended:
-			r.rest(end)
+			r.backoff(end)
 		case <-ticks:
 		case <-ctx.Done():
 			return
@@ -92,7 +92,7 @@ func (r *reopener) run(ctx context.Context) {
 func (r *reopener) notice(changed []wire.GroupID) {
 	for _, id := range changed {
 		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.retried(id, s.Err) {
-			r.records[id] = &reopening{pause: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
+			r.records[id] = &reopening{backoff: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
 		}
 	}
 }
@@ -104,16 +104,16 @@ func (r *reopener) retried(id wire.GroupID, why error) bool {
 		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Placed(id).Members.Members()) == 1
 }
 
-func (r *reopener) longestPause() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
+func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
 
-func (r *reopener) rest(end reopened) {
+func (r *reopener) backoff(end reopened) {
 	record := r.records[end.id]
 	r.running--
 	if end.panicked { // that says nothing about the replica, so it must not lead to giving it up
-		record.vain = 0
+		record.failures = 0
 	}
-	record.running, record.pause = false, min(2*record.pause, r.longestPause())
-	record.due = time.Now().Add(max(record.pause, end.pause))
+	record.running, record.backoff = false, min(2*record.backoff, r.maxBackoff())
+	record.due = time.Now().Add(max(record.backoff, end.backoff))
 }
 
 // startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
@@ -126,8 +126,8 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		s, _ := r.cfg.Replicas.GroupStatus(id)
 		if s.Err == nil || !r.retried(id, s.Err) {
-			r.loans.forget(id)
-			if now.Sub(record.due) > r.longestPause() {
+			r.stateTransfers.forget(id)
+			if now.Sub(record.due) > r.maxBackoff() {
 				delete(r.records, id)
 			}
 			continue
@@ -135,12 +135,12 @@ func (r *reopener) startDue(ctx context.Context) {
 		if r.running == maxReopening {
 			return
 		}
-		if record.vain++; !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
-			record.vain = 0
+		if record.failures++; !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
+			record.failures = 0
 		}
 		record.running = true
 		r.running++
-		giveUp := record.vain > vainAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
+		giveUp := record.failures > maxFailedAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopened{id: id}
 			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
@@ -157,21 +157,21 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 	var patching time.Duration
 	renew := errors.Is(why, multiraft.ErrNoState)
 	if renew {
-		loan, err := r.regain(ctx, id)
+		stateTransfer, err := r.recoverState(ctx, id)
 		if giveUp = giveUp && err != nil && r.ledElsewhere(ctx, id); err != nil && !giveUp {
-			next := afterFailedLoan(r.cfg.Replicas.DiskErr(), loan.found || !r.loans.isUnlent(id))
+			next := adviceAfterFailedFetch(r.cfg.Replicas.DiskErr(), stateTransfer.found || !r.stateTransfers.hasFetchFailed(id))
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
-			return reopened{id: id, pause: loan.pause}
+			return reopened{id: id, backoff: stateTransfer.backoff}
 		}
 	} else {
 		var err error // the replica's own snapshot may be unreadable, or need space that its damaged file has
-		if patching, err = r.mend(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
-			return reopened{id: id, pause: reopenShare * patching}
+		if patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
+			return reopened{id: id, backoff: reopenShare * patching}
 		}
-		renew, giveUp = err != repairapi.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
+		renew, giveUp = err != repairapi.ErrNoUsableFile, giveUp && err != nil && r.ledElsewhere(ctx, id)
 	}
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
@@ -195,5 +195,5 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	r.cfg.Node.WakeSteward()
-	return reopened{id: id, pause: reopenShare * (patching + time.Since(began))}
+	return reopened{id: id, backoff: reopenShare * (patching + time.Since(began))}
 }

@@ -95,25 +95,25 @@ type Config struct {
 	// Staged is snapshotstream.Store.Staged: how much of a snapshot has arrived.
 	Staged func(wire.GroupID) (part snapshotstream.Header, bytes uint64, found bool)
 	// Send is courier.Courier.Send.
-	Send func(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error))
+	Send func(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
 // Repairer repairs the replicas of one node, and helps its peers to repair theirs. Its methods are safe for concurrent use.
 type Repairer struct {
 	cfg Config
-	// life bounds the checks of copies, which go on after their caller has left.
-	life   context.Context
-	loans  loans
-	copies copyChecks
-	// testifying has an element for each request of a peer that is being answered.
-	testifying chan struct{}
+	// ctx bounds the checks of copies, which go on after their caller has left.
+	ctx            context.Context
+	stateTransfers stateTransfers
+	copies         copyChecks
+	// pieceRequests has an element for each request of a peer that is being answered.
+	pieceRequests chan struct{}
 }
 
 // New returns a Repairer that answers peers until ctx ends. It restarts no replica before Run.
-func New(life context.Context, cfg Config) *Repairer {
-	r := &Repairer{cfg: cfg, life: life, testifying: make(chan struct{}, maxTestifying)}
+func New(ctx context.Context, cfg Config) *Repairer {
+	r := &Repairer{cfg: cfg, ctx: ctx, pieceRequests: make(chan struct{}, maxPieceRequests)}
 	pieceService.Serve(cfg.Peers, r.servePiece)
-	lendService.Serve(cfg.Peers, r.serveLend)
+	stateService.Serve(cfg.Peers, r.handleStateRequest)
 	copyService.Serve(cfg.Peers, r.serveCopy)
 	return r
 }

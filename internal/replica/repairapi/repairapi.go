@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoRemains says that a replica has no file from which it could start, even if that were repaired.
-var ErrNoRemains = errors.New("no file here reaches the log")
+// ErrNoUsableFile says that a replica has no file from which it could start, even if that were repaired.
+var ErrNoUsableFile = errors.New("no file here reaches the log")
 
 // FileRepairer repairs the files of keyspaces piece by piece (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the
 // disk. Patch and Stitch are for a replica that is out of service, one call at a time. After either, the replica needs a new machine.
@@ -26,7 +26,7 @@ type FileRepairer interface {
 type Job struct {
 	Group wire.GroupID
 	// MinIndex is the index that a state must include for the log to continue it.
-	Least wire.Index
+	MinIndex wire.Index
 	// Since is the index at which the replica was added. A file that was set aside before is not its own.
 	Since wire.Index
 	// Peers call Testify at the other replicas.

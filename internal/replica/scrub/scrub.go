@@ -35,7 +35,7 @@ type Config struct {
 	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
 	// Catalog reads the catalog's file, and repairs it. It may be nil.
-	Catalog func(wait func(bytes int) error) (mended bool, err error)
+	Catalog func(wait func(bytes int) error) (repaired bool, err error)
 	// Busy says that something more urgent waits for the disk.
 	Busy func() bool
 	// Damaged takes a replica out of service whose log has lost something.
@@ -161,8 +161,8 @@ func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
 	if s.cfg.Catalog == nil {
 		return 0, nil
 	}
-	mended, err := s.cfg.Catalog(func(n int) error { return s.pacer.Wait(ctx, n) })
-	if !mended {
+	repaired, err := s.cfg.Catalog(func(n int) error { return s.pacer.Wait(ctx, n) })
+	if !repaired {
 		return 0, err
 	}
 	s.catalogs.Add(1)

@@ -15,8 +15,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// specimen is a Scrubber over a log of two groups and a snapshot, which records its callbacks.
-type specimen struct {
+// fixture is a Scrubber over a log of two groups and a snapshot, which records its callbacks.
+type fixture struct {
 	*Scrubber
 	dir     string
 	damaged []wire.GroupID
@@ -24,9 +24,9 @@ type specimen struct {
 	events  []Event
 }
 
-func newSpecimen(t *testing.T, dir string) *specimen {
+func newFixture(t *testing.T, dir string) *fixture {
 	t.Helper()
-	s := &specimen{dir: dir}
+	s := &fixture{dir: dir}
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), ReserveBytes: -1, RotateBytes: 64 << 10})
 	if err != nil {
 		t.Fatal(err)
@@ -62,8 +62,8 @@ func newSpecimen(t *testing.T, dir string) *specimen {
 	return s
 }
 
-// spoil changes a byte of text wherever it stands in the files that match.
-func (s *specimen) spoil(t *testing.T, pattern, text string) {
+// corrupt changes a byte of text wherever it stands in the files that match.
+func (s *fixture) corrupt(t *testing.T, pattern, text string) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(s.dir, pattern))
 	if err != nil || len(names) == 0 {
@@ -91,13 +91,13 @@ func (s *specimen) spoil(t *testing.T, pattern, text string) {
 
 // A pass that finds nothing reports that, and each finding goes to its callback once.
 func TestPass(t *testing.T) {
-	s := newSpecimen(t, t.TempDir())
+	s := newFixture(t, t.TempDir())
 	s.Pass(t.Context())
 	if p, ok := s.events[0].(Passed); !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
 		t.Fatalf("sound files: %+v, %v, %v", s.events, s.damaged, s.remade)
 	}
-	s.spoil(t, "log/g-*.db", "an entry of group 1")
-	s.spoil(t, "snap/1/*", "a state")
+	s.corrupt(t, "log/g-*.db", "an entry of group 1")
+	s.corrupt(t, "snap/1/*", "a state")
 	s.Pass(t.Context())
 	s.Pass(t.Context())
 	if len(s.damaged) != 1 || s.damaged[0] != 1 || len(s.remade) != 1 || s.remade[0] != 1 {
@@ -119,7 +119,7 @@ func TestPass(t *testing.T) {
 // Passes are an interval apart. Without an interval there are none.
 func TestInterval(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		s := newSpecimen(t, t.TempDir())
+		s := newFixture(t, t.TempDir())
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour+30*time.Minute)
 		defer cancel()
 		s.Run(ctx)
@@ -133,7 +133,7 @@ func TestInterval(t *testing.T) {
 
 func TestPassReadsTheDisk(t *testing.T) {
 	disk := disktest.NewDisk(t)
-	s := newSpecimen(t, disk.Dir)
+	s := newFixture(t, disk.Dir)
 	s.Pass(t.Context())
 	left := disk.Rot("an entry of group 1")
 	disk.Rot("a state")

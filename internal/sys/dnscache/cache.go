@@ -37,8 +37,8 @@ type Entry struct {
 // Cache remembers where names have led, so that Dial and Listen work while the name servers are dead or out of date. The zero value is
 // ready for use. Its methods are safe for concurrent use. An address with a literal IP is never looked up, and never replaced by another.
 type Cache struct {
-	// Patience is how long Dial waits for a look-up before it uses what it remembers. The default is 50 ms.
-	Patience time.Duration
+	// Timeout is how long Dial waits for a look-up before it uses what it remembers. The default is 50 ms.
+	Timeout time.Duration
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
@@ -46,17 +46,17 @@ type Cache struct {
 	keepsAnswers bool
 
 	mu      sync.Mutex
-	pages   map[string]*page
+	records map[string]*record
 	closed  bool
 	queries sync.WaitGroup
 }
 
 // NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity, and one name has many. So it does
 // not depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
-func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
+func NewBucketCache() *Cache { return &Cache{Timeout: bucketTimeout, keepsAnswers: true} }
 
-// page is an Entry with what is not stored. The Cache's mutex guards it.
-type page struct {
+// record is an Entry with what is not stored. The Cache's mutex guards it.
+type record struct {
 	Entry
 	// hint is where another node reaches the name's owner, or empty.
 	hint string
@@ -79,32 +79,32 @@ func IsName(addr string) bool {
 }
 
 // edit calls change with the record of name, under the mutex. It does nothing for a literal IP.
-func (b *Cache) edit(name string, change func(*page)) {
+func (b *Cache) edit(name string, change func(*record)) {
 	if !IsName(name) {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.pages == nil {
-		b.pages = map[string]*page{}
+	if b.records == nil {
+		b.records = map[string]*record{}
 	}
-	if b.pages[name] == nil {
-		for other, p := range b.pages {
-			if len(b.pages) < maxNames {
+	if b.records[name] == nil {
+		for other, p := range b.records {
+			if len(b.records) < maxNames {
 				break
 			} else if p.query == nil {
-				delete(b.pages, other)
+				delete(b.records, other)
 			}
 		}
-		b.pages[name] = &page{Entry: Entry{Name: name}}
+		b.records[name] = &record{Entry: Entry{Name: name}}
 	}
-	change(b.pages[name])
+	change(b.records[name])
 }
 
 // Add replaces what the cache has of the entries' names.
 func (b *Cache) Add(entries []Entry) {
 	for _, e := range entries {
-		b.edit(e.Name, func(p *page) { p.Entry = e })
+		b.edit(e.Name, func(p *record) { p.Entry = e })
 	}
 }
 
@@ -112,7 +112,7 @@ func (b *Cache) Add(entries []Entry) {
 func (b *Cache) Names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Sorted(maps.Keys(b.pages))
+	return slices.Sorted(maps.Keys(b.records))
 }
 
 // Entries returns those of the names that have any address. The caller must not change their slices.
@@ -120,7 +120,7 @@ func (b *Cache) Entries(names ...string) (entries []Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, name := range names {
-		if p := b.pages[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
+		if p := b.records[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
 			entries = append(entries, p.Entry)
 		}
 	}
@@ -129,11 +129,11 @@ func (b *Cache) Entries(names ...string) (entries []Entry) {
 
 // Reached notes that the owner of name has proved its identity at an address, whichever side has dialled.
 func (b *Cache) Reached(name string, at net.Addr) {
-	b.edit(name, func(p *page) { p.Reached, p.hint = at.String(), "" })
+	b.edit(name, func(p *record) { p.Reached, p.hint = at.String(), "" })
 }
 
 // Hint adds the address at which somebody else reaches the owner of name. It replaces the hint before.
-func (b *Cache) Hint(name, at string) { b.edit(name, func(p *page) { p.hint = at }) }
+func (b *Cache) Hint(name, at string) { b.edit(name, func(p *record) { p.hint = at }) }
 
 // candidates returns the addresses to dial for name, best first. The first named of them are from the name servers. Those come first
 // so that a name can be moved away from a host that still runs.
@@ -145,7 +145,7 @@ func (b *Cache) candidates(name string) (addrs []*net.UDPAddr, named int) {
 			}
 		}
 	}
-	b.edit(name, func(p *page) {
+	b.edit(name, func(p *record) {
 		if slices.Contains(p.Answer, p.Reached) {
 			add(p.Reached)
 		}
@@ -162,7 +162,7 @@ func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
 
 // ask returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
 func (b *Cache) ask(local net.Addr, name string) (q *query) {
-	b.edit(name, func(p *page) {
+	b.edit(name, func(p *record) {
 		if q = p.query; q != nil {
 			return
 		}
@@ -187,7 +187,7 @@ func (b *Cache) answer(ctx context.Context, q *query, local net.Addr, name strin
 		resolve = Resolve
 	}
 	addrs, err := resolve(ctx, local, name)
-	b.edit(name, func(p *page) {
+	b.edit(name, func(p *record) {
 		p.query, q.err = nil, err
 		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !b.keepsAnswers {
 			p.Answer = nil
@@ -217,7 +217,7 @@ func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 func (b *Cache) Close() {
 	b.mu.Lock()
 	b.closed = true
-	for _, p := range b.pages {
+	for _, p := range b.records {
 		if p.query != nil {
 			p.query.cancel()
 		}

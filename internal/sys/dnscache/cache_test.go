@@ -20,8 +20,8 @@ const (
 
 var errRefused = errors.New("refused")
 
-// bookWith returns a cache whose name servers give answer after a delay. An empty answer says that the name does not exist.
-func bookWith(answer string, delay time.Duration, known Entry) *Cache {
+// cacheWith returns a cache whose name servers give answer after a delay. An empty answer says that the name does not exist.
+func cacheWith(answer string, delay time.Duration, known Entry) *Cache {
 	b := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
 		if err := syncutil.Sleep(ctx, delay); err != nil {
 			return nil, err
@@ -70,7 +70,7 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 		"a damaged entry":                   {good, 0, Entry{Reached: "?"}, good, nil},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			b := bookWith(c.answer, c.delay, c.known)
+			b := cacheWith(c.answer, c.delay, c.known)
 			defer b.Close()
 			if got, err := dialName(t.Context(), b); got != c.want || !errors.Is(err, c.err) {
 				t.Errorf("%s: reached %q, %v", what, got, err)
@@ -81,7 +81,7 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 
 func TestLookUpOutlivesItsDial(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		b := bookWith(good, 5*time.Second, Entry{})
+		b := cacheWith(good, 5*time.Second, Entry{})
 		defer b.Close()
 		for began := time.Now(); time.Since(began) < 6*time.Second; {
 			if _, err := dialName(t.Context(), b); err == nil {
@@ -105,7 +105,7 @@ func TestListenFallsBackOnItsLastAddress(t *testing.T) {
 		{"", 0, "", ""},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			b := bookWith(c.answer, c.delay, Entry{Reached: c.last})
+			b := cacheWith(c.answer, c.delay, Entry{Reached: c.last})
 			defer b.Close()
 			got, err := Listen(t.Context(), b, "udp", name, func(_, addr string) (string, error) {
 				if addr == taken {

@@ -31,7 +31,7 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 		return Race(ctx, addrs, dial, discard)
 	}
 	q := b.ask(local, addr)
-	q.wait(ctx, b.Patience)
+	q.wait(ctx, b.Timeout)
 	addrs, named := b.candidates(addr)
 	hasMoved := func() bool {
 		now, n := b.candidates(addr)

@@ -47,7 +47,7 @@ func Apply(s *http.Server, limit int) {
 // admit runs in the server's accept loop, so further connections wait in the kernel meanwhile.
 func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 	ctx, cancel := context.WithCancel(ctx)
-	for began := time.Now(); !l.place(c, cancel); {
+	for began := time.Now(); !l.takeSlot(c, cancel); {
 		if time.Since(began) >= timeout || syncutil.Sleep(ctx, retry) != nil {
 			drop(c)
 			cancel()
@@ -57,8 +57,8 @@ func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// place reports whether it found or freed a slot for c.
-func (l *limiter) place(c net.Conn, cancel context.CancelFunc) bool {
+// takeSlot reports whether it found or freed a slot for c.
+func (l *limiter) takeSlot(c net.Conn, cancel context.CancelFunc) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.conns) >= l.limit {

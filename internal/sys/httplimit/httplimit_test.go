@@ -38,7 +38,7 @@ func (p pipes) send(text string) <-chan string {
 	return answer
 }
 
-func TestWhoMakesRoom(t *testing.T) {
+func TestWhichConnectionIsDisplaced(t *testing.T) {
 	const (
 		get  = "GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 		slow = "PUT /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab"

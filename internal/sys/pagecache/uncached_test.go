@@ -50,7 +50,7 @@ func TestReadsAreThoseOfTheFile(t *testing.T) {
 	}
 }
 
-func TestRotBelowTheCacheIsSeenAndRewritten(t *testing.T) {
+func TestCorruptionBelowTheCacheIsSeenAndRewritten(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	f, content := written(t, disk.Dir)
 	left := disk.Rot(mark)

@@ -42,11 +42,11 @@ func NewCPU() *CPU {
 func (p *CPU) Saturated() bool {
 	before := p.last
 	p.last = p.read()
-	return short(before, p.last, runtime.GOMAXPROCS(0))
+	return saturated(before, p.last, runtime.GOMAXPROCS(0))
 }
 
-// short requires half an idle processor, or a quarter of the only one. With less, work waits for a processor much of the time.
-func short(before, now reading, processors int) bool {
+// saturated requires half an idle processor, or a quarter of the only one. With less, work waits for a processor much of the time.
+func saturated(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
 	spare := passed * time.Duration(min(processors, 2)) / 4
 	return now.throttled > before.throttled ||

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestMemoryIsTheLeastLimit(t *testing.T) {
+func TestMemoryIsTheLowestLimit(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
 		files         map[string]string
@@ -38,7 +38,7 @@ func TestMemoryIsTheLeastLimit(t *testing.T) {
 	}
 }
 
-func TestProcessorsAreShort(t *testing.T) {
+func TestCPUSaturation(t *testing.T) {
 	const ms = time.Millisecond
 	var before reading
 	for now, want := range map[reading]bool{
@@ -48,7 +48,7 @@ func TestProcessorsAreShort(t *testing.T) {
 		{own: 100 * ms, idle: -1}:                     false,
 		{own: 10 * ms, idle: 5000 * ms, throttled: 1}: true,
 	} {
-		if now.at = before.at.Add(100 * ms); short(before, now, 2) != want {
+		if now.at = before.at.Add(100 * ms); saturated(before, now, 2) != want {
 			t.Errorf("%+v: want %t", now, want)
 		}
 	}

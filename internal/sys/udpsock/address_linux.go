@@ -64,8 +64,8 @@ func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
 	return &from.UDPAddr
 }
 
-// zonesLife is how long the list of interfaces is cached.
-const zonesLife = time.Second
+// zonesTTL is how long the list of interfaces is cached.
+const zonesTTL = time.Second
 
 // zones translates between the names and the numbers of interfaces, which are part of link-local addresses.
 type zones struct {
@@ -77,7 +77,7 @@ type zones struct {
 func (z *zones) interfaces() []net.Interface {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if time.Since(z.listed) > zonesLife {
+	if time.Since(z.listed) > zonesTTL {
 		z.listed = time.Now()
 		if list, err := net.Interfaces(); err == nil {
 			z.list = list

@@ -32,8 +32,8 @@ const (
 	smallFactor = 2
 	// reservePart is the fraction of the budget that only small accounts may use.
 	reservePart = 8
-	// modestPart is the fraction of the reserve up to which an account counts as small.
-	modestPart = 64
+	// smallAccountPart is the fraction of the reserve up to which an account counts as small.
+	smallAccountPart = 64
 	// overdraftPart is the fraction of Account.MaxReservation by which an account may be overdrawn.
 	overdraftPart = 8
 )
@@ -45,10 +45,10 @@ type Budget struct {
 	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes under mu.
 	inDemand atomic.Bool
 
-	mu      sync.Mutex // guards the accounts and reservations too
-	used    int64
-	lasting int64     // the part of used whose Purpose is long-lived
-	waiting []*waiter // oldest first
+	mu        sync.Mutex // guards the accounts and reservations too
+	used      int64
+	longLived int64     // the part of used whose Purpose is long-lived
+	waiting   []*waiter // oldest first
 }
 
 // New returns a budget of limit bytes.
@@ -67,9 +67,9 @@ func (b *Budget) Used() int64 {
 // shared returns the part of the budget that is not reserved.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// modest returns the size up to which an account may use the reserve. On a small node it still covers a few calls.
-func (b *Budget) modest() int64 {
-	return max(b.limit/reservePart/modestPart, min(Small, b.parts(1)/4))
+// smallAccountLimit returns the size up to which an account may use the reserve. On a small node it still covers a few calls.
+func (b *Budget) smallAccountLimit() int64 {
+	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
 
 // Account is what one keyspace holds. It needs no closing.
@@ -109,21 +109,21 @@ func (a *Account) StarvesOthers() bool {
 	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.hold.account.used < a.used })
+	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.reservation.account.used < a.used })
 }
 
 // fits reports whether the rule of the package lets h grow by n. The caller holds the lock.
 func (h *Reservation) fits(n int64) bool {
 	a, b := h.account, h.account.budget
-	own, free := a.passing()+n, b.shared()-b.used-n
+	own, free := a.inFlight()+n, b.shared()-b.used-n
 	switch p := h.purpose; {
-	case p.lasts():
+	case p.isLongLived():
 		own = a.usedFor[p] + n
-		mayUseReserve := p == Operator || own <= b.modest()
-		return a.mayKeep(p, n) && (own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
-	case p == Call && a.usedFor[Call]+n <= b.modest():
+		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
+		return a.fitsLongLived(p, n) && (own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
+	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		return b.used+n <= b.limit
-	case own <= b.modest():
+	case own <= b.smallAccountLimit():
 		return b.used+n <= b.parts(beforeCallParts)
 	case h.small(n):
 		return own <= smallFactor*free
@@ -136,9 +136,9 @@ func (h *Reservation) fits(n int64) bool {
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
-	case a.passing()+n > b.shared()/4*3:
+	case a.inFlight()+n > b.shared()/4*3:
 		return false
-	case debt <= b.modest():
+	case debt <= b.smallAccountLimit():
 		return b.used+n <= b.parts(beforeCallParts)
 	}
 	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart)
@@ -156,8 +156,8 @@ func (h *Reservation) add(n int64) {
 	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
 		b.inDemand.Store(inDemand)
 	}
-	if h.purpose.lasts() {
-		b.lasting += n
+	if h.purpose.isLongLived() {
+		b.longLived += n
 	}
 	h.setOverdrawn(min(h.overdrawn, h.size))
 }
@@ -169,11 +169,11 @@ func (h *Reservation) setOverdrawn(n int64) {
 
 // waiter is a call of Reservation.Take that has found no space.
 type waiter struct {
-	hold  *Reservation
-	bytes int64
-	large bool
-	done  chan struct{} // closed when it has left Budget.waiting
-	got   bool
+	reservation *Reservation
+	bytes       int64
+	large       bool
+	done        chan struct{} // closed when it has left Budget.waiting
+	got         bool
 }
 
 // grant serves the waiters that fit now, and removes those whose reservation was closed. The caller holds the lock.
@@ -182,25 +182,25 @@ func (b *Budget) grant() {
 		return
 	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
-		a := w.hold.account
-		if w.hold.open() {
-			if w.got = !(w.large && a.blocked) && w.hold.fits(w.bytes); !w.got {
+		a := w.reservation.account
+		if w.reservation.open() {
+			if w.got = !(w.large && a.blocked) && w.reservation.fits(w.bytes); !w.got {
 				a.blocked = a.blocked || w.large
 				return false
 			}
-			w.hold.add(w.bytes)
+			w.reservation.add(w.bytes)
 		}
 		w.leave()
 		return true
 	})
 	for _, w := range b.waiting {
-		w.hold.account.blocked = false
+		w.reservation.account.blocked = false
 	}
 }
 
 func (w *waiter) leave() {
 	if w.large {
-		w.hold.account.queued--
+		w.reservation.account.queued--
 	}
 	close(w.done)
 }
@@ -208,21 +208,21 @@ func (w *waiter) leave() {
 // Error is a refusal of memory. Its text is meant for the client.
 type Error struct {
 	// Needed is the size that the reservation was to have, and Max is Account.MaxReservation.
-	Needed, Most int64
+	Needed, Max int64
 	// Held is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
 	Held     int64
 	NodeFull bool
 }
 
 // Final reports whether the request can never be served at this node.
-func (e *Error) Final() bool { return e.Needed > e.Most }
+func (e *Error) Final() bool { return e.Needed > e.Max }
 
 // Error names the limit.
 func (e *Error) Error() string {
 	const mib = 1 << 20
 	if e.Final() {
 		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
-			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Most/mib)
+			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Max/mib)
 	}
 	held := float64(e.Held) / mib
 	if e.NodeFull {

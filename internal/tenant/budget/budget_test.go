@@ -12,11 +12,11 @@ import (
 const mib = 1 << 20
 
 // fill takes all that a can get in reservations of that size.
-func fill(a *Account, size int64) (holds []*Reservation) {
+func fill(a *Account, size int64) (reservations []*Reservation) {
 	for h := a.Reservation(); h.TryTake(size) == nil; h = a.Reservation() {
-		holds = append(holds, h)
+		reservations = append(reservations, h)
 	}
-	return holds
+	return reservations
 }
 
 func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
@@ -38,11 +38,11 @@ func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 	}
 }
 
-func TestLargeHoldsWaitInOrder(t *testing.T) {
+func TestLargeReservationsWaitInOrder(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a := b.Account()
-		holds, got := fill(a, 100*mib), make(chan int64, 2)
+		reservations, got := fill(a, 100*mib), make(chan int64, 2)
 		for _, size := range []int64{200 * mib, 20 * mib} {
 			go func() {
 				if a.Reservation().Take(t.Context(), size) == nil {
@@ -51,11 +51,11 @@ func TestLargeHoldsWaitInOrder(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		holds[0].Close()
+		reservations[0].Close()
 		if synctest.Wait(); len(got) != 0 {
 			t.Fatalf("a hold of %d bytes has jumped the queue", <-got)
 		}
-		holds[1].Close()
+		reservations[1].Close()
 		if synctest.Wait(); len(got) != 2 || b.Used() != 220*mib {
 			t.Fatalf("%d holds were granted, and %d bytes are used", len(got), b.Used())
 		}
@@ -90,7 +90,7 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 	})
 }
 
-func TestSpareMemoryLeavesRoomForSmallHolds(t *testing.T) {
+func TestOptionalMemoryLeavesSpaceForSmallReservations(t *testing.T) {
 	a := New(512 * mib).Account()
 	for a.Reservation().TrySpare(Small) {
 	}

@@ -40,23 +40,23 @@ const (
 	firstSession = 240 << 10
 	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
 	nextClient = 96 << 10
-	// refusalLife is how long a refused request counts as a shortage.
-	refusalLife = 15 * time.Second
+	// refusalTTL is how long a refused request counts as a shortage.
+	refusalTTL = 15 * time.Second
 	// longWait is how long a request must have waited without success to count as refused.
 	longWait = time.Second
 )
 
-func (p Purpose) lasts() bool { return p >= Waiting }
+func (p Purpose) isLongLived() bool { return p >= Waiting }
 
 func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
 
-// passing returns what a holds for requests under way. The caller holds the lock.
-func (a *Account) passing() int64 { return a.usedFor[Work] + a.usedFor[Call] }
+// inFlight returns what a holds for requests under way. The caller holds the lock.
+func (a *Account) inFlight() int64 { return a.usedFor[Work] + a.usedFor[Call] }
 
-// mayKeep reports whether a may reserve n more bytes for the long-lived purpose p. The caller holds the lock.
-func (a *Account) mayKeep(p Purpose, n int64) bool {
+// fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller holds the lock.
+func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	b, own := a.budget, a.usedFor[p]+n
-	free := b.parts([purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p]) - b.lasting - n
+	free := b.parts([purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p]) - b.longLived - n
 	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
 		return free >= 0
 	}
@@ -90,11 +90,11 @@ func (a *Account) noteRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), ti
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
-	if a.refused != NoShortage && time.Since(a.refusedAt) < refusalLife {
+	if a.refused != NoShortage && time.Since(a.refusedAt) < refusalTTL {
 		s = a.refused
 	}
 	for p := Waiting; p < purposes; p++ {
-		if !a.mayKeep(p, nextClient) {
+		if !a.fitsLongLived(p, nextClient) {
 			return max(s, a.cause(nextClient))
 		}
 	}

@@ -16,11 +16,11 @@ func keep(a *Account, p Purpose) (err error) {
 	return err
 }
 
-func TestIdleClientsLeaveRoomForRequests(t *testing.T) {
+func TestIdleClientsLeaveMemoryForRequests(t *testing.T) {
 	for _, limit := range []int64{48 * mib, 192 * mib, 1024 * mib} {
 		b := New(limit)
 		first := b.Account()
-		crowd := func(p Purpose) {
+		fillWith := func(p Purpose) {
 			_ = keep(first, p)
 			for range 1000 {
 				_ = keep(b.Account(), p)
@@ -35,15 +35,15 @@ func TestIdleClientsLeaveRoomForRequests(t *testing.T) {
 				h.Close()
 			}
 		}
-		crowd(Waiting)
+		fillWith(Waiting)
 		granted("a connection and a stream beside watchers", Session, 144<<10)
 		granted("an operator beside watchers", Operator, mib)
 		granted("a large request beside watchers", Work, mib)
-		crowd(Session)
+		fillWith(Session)
 		granted("a request beside connections", Work, 128<<10)
-		crowd(Work)
+		fillWith(Work)
 		granted("a call beside unread answers", Call, 80<<10)
-		if crowd(Call); b.Used() > limit {
+		if fillWith(Call); b.Used() > limit {
 			t.Errorf("%d bytes of %d are used", b.Used(), limit)
 		}
 	}
@@ -65,7 +65,7 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 		if debt.Close(); quiet.Shortage() != NodeFull {
 			t.Error("a refused call is no shortage")
 		}
-		if time.Sleep(refusalLife); quiet.Shortage() != NoShortage {
+		if time.Sleep(refusalTTL); quiet.Shortage() != NoShortage {
 			t.Error("the shortage does not end")
 		}
 	})

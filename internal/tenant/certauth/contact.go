@@ -16,8 +16,8 @@ const (
 	DefaultLimit = 5 * time.Minute
 	// probesPerLimit is how often a node confirms its catalog within the limit. So it serves for most of the limit after a cut.
 	probesPerLimit = 5
-	// retryPause follows a confirmation that has failed. probeTimeout bounds one, so that a node soon notices that it is back.
-	retryPause   = 500 * time.Millisecond
+	// retryBackoff follows a confirmation that has failed. probeTimeout bounds one, so that a node soon notices that it is back.
+	retryBackoff = 500 * time.Millisecond
 	probeTimeout = 10 * time.Second
 )
 
@@ -73,13 +73,13 @@ func (c *Contact) Run(ctx context.Context) {
 		}
 	})
 	defer timer.Stop()
-	for rest := limit / probesPerLimit; syncutil.Sleep(ctx, rest) == nil; {
+	for delay := limit / probesPerLimit; syncutil.Sleep(ctx, delay) == nil; {
 		began := time.Now() // a change that is acknowledged during the probe may be missing
 		probe, cancel := context.WithTimeout(ctx, min(limit/2, probeTimeout))
 		err := c.CatchUp(probe)
 		cancel()
-		if rest = min(retryPause, limit/probesPerLimit); err == nil {
-			rest = limit / probesPerLimit
+		if delay = min(retryBackoff, limit/probesPerLimit); err == nil {
+			delay = limit / probesPerLimit
 			timer.Reset(limit - time.Since(began))
 			c.overdue.Store(false)
 		}

@@ -51,7 +51,7 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 	})
 }
 
-func TestANodeWithoutNewsStopsWithinTheLimit(t *testing.T) {
+func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var cut, upgraded atomic.Bool
 		var losses atomic.Int32
@@ -79,7 +79,7 @@ func TestANodeWithoutNewsStopsWithinTheLimit(t *testing.T) {
 		after(DefaultLimit*3/4, true, 0)
 		after(DefaultLimit/4, false, 1)
 		cut.Store(false)
-		after(probeTimeout+retryPause, true, 1)
+		after(probeTimeout+retryBackoff, true, 1)
 		upgraded.Store(false) // as under version 0.2
 		cut.Store(true)
 		after(time.Hour, true, 1)

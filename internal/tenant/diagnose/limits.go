@@ -36,9 +36,9 @@ const (
 	// clientMemory and slowMemory are the size of one record with the text that it keeps alive, rounded up. tableMemory is that
 	// of a table without records.
 	clientMemory, slowMemory, tableMemory = 4 << 10, 2 << 10, 2 << 10
-	// Once half of a node's limit is in use, a table grows only up to modestMemory. So keyspaces with many clients leave
+	// Once half of a node's limit is in use, a table grows only up to smallTableMemory. So keyspaces with many clients leave
 	// memory for the others.
-	modestMemory = 24 << 10
+	smallTableMemory = 24 << 10
 )
 
 // The log of slow requests. Each limit is a burst of lines, and then one line per interval.

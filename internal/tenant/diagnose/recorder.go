@@ -30,13 +30,13 @@ type Config struct {
 // concurrent use.
 type Recorder struct {
 	cfg      Config
-	born     time.Time
+	started  time.Time
 	seed     maphash.Seed
 	logLines *rate.Limiter
 	used     atomic.Int64
 	slow     atomic.Int64
-	// enlisted wakes Run.
-	enlisted chan struct{}
+	// registered wakes Run.
+	registered chan struct{}
 
 	mu sync.Mutex
 	// tables are those that have records.
@@ -46,8 +46,8 @@ type Recorder struct {
 // NewRecorder returns a Recorder. The caller must call Run.
 func NewRecorder(cfg Config) *Recorder {
 	return &Recorder{
-		cfg: cfg, born: time.Now(), seed: maphash.MakeSeed(), logLines: rate.NewLimiter(rate.Every(nodeLogInterval), nodeLogBurst),
-		enlisted: make(chan struct{}, 1), tables: map[*Table]struct{}{},
+		cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), logLines: rate.NewLimiter(rate.Every(nodeLogInterval), nodeLogBurst),
+		registered: make(chan struct{}, 1), tables: map[*Table]struct{}{},
 	}
 }
 
@@ -66,7 +66,7 @@ func (r *Recorder) Run(ctx context.Context) {
 			}
 		}
 		select {
-		case <-r.enlisted:
+		case <-r.registered:
 		case <-ctx.Done():
 			return
 		}
@@ -85,29 +85,29 @@ func (r *Recorder) sweep() bool {
 	return len(tables) > 0
 }
 
-func (r *Recorder) enlist(t *Table) {
+func (r *Recorder) register(t *Table) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.tables[t] = struct{}{}
 	select {
-	case r.enlisted <- struct{}{}:
+	case r.registered <- struct{}{}:
 	default:
 	}
 }
 
-func (r *Recorder) delist(t *Table) {
+func (r *Recorder) unregister(t *Table) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.tables, t)
 }
 
-func (r *Recorder) minuteOf(t time.Time) int64 { return int64(max(t.Sub(r.born), 0) / time.Minute) }
+func (r *Recorder) minuteOf(t time.Time) int64 { return int64(max(t.Sub(r.started), 0) / time.Minute) }
 
 // take counts more bytes for a table that has held already, if they fit. The budget cannot refuse them, because the records are
 // needed most when a client has used it up.
 func (r *Recorder) take(bytes, held int64) bool {
 	limit := r.cfg.MaxBytes
-	if held+bytes > modestMemory {
+	if held+bytes > smallTableMemory {
 		limit /= 2
 	}
 	for used := r.used.Load(); used+bytes <= limit; used = r.used.Load() {

@@ -11,12 +11,12 @@ import (
 
 // slowRecord stands for the slow requests that have the same slowKey.
 type slowRecord struct {
-	likeness
+	slowKey
 	SlowRequest
 }
 
-// likeness is what similar requests share. Single keys are left out, so a stalled disk gives one record for each writer.
-type likeness struct {
+// slowKey is what similar requests share. Single keys are left out, so a stalled disk gives one record for each writer.
+type slowKey struct {
 	minute           int64
 	client, rangeEnd uint64
 	method, failure  string
@@ -32,7 +32,7 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 
 // keepSlow reports whether the request is to be logged, and how many were not since the keyspace's last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
-	like := likeness{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
+	like := slowKey{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -48,10 +48,10 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 }
 
 // findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns nil if there is no memory.
-func (t *Table) findSlow(like likeness) *slowRecord {
+func (t *Table) findSlow(like slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
-		if s.likeness == like {
+		if s.slowKey == like {
 			s.Similar++
 			return s
 		}
@@ -65,7 +65,7 @@ func (t *Table) findSlow(like likeness) *slowRecord {
 		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool { return !slices.Contains(slowest[:min(keptSlowest, n-1)], s) })
 		all.slow = slices.Delete(all.slow, oldest, oldest+1)
 	}
-	s := &slowRecord{likeness: like}
+	s := &slowRecord{slowKey: like}
 	all.slow = append(all.slow, s)
 	return s
 }

@@ -118,9 +118,9 @@ func (t *Timing) Total() (sum time.Duration) {
 
 // spans returns the phases that have taken more than 1% of the time, the longest first.
 func (t *Timing) spans() (list []Span) {
-	least := t.Total() / 100
+	threshold := t.Total() / 100
 	for p, d := range t {
-		if d > least {
+		if d > threshold {
 			list = append(list, Span{phaseNames[p], d.Microseconds()})
 		}
 	}

@@ -69,7 +69,7 @@ func (t *Table) open(now time.Time) bool {
 			return false
 		}
 		t.records = &records{minute: t.recorder.minuteOf(now)}
-		t.recorder.enlist(t)
+		t.recorder.register(t)
 	}
 	t.advance(now)
 	return true
@@ -156,7 +156,7 @@ func (t *Table) Clear() {
 func (t *Table) drop() {
 	t.records = nil
 	t.shrinkTo(0)
-	t.recorder.delist(t)
+	t.recorder.unregister(t)
 }
 
 // Report returns this node's clients and slow requests, for Serve.
@@ -168,7 +168,7 @@ func (t *Table) Report() (r Report) {
 		return r
 	}
 	t.advance(now)
-	window := (minutes-1)*time.Minute + now.Sub(t.recorder.born)%time.Minute
+	window := (minutes-1)*time.Minute + now.Sub(t.recorder.started)%time.Minute
 	for _, c := range all.clients {
 		r.Clients = append(r.Clients, c.report(now, window))
 	}

@@ -23,38 +23,38 @@ const (
 	open = 1 << 30
 	// widest is the window beyond which it opens altogether. That is more requests than a keyspace may have under way by default.
 	widest = 1 << 14
-	// look is the time between two polls of the processors. The kernel reports their idle time in steps of 10 ms.
-	look = 50 * time.Millisecond
-	// atWork is how long a keyspace counts as active after a request.
-	atWork = 2 * time.Second
+	// pollInterval is the time between two polls of the processors. The kernel reports their idle time in steps of 10 ms.
+	pollInterval = 50 * time.Millisecond
+	// activeFor is how long a keyspace counts as active after a request.
+	activeFor = 2 * time.Second
 )
 
 // Scheduler has the window of one node. It has no goroutine: the requests that it might hold back poll the processors.
 // Its methods, and those of its shares and lanes, are safe for concurrent use.
 type Scheduler struct {
-	floor int64
-	short func() bool
-	born  time.Time
+	floor     int64
+	saturated func() bool
+	started   time.Time
 
 	// Times are nanoseconds since started, plus activeFor so that 0 is long ago.
 	latest   atomic.Pointer[Share] // the keyspace of the latest request
 	latestAt atomic.Int64          // and about its time
 	otherAt  atomic.Int64          // when a keyspace other than that one was last active
 
-	looking  sync.Mutex
-	lookedAt atomic.Int64
+	polling  sync.Mutex
+	polledAt atomic.Int64
 	window   atomic.Int64
 }
 
 // New returns the scheduler of a node with that many processors. saturated reports whether they were saturated since its
 // last call. Its calls do not overlap.
-func New(processors int, short func() bool) *Scheduler {
-	s := &Scheduler{floor: perProcessor * int64(max(processors, 2)), short: short, born: time.Now()}
+func New(processors int, saturated func() bool) *Scheduler {
+	s := &Scheduler{floor: perProcessor * int64(max(processors, 2)), saturated: saturated, started: time.Now()}
 	s.window.Store(open)
 	return s
 }
 
-func (s *Scheduler) now() int64 { return int64(time.Since(s.born) + atWork) }
+func (s *Scheduler) now() int64 { return int64(time.Since(s.started) + activeFor) }
 
 // Contended reports whether busy keyspaces are being held back as far as they ever are.
 func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
@@ -62,12 +62,12 @@ func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
 // currentWindow returns how much work a lane may have under way.
 func (s *Scheduler) currentWindow() int64 {
 	now := s.now()
-	if now-s.otherAt.Load() >= int64(atWork) {
+	if now-s.otherAt.Load() >= int64(activeFor) {
 		return open
 	}
-	if now-s.lookedAt.Load() >= int64(look) && s.looking.TryLock() {
-		defer s.looking.Unlock()
-		s.adjust(time.Duration(now - s.lookedAt.Swap(now)))
+	if now-s.polledAt.Load() >= int64(pollInterval) && s.polling.TryLock() {
+		defer s.polling.Unlock()
+		s.adjust(time.Duration(now - s.polledAt.Swap(now)))
 	}
 	return s.window.Load()
 }
@@ -76,10 +76,10 @@ func (s *Scheduler) currentWindow() int64 {
 // since is the time since the last poll.
 func (s *Scheduler) adjust(since time.Duration) {
 	window := s.window.Load()
-	switch short := s.short(); {
-	case since > atWork: // that answer is about an earlier load
+	switch saturated := s.saturated(); {
+	case since > activeFor: // that answer is about an earlier load
 		window = open
-	case short:
+	case saturated:
 		window = s.floor
 	case window < widest:
 		window += window / 3
@@ -112,7 +112,7 @@ func (share *Share) Touch() {
 	if s.latest.Load() != share {
 		s.latest.Store(share)
 		s.otherAt.Store(s.latestAt.Swap(now))
-	} else if now-s.latestAt.Load() > int64(look) { // most calls write nothing
+	} else if now-s.latestAt.Load() > int64(pollInterval) { // most calls write nothing
 		s.latestAt.Store(now)
 	}
 }

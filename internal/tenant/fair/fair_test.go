@@ -11,9 +11,9 @@ import (
 )
 
 // underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on average in the third second.
-func underWay(t *testing.T, short, neighbour bool) (average int64) {
+func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 	testenv.Bubble(t, func(t *testing.T) {
-		s := New(2, func() bool { return short })
+		s := New(2, func() bool { return saturated })
 		busy, quiet := s.Share(), s.Share()
 		ctx, stop := context.WithCancel(t.Context())
 		var clients sync.WaitGroup
@@ -54,19 +54,19 @@ func underWay(t *testing.T, short, neighbour bool) (average int64) {
 
 func TestOnlyContentionHoldsBack(t *testing.T) {
 	for _, c := range []struct {
-		short, neighbour bool
-		want             int64
+		saturated, neighbour bool
+		want                 int64
 	}{{false, false, 100}, {true, false, 100}, {false, true, 100}, {true, true, 2 * perProcessor}} {
-		if got := underWay(t, c.short, c.neighbour); got != c.want {
+		if got := underWay(t, c.saturated, c.neighbour); got != c.want {
 			t.Errorf("%+v: %d requests under way", c, got)
 		}
 	}
 }
 
-func TestLongWorkRestsUnderContention(t *testing.T) {
-	for short, want := range map[bool]int64{false: 4000, true: 1000 / (1 + slotRest)} {
+func TestLongWorkSleepsUnderContention(t *testing.T) {
+	for saturated, want := range map[bool]int64{false: 4000, true: 1000 / (1 + slotSleepFactor)} {
 		testenv.Bubble(t, func(t *testing.T) {
-			s := New(2, func() bool { return short })
+			s := New(2, func() bool { return saturated })
 			busy, quiet := s.Share(), s.Share()
 			ctx, stop := context.WithCancel(t.Context())
 			var scans sync.WaitGroup
@@ -84,7 +84,7 @@ func TestLongWorkRestsUnderContention(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			if got := slices.Load(); got < want-5 || got > want+5 {
-				t.Errorf("short %t: %d slices in a second, want %d", short, got, want)
+				t.Errorf("short %t: %d slices in a second, want %d", saturated, got, want)
 			}
 			stop()
 			scans.Wait()

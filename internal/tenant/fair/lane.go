@@ -10,7 +10,7 @@ func Weight(bytes int) int64 { return 1 + int64(bytes/unitBytes) }
 
 // Lane lets the requests of one keyspace and kind begin as far as the window allows, in the same order as a Gate. One always may.
 type Lane struct {
-	line
+	waitQueue
 	share *Share
 }
 

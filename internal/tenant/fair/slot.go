@@ -11,13 +11,13 @@ import (
 const (
 	// slice is how long a computation runs before Yield lets others.
 	slice = time.Millisecond
-	// slotRest is how many times as long as its slice a Slot sleeps. Sending and reading what a scan has built costs more than the scan.
-	slotRest = 5
+	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading what a scan has built costs more than the scan.
+	slotSleepFactor = 5
 	// calmFactor is how far the window must have widened before Slots stop sleeping. Their sleeps free the processors at once,
 	// so without that delay they would run at full speed after every other poll.
 	calmFactor = 32
-	// maxRest bounds the sleep after one slice. A slice that took longer has waited for something else than a processor.
-	maxRest = 20 * time.Millisecond
+	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something else than a processor.
+	maxSleep = 20 * time.Millisecond
 )
 
 // Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
@@ -54,28 +54,28 @@ func (s *Slot) End(ctx context.Context) {
 		return
 	}
 	if all := s.share.scheduler; all.currentWindow() < calmFactor*all.floor {
-		rest(ctx, slotRest*time.Since(s.began))
+		sleep(ctx, slotSleepFactor*time.Since(s.began))
 	}
 	s.share.long.Leave(s.share.scheduler.floor)
 	s.began = time.Time{}
 }
 
-func rest(ctx context.Context, d time.Duration) {
-	_ = syncutil.Sleep(ctx, min(d, maxRest)) // the caller checks ctx itself
+func sleep(ctx context.Context, d time.Duration) {
+	_ = syncutil.Sleep(ctx, min(d, maxSleep)) // the caller checks ctx itself
 }
 
 // Reader returns a reader whose user sleeps under contention, for as long as it has worked between its reads. It takes
 // no slot, because its user may wait for a disk or a peer.
 func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
-	return &resting{ctx: ctx, share: share, move: r.Read}
+	return &throttled{ctx: ctx, share: share, move: r.Read}
 }
 
 // Writer is Reader for a user that works between its writes.
 func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
-	return &resting{ctx: ctx, share: share, move: w.Write}
+	return &throttled{ctx: ctx, share: share, move: w.Write}
 }
 
-type resting struct {
+type throttled struct {
 	ctx      context.Context
 	share    *Share
 	move     func([]byte) (int, error) // the Read or Write that is wrapped
@@ -83,16 +83,16 @@ type resting struct {
 	worked   time.Duration
 }
 
-func (r *resting) Read(p []byte) (int, error)  { return r.pass(p) }
-func (r *resting) Write(p []byte) (int, error) { return r.pass(p) }
+func (r *throttled) Read(p []byte) (int, error)  { return r.pass(p) }
+func (r *throttled) Write(p []byte) (int, error) { return r.pass(p) }
 
-func (r *resting) pass(p []byte) (int, error) {
+func (r *throttled) pass(p []byte) (int, error) {
 	if !r.returned.IsZero() {
 		r.worked += time.Since(r.returned)
 	}
 	if r.worked >= slice {
 		if r.share.Touch(); r.share.scheduler.Contended() {
-			rest(r.ctx, r.worked)
+			sleep(r.ctx, r.worked)
 		}
 		r.worked = 0
 	}

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// verdict is a testing.TB that records its errors.
-type verdict struct {
+// recorder is a testing.TB that records its errors.
+type recorder struct {
 	testing.TB
 	text string
 }
 
-func (v *verdict) Helper()                           {}
-func (v *verdict) Errorf(format string, args ...any) { v.text += fmt.Sprintf(format, args...) }
+func (v *recorder) Helper()                           {}
+func (v *recorder) Errorf(format string, args ...any) { v.text += fmt.Sprintf(format, args...) }
 
 // TestJoinedGoroutinesAreGone: what was joined counts as ended, although the runtime may not have taken it away yet. A
 // plain count of goroutines fails here within a few rounds on a busy machine.
@@ -48,7 +48,7 @@ func TestLeakIsFound(t *testing.T) {
 		"joined":  before.CheckJoined,
 		"patient": func(t testing.TB) { before.Check(t, 20*time.Millisecond) },
 	} {
-		v := &verdict{TB: t}
+		v := &recorder{TB: t}
 		check(v)
 		if strings.Count(v.text, "created by") != 1 || !strings.Contains(v.text, "leak.leaky") {
 			t.Errorf("%s: told %q", name, v.text)
@@ -75,7 +75,7 @@ func TestOpenFileIsFound(t *testing.T) {
 	before := Open(t)
 	before.Check(t)
 	second := open()
-	v := &verdict{TB: t}
+	v := &recorder{TB: t}
 	before.Check(v)
 	if want := path + " is still open, by 1 descriptors"; v.text != want {
 		t.Errorf("told %q, want %q", v.text, want)

@@ -73,7 +73,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "forget-lost", Breaks: "takes any report for the proof that a lost replica was taken out",
-		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
 			"slices.Contains(g.Lost, n) || early",
@@ -82,7 +82,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "forget-since", Breaks: "lets a replica that is made anew stand from the beginning",
-		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
 			"case !g.Members.Contains(n):",
@@ -100,7 +100,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "admit-with-replicas", Breaks: "admits another disk of a node as if it held the replicas of the first",
-		Killer: "catalog TestAdmittedAnewItsReplicasAreLost",
+		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/import.go",
 			"if i.Node == n {",
@@ -179,8 +179,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
-			"if FAULT { return Step{} }; return d.takeOut(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
+			"return d.removeMembers(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
+			"if FAULT { return Step{} }; return d.removeMembers(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })",
 		}},
 	},
 	{
@@ -212,7 +212,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "add-before-ended", Breaks: "adds a node again whose first replica may still be there",
-		Killer: "catalog/placement TestAddedAgainBeforeItWasEnded",
+		Killer: "catalog/placement TestAddedAgainBeforeItWasDestroyed",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
 			"return !d.m.Contains(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n) && d.g.LeftAt(n) == 0",
@@ -278,8 +278,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestPlan",
 		Edits: []Edit{{
 			"catalog/placement/plan.go",
-			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.room() {",
-			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && (!member || FAULT) && p.room() {",
+			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.mayChangeMore() {",
+			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && (!member || FAULT) && p.mayChangeMore() {",
 		}},
 	},
 	{

@@ -10,8 +10,8 @@ import (
 func TestGather(t *testing.T) {
 	for name, tc := range map[string]struct {
 		answered, growsTo int
-		perLook           time.Duration
-		looks             int
+		perPoll           time.Duration
+		polls             int
 	}{
 		"a lone caller":          {1, 9, 0, 1},
 		"all are back":           {3, 3, 0, 4},
@@ -23,16 +23,16 @@ func TestGather(t *testing.T) {
 			var c Coalescer
 			c.Expect(tc.answered)
 			c.Gather(func() int { return 0 }) // an empty queue keeps the callers expected
-			looks := 0
+			polls := 0
 			for range 2 { // the second finds nobody expected
 				c.Gather(func() int {
-					looks++
-					time.Sleep(tc.perLook)
-					return min(looks, tc.growsTo)
+					polls++
+					time.Sleep(tc.perPoll)
+					return min(polls, tc.growsTo)
 				})
 			}
-			if looks != tc.looks {
-				t.Errorf("%s: looked %d times, want %d", name, looks, tc.looks)
+			if polls != tc.polls {
+				t.Errorf("%s: looked %d times, want %d", name, polls, tc.polls)
 			}
 		})
 	}

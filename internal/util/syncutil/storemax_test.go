@@ -13,7 +13,7 @@ type overtaken struct {
 
 func (n *overtaken) Load() int64 { return n.Swap(n.by) }
 
-func TestRaise(t *testing.T) {
+func TestStoreMax(t *testing.T) {
 	for _, c := range []struct {
 		was, by, to, want int64
 		moves             bool

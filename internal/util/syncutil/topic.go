@@ -24,7 +24,7 @@ type listener[T any] struct {
 	queue  []T
 	limit  int
 	missed int
-	ring   chan struct{} // capacity 1
+	wake   chan struct{} // capacity 1
 }
 
 // Publish queues v for every listener. It never blocks.
@@ -36,7 +36,7 @@ func (t *Topic[T]) Publish(v T) {
 			l.queue, l.missed = append(l.queue[:0], l.queue[1:]...), l.missed+1
 		}
 		l.queue = append(l.queue, v)
-		Notify(l.ring)
+		Notify(l.wake)
 	}
 }
 
@@ -46,14 +46,14 @@ func (t *Topic[T]) Close() {
 	defer t.mu.Unlock()
 	t.closed = true
 	for l := range t.listeners {
-		Notify(l.ring)
+		Notify(l.wake)
 	}
 }
 
 // Listen yields the values published from this call on, until ctx ends or the topic is closed. At most queue values wait, but at
 // least 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
 func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
-	l := &listener[T]{limit: max(queue, 1), ring: make(chan struct{}, 1)}
+	l := &listener[T]{limit: max(queue, 1), wake: make(chan struct{}, 1)}
 	t.mu.Lock()
 	if t.listeners == nil {
 		t.listeners = map[*listener[T]]struct{}{}
@@ -81,7 +81,7 @@ func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
 				return
 			}
 			select {
-			case <-l.ring:
+			case <-l.wake:
 			case <-ctx.Done():
 				return
 			}

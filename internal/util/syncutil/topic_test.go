@@ -9,15 +9,15 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-func TestEverybodyHearsEverythingInOrder(t *testing.T) {
+func TestEveryListenerGetsEveryValueInOrder(t *testing.T) {
 	var topic Topic[int]
 	first, second := topic.Listen(t.Context(), 8), topic.Listen(t.Context(), 8)
 	for i := range 5 {
 		topic.Publish(i)
 	}
-	for name, heard := range map[string]func(func(int, int) bool){"first": first, "second": second} {
+	for name, received := range map[string]func(func(int, int) bool){"first": first, "second": second} {
 		var got []int
-		for v, missed := range heard {
+		for v, missed := range received {
 			if missed != 0 {
 				t.Errorf("%s missed %d", name, missed)
 			}
@@ -36,13 +36,13 @@ func TestEverybodyHearsEverythingInOrder(t *testing.T) {
 
 func TestSlowListenerLosesTheOldestAndLearnsIt(t *testing.T) {
 	var topic Topic[int]
-	heard := topic.Listen(t.Context(), 3)
+	received := topic.Listen(t.Context(), 3)
 	for i := range 10 {
 		topic.Publish(i) // would block here, if it waited
 	}
 	var got []int
 	lost := 0
-	for v, missed := range heard {
+	for v, missed := range received {
 		lost += missed
 		if got = append(got, v); len(got) == 3 {
 			break
@@ -58,10 +58,10 @@ func TestEndOfContextEndsListening(t *testing.T) {
 		var topic Topic[int]
 		ctx, cancel := context.WithCancel(t.Context())
 		never := topic.Listen(ctx, 1)
-		heard, done := topic.Listen(ctx, 1), make(chan int)
+		received, done := topic.Listen(ctx, 1), make(chan int)
 		go func() {
 			n := 0
-			for range heard {
+			for range received {
 				n++
 			}
 			done <- n

@@ -8,18 +8,18 @@ import (
 // Nearest returns the known word that given was probably meant to be, or "": one that differs by a typo, else one that
 // shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
-	slip := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
-	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return farFetched(given, k) })
-	if word := closest(given, likely, slip); word != "" {
+	typo := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
+	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return tooDistant(given, k) })
+	if word := closest(given, likely, typo); word != "" {
 		return word
 	}
 	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return !partOf(given, k) && !partOf(k, given) })
 	return closest(given, related, len(given)+maxWord)
 }
 
-// farFetched reports whether given is too short for its distance to word. In three letters, two changes are a typo only if
+// tooDistant reports whether given is too short for its distance to word. In three letters, two changes are a typo only if
 // letters were swapped.
-func farFetched(given, word string) bool {
+func tooDistant(given, word string) bool {
 	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
 	return len(given) <= 3 && distance(given, word) > 1 && !slices.Equal(sorted(given), sorted(word))
 }

@@ -10,8 +10,8 @@ import (
 const (
 	// slice is how much work is done between two sleeps, and so about how long a request waits for a processor because of it.
 	slice = 500 * time.Microsecond
-	// restFactor is how many times as long as it has worked a Duty sleeps.
-	restFactor = 3
+	// sleepFactor is how many times as long as it has worked a Duty sleeps.
+	sleepFactor = 3
 	// minRate is the rate, in bytes per second, below which sleeps never push the work. It is above the rate at which the
 	// sender of a snapshot expects the receiver to verify it.
 	minRate = 20 << 20
@@ -59,12 +59,12 @@ func (d *Duty) Record(ctx context.Context, n int) {
 		return
 	}
 	d.lead = min(max(d.lead+time.Duration(n)*time.Second/minRate-worked, -maxLead), maxLead)
-	d.owed = min(d.owed+restFactor*worked, max(d.lead, 0))
-	if d.owed < restFactor*slice {
+	d.owed = min(d.owed+sleepFactor*worked, max(d.lead, 0))
+	if d.owed < sleepFactor*slice {
 		return
 	}
 	_ = syncutil.Sleep(ctx, d.owed) // the caller checks ctx itself
 	d.since = time.Now()
-	rested := d.since.Sub(now)
-	d.owed, d.lead = max(d.owed-rested, -slice), d.lead-rested
+	slept := d.since.Sub(now)
+	d.owed, d.lead = max(d.owed-slept, -slice), d.lead-slept
 }

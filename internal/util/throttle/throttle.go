@@ -25,9 +25,9 @@ const (
 
 // Pacer is a rate limit that backs off while more urgent work waits. It is safe for concurrent use. A nil Pacer sets no limit.
 type Pacer struct {
-	full    float64 // bytes per second
-	busy    func() bool
-	hurried bool
+	full     float64 // bytes per second
+	busy     func() bool
+	adaptive bool
 
 	mu      sync.Mutex
 	next    time.Time // when the bytes so far are paid for
@@ -49,7 +49,7 @@ func New(bytesPerSecond int64, busy func() bool) *Pacer {
 func NewAdaptive(bytesPerSecond int64, busy func() bool) *Pacer {
 	p := New(bytesPerSecond, busy)
 	if p != nil {
-		p.full, p.hurried = p.full*steps, true
+		p.full, p.adaptive = p.full*steps, true
 	}
 	return p
 }
@@ -74,9 +74,9 @@ func (p *Pacer) reserve(n int, busy bool) time.Duration {
 		p.share, p.changed = min(p.share+regained, steps), now
 	}
 	switch {
-	case p.hurried && busy:
+	case p.adaptive && busy:
 		p.share = 1
-	case p.hurried:
+	case p.adaptive:
 		p.share = steps
 	case busy:
 		p.share, p.changed = max(p.share/2, 1), now

@@ -80,7 +80,7 @@ func TestPacerEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestHurriedYieldsOnlyWhileBusy(t *testing.T) {
+func TestAdaptiveYieldsOnlyWhileBusy(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		began := time.Now()
 		p := NewAdaptive(32<<20, func() bool { return time.Since(began)%(200*time.Millisecond) < 20*time.Millisecond })

@@ -21,18 +21,18 @@ type Ticker struct {
 	// C delivers the ticks. Call Advance after each.
 	C <-chan time.Time
 
-	timer    *time.Timer
-	period   time.Duration
-	beat     time.Time     // of the next tick
-	early    time.Duration // how long before their aligned instants the ticks come
-	straying int           // ticks until the return begins
+	timer       *time.Timer
+	period      time.Duration
+	aligned     time.Time     // of the next tick
+	early       time.Duration // how long before their aligned instants the ticks come
+	jitterTicks int           // ticks until the return begins
 }
 
 // NewTicker returns a Ticker whose first tick comes within period, which must be positive.
 func NewTicker(period time.Duration) *Ticker {
 	first := last(time.Now().Add(period), period)
 	timer := time.NewTimer(time.Until(first))
-	return &Ticker{C: timer.C, timer: timer, period: period, beat: first}
+	return &Ticker{C: timer.C, timer: timer, period: period, aligned: first}
 }
 
 // Wait takes the next tick and returns nil. If ctx ends first, it returns the cause.
@@ -47,25 +47,25 @@ func (t *Ticker) Wait(ctx context.Context) error {
 
 // Advance schedules the tick after the one that was received from C.
 func (t *Ticker) Advance() {
-	missed := max(time.Since(t.beat)+t.early, 0).Truncate(t.period)
-	t.beat = t.beat.Add(missed + t.period)
-	if t.straying = max(t.straying-1, 0); t.straying == 0 {
+	missed := max(time.Since(t.aligned)+t.early, 0).Truncate(t.period)
+	t.aligned = t.aligned.Add(missed + t.period)
+	if t.jitterTicks = max(t.jitterTicks-1, 0); t.jitterTicks == 0 {
 		t.early = max(t.early-t.period/returnTicks, 0)
 	}
-	t.timer.Reset(time.Until(t.beat) - t.early)
+	t.timer.Reset(time.Until(t.aligned) - t.early)
 }
 
 // Jitter keeps the next ticks, at least one, off the aligned instants. The caller draws share at random from [0, 1), and they
 // come early by that share of the period. A Ticker that is shifted already keeps its phase.
 func (t *Ticker) Jitter(ticks int, share float64) {
-	if t.straying == 0 {
+	if t.jitterTicks == 0 {
 		t.early = max(t.early, time.Duration(share*float64(t.period)))
 		// Subtracting early could put the next tick in the past, and nodes that shift their ticks for the same reason would
 		// all tick now. So the remaining wait is shortened in proportion.
-		left := float64(time.Until(t.beat))
+		left := float64(time.Until(t.aligned))
 		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
 	}
-	t.straying = max(t.straying, ticks, 1)
+	t.jitterTicks = max(t.jitterTicks, ticks, 1)
 }
 
 // Stop ends the ticks.

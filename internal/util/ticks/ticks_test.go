@@ -10,7 +10,7 @@ import (
 
 const ms = time.Millisecond
 
-func TestPausesEndOnBeatsAndAreNeverLonger(t *testing.T) {
+func TestSleepsEndAlignedAndAreNeverLonger(t *testing.T) {
 	for period, want := range map[time.Duration][]time.Duration{
 		time.Second: {1100 * ms, 2100 * ms}, Interval: {200 * ms, 300 * ms}, 250 * ms: {255 * ms, 500 * ms}, 20 * ms: {140 * ms, 160 * ms},
 	} {
@@ -47,7 +47,7 @@ func TestTickerKeepsOneTickForASlowReceiver(t *testing.T) {
 	})
 }
 
-func TestStrayingNeitherAddsNorDelaysATick(t *testing.T) {
+func TestJitterNeitherAddsNorDelaysATick(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		began, ticker := time.Now(), NewTicker(Interval)
 		time.Sleep(80 * ms)
@@ -60,7 +60,7 @@ func TestStrayingNeitherAddsNorDelaysATick(t *testing.T) {
 }
 
 // Some loops act on what they find twice in a row, which means nothing if the second poll follows at once.
-func TestPauseJustBeforeABeatStillPauses(t *testing.T) {
+func TestSleepJustBeforeAnAlignedInstantStillSleeps(t *testing.T) {
 	for _, period := range []time.Duration{Interval, 750 * ms} {
 		testenv.Bubble(t, func(t *testing.T) {
 			time.Sleep(period - ms)

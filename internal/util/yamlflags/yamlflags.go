@@ -56,19 +56,19 @@ func Documents(name, text string) ([]*yaml.Node, error) {
 	if err == nil {
 		return documents, nil
 	}
-	if documents, again := parse(name, respell(strings.Map(legible, text))); again == nil && !slices.ContainsFunc(documents, spoiled) {
+	if documents, again := parse(name, respell(strings.Map(sanitize, text))); again == nil && !slices.ContainsFunc(documents, changesValues) {
 		return documents, nil
 	}
 	return nil, err
 }
 
-// spoiled reports whether sanitize has changed more than comments.
-func spoiled(n *yaml.Node) bool {
-	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, spoiled)
+// changesValues reports whether sanitize has changed more than comments.
+func changesValues(n *yaml.Node) bool {
+	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
 }
 
-// legible replaces what the parser refuses even in a comment. strings.Map does the same to bytes that are not UTF-8.
-func legible(r rune) rune {
+// sanitize replaces what the parser refuses even in a comment. strings.Map does the same to bytes that are not UTF-8.
+func sanitize(r rune) rune {
 	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
 		return utf8.RuneError
 	}
@@ -137,8 +137,8 @@ func normalize(text string) string {
 	})
 }
 
-// slips are the usual causes of syntax errors.
-var slips = []struct {
+// commonMistakes are the usual causes of syntax errors.
+var commonMistakes = []struct {
 	line  *regexp.Regexp
 	cause string
 }{
@@ -156,9 +156,9 @@ func explain(name, text string, err error) error {
 		if !utf8.ValidString(line) {
 			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, i+1)
 		}
-		for _, slip := range slips {
-			if slip.line.MatchString(line) {
-				return fmt.Errorf("%s: line %d %s (%w)", name, i+1, slip.cause, err)
+		for _, mistake := range commonMistakes {
+			if mistake.line.MatchString(line) {
+				return fmt.Errorf("%s: line %d %s (%w)", name, i+1, mistake.cause, err)
 			}
 		}
 	}

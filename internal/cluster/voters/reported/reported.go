@@ -27,7 +27,7 @@ func Replica(g *protocol.GroupStatus, node wire.NodeID) voters.Facts {
 	case protocol.ReplicaOutOfService:
 		return voters.Facts{OutOfService: true}
 	}
-	return voters.Facts{InDoubt: true} // also for a state that a later version has added
+	return voters.Facts{Uncertain: true} // also for a state that a later version has added
 }
 
 // Running says which nodes run. To ask what would happen without a node, delete it.

@@ -82,7 +82,7 @@ type outcome struct {
 }
 
 // run runs c on n, "" for the code as it is.
-func (l *laboratory) run(c check, n mutant.Name) (outcome, error) {
+func (l *runner) run(c check, n mutant.Name) (outcome, error) {
 	dir, err := os.MkdirTemp(l.scratch, "run-")
 	if err != nil {
 		return outcome{}, err
@@ -130,11 +130,11 @@ func firstFailure(output string) string {
 }
 
 // binary is where the build of source lies.
-func (l *laboratory) binary(source string) string {
+func (l *runner) binary(source string) string {
 	return filepath.Join(l.scratch, strings.ReplaceAll(source, "/", "-"))
 }
 
 // directory is where tests of source want to run.
-func (l *laboratory) directory(source string) string {
+func (l *runner) directory(source string) string {
 	return filepath.Join(l.root, filepath.FromSlash(strings.TrimSuffix(source, ".test")))
 }

@@ -47,7 +47,7 @@ func run(names []string, o options) error {
 		return nil
 	}
 	began := time.Now()
-	l, err := newLaboratory(o.jobs)
+	l, err := newRunner(o.jobs)
 	if err != nil {
 		return err
 	}

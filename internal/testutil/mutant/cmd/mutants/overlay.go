@@ -10,7 +10,7 @@ import (
 
 // writeOverlay writes patched copies of the source and returns the file to pass to go build -overlay.
 // It plants all faults, whichever are chosen, so that runs share the build cache.
-func (l *laboratory) writeOverlay() (string, error) {
+func (l *runner) writeOverlay() (string, error) {
 	patched, err := mutant.Plant(os.DirFS(l.root), mutant.All())
 	if err != nil {
 		return "", err

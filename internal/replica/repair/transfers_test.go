@@ -12,15 +12,15 @@ import (
 // A sender whose disk hangs promises its state at every attempt. That must not make the receiver unready again and again.
 func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var l loans
+		var l stateTransfers
 		attempt := func(progressed bool) (during, after bool) {
 			time.Sleep(time.Minute) // of fake time, until no earlier attempt counts as progress
-			l.fail(1, failedLoan{}, time.Second)
+			l.fail(1, failedFetch{}, time.Second)
 			l.ask(1, time.Second)
-			time.Sleep(longLoanElections * time.Second) // of fake time
-			during = !l.isUnlent(1)
-			l.fail(1, failedLoan{progressed: progressed}, time.Second)
-			return during, !l.isUnlent(1)
+			time.Sleep(longFetchElections * time.Second) // of fake time
+			during = !l.hasFetchFailed(1)
+			l.fail(1, failedFetch{progressed: progressed}, time.Second)
+			return during, !l.hasFetchFailed(1)
 		}
 		for i, c := range []struct{ progressed, during, after bool }{
 			{false, true, true}, {false, true, true}, {false, true, true}, {false, false, false}, {true, false, true}, {false, true, true},
@@ -32,20 +32,20 @@ func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
 	})
 }
 
-func TestPauseAfterAFailedLoan(t *testing.T) {
-	var l loans
-	for i, c := range []struct{ took, pause time.Duration }{
+func TestBackoffAfterAFailedFetch(t *testing.T) {
+	var l stateTransfers
+	for i, c := range []struct{ took, backoff time.Duration }{
 		{time.Minute, 0}, {time.Second, 0}, {time.Minute, 0}, {time.Minute, 3 * time.Minute}, {time.Second, 0}, {time.Hour, 5 * time.Minute},
 	} {
-		if pause := l.fail(1, failedLoan{took: c.took}, time.Second); pause != c.pause {
-			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, pause, c.pause)
+		if backoff := l.fail(1, failedFetch{took: c.took}, time.Second); backoff != c.backoff {
+			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, backoff, c.backoff)
 		}
 	}
 }
 
 // The peers refuse a node whose full disk cannot store a new epoch. That says nothing about their states.
-func TestFailedLoanOnAFullDiskAdvisesNoRestore(t *testing.T) {
-	if next := afterFailedLoan(syscall.ENOSPC, false); strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
+func TestFailedFetchOnAFullDiskAdvisesNoRestore(t *testing.T) {
+	if next := adviceAfterFailedFetch(syscall.ENOSPC, false); strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
 		t.Error(next)
 	}
 }

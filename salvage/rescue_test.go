@@ -25,7 +25,7 @@ func rescuable(state string) salvage.Kept {
 }
 
 func TestSaveRescuesDamagedFiles(t *testing.T) {
-	rotten, gap := disk{node: 1, log: "1a 1rotten", rot: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	corrupted, gap := disk{node: 1, log: "1a 1rotten", corrupt: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	for name, tc := range map[string]struct {
 		disk  disk
 		files []salvage.Kept
@@ -34,7 +34,7 @@ func TestSaveRescuesDamagedFiles(t *testing.T) {
 		"an older one becomes whole": {gap, []salvage.Kept{rescuable("A?C"), rescuable("AB")}, "ABcd"},
 		"a key is gone":              {gap, []salvage.Kept{rescuable("??C"), rescuable("A?C")}, "A?Cd!"},
 		"the log's tail has all":     {disk{node: 1, log: "1a 1b 1c", commit: 1}, []salvage.Kept{rescuable("A?C")}, "abc"},
-		"most is gone":               {rotten, []salvage.Kept{rescuable("??C"), file("AB", 1, nil)}, "AB"},
+		"most is gone":               {corrupted, []salvage.Kept{rescuable("??C"), file("AB", 1, nil)}, "AB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, tc.disk)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// overdrawPause is how long TakeOrOverdraw waits in line before it tries to overdraw again.
-const overdrawPause = 250 * time.Millisecond
+// overdrawInterval is how long TakeOrOverdraw waits in line before it tries to overdraw again.
+const overdrawInterval = 250 * time.Millisecond
 
 // Reservation is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
 // which closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller stops at its next Take.
@@ -69,7 +69,7 @@ func (h *Reservation) TrySpare(n int64) bool {
 	a, b := h.account, h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return a.passing()+n <= max(b.modest(), b.shared()-b.used-n) && h.takeNow(n)
+	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && h.takeNow(n)
 }
 
 // Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
@@ -93,9 +93,9 @@ func (h *Reservation) Overdraw(n int64) error {
 // permanently, so it checks again from time to time whether it can overdraw.
 func (h *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	for h.Overdraw(n) != nil {
-		patient, cancel := context.WithTimeout(ctx, overdrawPause)
-		err := h.Take(patient, n)
-		timedOut := patient.Err() != nil && ctx.Err() == nil
+		timed, cancel := context.WithTimeout(ctx, overdrawInterval)
+		err := h.Take(timed, n)
+		timedOut := timed.Err() != nil && ctx.Err() == nil
 		if cancel(); err == nil || !timedOut {
 			return err
 		}
@@ -104,7 +104,7 @@ func (h *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 }
 
 func (h *Reservation) takeNow(n int64) bool {
-	if !h.open() || h.account.queued > 0 && !h.small(n) && !h.purpose.lasts() || !h.fits(n) {
+	if !h.open() || h.account.queued > 0 && !h.small(n) && !h.purpose.isLongLived() || !h.fits(n) {
 		return false
 	}
 	h.add(n)
@@ -113,8 +113,8 @@ func (h *Reservation) takeNow(n int64) bool {
 
 func (h *Reservation) refusal(n int64) *Error {
 	a := h.account
-	e := &Error{Needed: h.size + n, Most: a.MaxReservation(), Held: a.used, NodeFull: a.cause(n) == NodeFull}
-	if h.purpose.lasts() { // the hold is the sum of many requests
+	e := &Error{Needed: h.size + n, Max: a.MaxReservation(), Held: a.used, NodeFull: a.cause(n) == NodeFull}
+	if h.purpose.isLongLived() { // the hold is the sum of many requests
 		e.Needed = n
 	}
 	return e
@@ -133,7 +133,7 @@ func (h *Reservation) Take(ctx context.Context, n int64) error {
 	if !h.open() || refusal.Final() {
 		return refusal
 	}
-	w := &waiter{hold: h, bytes: n, large: !h.small(n), done: make(chan struct{})}
+	w := &waiter{reservation: h, bytes: n, large: !h.small(n), done: make(chan struct{})}
 	if b.waiting = append(b.waiting, w); w.large {
 		h.account.queued++
 	}
@@ -205,17 +205,17 @@ func (h *Reservation) Close() {
 	b.grant()
 }
 
-type holdKey struct{}
+type reservationKey struct{}
 
 // carried is a context with a reservation. It takes one allocation, where context.WithValue takes two.
 type carried struct {
 	context.Context
-	hold   *Reservation
-	copies int64
+	reservation *Reservation
+	copies      int64
 }
 
 func (c *carried) Value(key any) any {
-	if key == (holdKey{}) {
+	if key == (reservationKey{}) {
 		return c
 	}
 	return c.Context.Value(key)
@@ -229,15 +229,15 @@ func WithCopy(ctx context.Context, h *Reservation) context.Context { return &car
 
 // From returns the reservation that ctx carries, or nil.
 func From(ctx context.Context) *Reservation {
-	if c, ok := ctx.Value(holdKey{}).(*carried); ok {
-		return c.hold
+	if c, ok := ctx.Value(reservationKey{}).(*carried); ok {
+		return c.reservation
 	}
 	return nil
 }
 
 // Copies returns how many times the answer's size the reservation of ctx must pay. Without one it assumes a copy.
 func Copies(ctx context.Context) int64 {
-	if c, ok := ctx.Value(holdKey{}).(*carried); ok && c.hold != nil {
+	if c, ok := ctx.Value(reservationKey{}).(*carried); ok && c.reservation != nil {
 		return c.copies
 	}
 	return 2

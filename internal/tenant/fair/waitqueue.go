@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// line is the queue of a Lane or a Gate.
+// waitQueue is the queue of a Lane or a Gate.
 //
 // It serves its callers in order for as long as they stay. If the oldest one gives up, the wait has become longer than the callers'
 // timeout. The next oldest would then leave while their work is under way, and so would all after them: the node would be busy and
 // answer nobody. So the queue serves the newest callers first, for half of the time that the oldest had waited.
 //
 // This needs no deadlines, which clients over HTTP do not send, and no estimate of how long the work takes.
-type line struct {
+type waitQueue struct {
 	mu      sync.Mutex
 	running int64     // the weight of the requests under way
 	waiting list.List // of *waiter, oldest first; empty while nothing runs
@@ -31,7 +31,7 @@ type waiter struct {
 }
 
 // enter waits until a request of that weight may begin. It never admits a caller who has left while waiting.
-func (l *line) enter(ctx context.Context, b bound, weight int64) error {
+func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	l.mu.Lock()
 	if l.enterNow(b, weight) {
 		l.mu.Unlock()
@@ -66,7 +66,7 @@ func (l *line) enter(ctx context.Context, b bound, weight int64) error {
 }
 
 // enterNow admits a request if it fits and nobody waits. l.mu is held.
-func (l *line) enterNow(b bound, weight int64) bool {
+func (l *waitQueue) enterNow(b bound, weight int64) bool {
 	if l.waiting.Len() > 0 || !l.fits(b, weight) {
 		return false
 	}
@@ -74,16 +74,18 @@ func (l *line) enterNow(b bound, weight int64) bool {
 	return true
 }
 
-func (l *line) leave(b bound, weight int64) {
+func (l *waitQueue) leave(b bound, weight int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.running -= weight
 	l.admit(b)
 }
 
-func (l *line) fits(b bound, weight int64) bool { return l.running == 0 || b.allows(l.running+weight) }
+func (l *waitQueue) fits(b bound, weight int64) bool {
+	return l.running == 0 || b.allows(l.running+weight)
+}
 
-func (l *line) admit(b bound) {
+func (l *waitQueue) admit(b bound) {
 	for l.waiting.Len() > 0 {
 		next := l.waiting.Front()
 		if !l.newestUntil.IsZero() && time.Now().Before(l.newestUntil) {
@@ -103,7 +105,7 @@ func (l *line) admit(b bound) {
 // Gate is a semaphore for work whose callers may give up. It admits them in order, but the newest first while the oldest leave
 // unserved, so that under overload the work is done for callers who are still there when it ends.
 type Gate struct {
-	line
+	waitQueue
 	size int64
 }
 

@@ -29,8 +29,8 @@ type Comparable interface {
 	FreezeToCompare() (state Frozen, format string, err error)
 }
 
-// errCondemned is the error of a replica that an earlier process has found to differ.
-var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
+// errDiverged is the error of a replica that an earlier process has found to differ.
+var errDiverged = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {
 	h.checker, err = hashcheck.Open(hashcheck.Config{
@@ -93,7 +93,7 @@ func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
 	})
 }
 
-func (h checkedHost) Condemn(s hashcheck.Sample, why error) {
+func (h checkedHost) QuarantineDiverged(s hashcheck.Sample, why error) {
 	s.Quarantine(fmt.Errorf("%w: %w", ErrDamaged, why))
 	h.steward.Wake()
 }

@@ -25,25 +25,25 @@ type Gauge interface {
 	Relieved(placement.Relief)
 }
 
-// bulletin is the request for a node's placement.Reading. It carries what every node needs to know of the last round: to place new
+// loadRequest is the request for a node's placement.Reading. It carries what every node needs to know of the last round: to place new
 // groups, and to go on if it becomes the leader of group 0.
-type bulletin struct {
+type loadRequest struct {
 	Tight  []wire.NodeID
 	Shifts []placement.Shift
 	// UpdateOnly asks for no reading.
-	OnlyNews bool
+	UpdateOnly bool
 }
 
-var weighingCodec record.Codec
+var loadCodec record.Codec
 
-// weighService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here, because the node
+// loadService answers a loadRequest with a reading, unless that is UpdateOnly. It has no name here, because the node
 // connects Gauge.Ask to ServeWeighing.
-var weighService = peerrpc.NewService("", peerrpc.Record[bulletin](&weighingCodec), peerrpc.Optional(peerrpc.Record[placement.Reading](&weighingCodec)))
+var loadService = peerrpc.NewService("", peerrpc.Record[loadRequest](&loadCodec), peerrpc.Optional(peerrpc.Record[placement.Reading](&loadCodec)))
 
-// weighing has what a node knows of the cluster's load.
-type weighing struct {
+// loadState has what a node knows of the cluster's load.
+type loadState struct {
 	mu sync.Mutex
-	bulletin
+	loadRequest
 	// load is nil unless this node leads group 0. fresh says that no rebalancing has been planned since it was measured.
 	load  *placement.Load
 	fresh bool
@@ -54,20 +54,20 @@ type weighing struct {
 	measuring sync.Mutex
 }
 
-func (w *weighing) current() bulletin {
+func (w *loadState) current() loadRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.bulletin
+	return w.loadRequest
 }
 
-func (w *weighing) change(do func()) {
+func (w *loadState) change(do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	do()
 }
 
 // observe adds what is known of the load to o.
-func (w *weighing) observe(o *Observation) {
+func (w *loadState) observe(o *Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.fresh
@@ -75,9 +75,9 @@ func (w *weighing) observe(o *Observation) {
 
 // Filling reports whether this node's disk had too little space for the size of its replicas at the last reading.
 func (s *Steward) Filling() bool {
-	s.weighing.mu.Lock()
-	defer s.weighing.mu.Unlock()
-	return s.weighing.filling
+	s.loadState.mu.Lock()
+	defer s.loadState.mu.Unlock()
+	return s.loadState.filling
 }
 
 // relieve proposes the commands of a placement.Relief, and sends all nodes the shifts that result from them. It runs as the plan's task,
@@ -87,19 +87,19 @@ func (s *Steward) relieve(ctx context.Context, a Relieve) error {
 	if err == nil {
 		s.cfg.Gauge.Relieved(*a.Relief)
 	}
-	s.weighing.change(func() { s.weighing.Shifts = a.Relief.Shifts(s.cfg.Meta.View()) })
-	news := s.weighing.current()
-	news.OnlyNews = true
+	s.loadState.change(func() { s.loadState.Shifts = a.Relief.Shifts(s.cfg.Meta.View()) })
+	update := s.loadState.current()
+	update.UpdateOnly = true
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
 	defer cancel()
-	s.askAll(ctx, news) // a node that misses this hears it in the next round
+	s.askAll(ctx, update) // a node that misses this hears it in the next round
 	return err
 }
 
-// keepWeighing asks all nodes for their load every WeighEvery, while this node leads group 0.
-func (s *Steward) keepWeighing(ctx context.Context) {
+// pollLoad asks all nodes for their load every WeighEvery, while this node leads group 0.
+func (s *Steward) pollLoad(ctx context.Context) {
 	var scales placement.Scales
-	w := &s.weighing
+	w := &s.loadState
 	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			scales = placement.Scales{}
@@ -118,7 +118,7 @@ func (s *Steward) keepWeighing(ctx context.Context) {
 func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]placement.Reading, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)
 	defer cancel()
-	replies, asked := s.askAll(ctx, s.weighing.current())
+	replies, asked := s.askAll(ctx, s.loadState.current())
 	readings = map[wire.NodeID]placement.Reading{}
 	for n, reply := range replies {
 		if reply != nil {
@@ -129,7 +129,7 @@ func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]
 }
 
 // askAll sends update to the nodes that are up, and returns the replies that come before ctx ends.
-func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.NodeID]*placement.Reading, asked int) {
+func (s *Steward) askAll(ctx context.Context, update loadRequest) (replies map[wire.NodeID]*placement.Reading, asked int) {
 	var up []wire.NodeID
 	alive := s.alive()
 	for _, n := range s.cfg.Meta.View().Topology.Nodes {
@@ -137,7 +137,7 @@ func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.N
 			up = append(up, n.ID)
 		}
 	}
-	return weighService.Gather(ctx, gaugeCaller{s}, up, news), len(up)
+	return loadService.Gather(ctx, gaugeCaller{s}, up, update), len(up)
 }
 
 // gaugeCaller is Gauge.Ask as a peerrpc.Caller. A call returns when its context ends, even one to this node, whose disk may hang.
@@ -159,15 +159,15 @@ func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request
 
 // ServeWeighing answers the leader of group 0 with this node's load.
 func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-	news, err := weighService.Request.Decode(request)
+	update, err := loadService.Request.Decode(request)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	w := &s.weighing
+	w := &s.loadState
 	if from != s.cfg.Self {
-		w.change(func() { w.Tight, w.Shifts = news.Tight, news.Shifts })
+		w.change(func() { w.Tight, w.Shifts = update.Tight, update.Shifts })
 	}
-	if news.OnlyNews {
+	if update.UpdateOnly {
 		return nil, nil
 	}
 	if !w.measuring.TryLock() {
@@ -181,12 +181,12 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 	reading := placement.NewReading(room, work, sizes)
 	w.change(func() { w.filling = reading.Filling() })
-	return weighService.Reply.Encode(&reading), nil
+	return loadService.Reply.Encode(&reading), nil
 }
 
 // takeWork returns the requests that each group has had here since the last call, by the minute.
 func (s *Steward) takeWork() map[wire.GroupID]int64 {
-	w, work := &s.weighing, s.cfg.Gauge.TakeWork()
+	w, work := &s.loadState, s.cfg.Gauge.TakeWork()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// If two leaders ask one after the other, a few requests must not look like a high rate.

@@ -11,19 +11,19 @@ import (
 // That is enough for an election, and for the reports of all connected peers.
 const timeoutElections = 3
 
-// standing sums up the fresh reports of the peers.
-type standing struct {
-	accompanied bool       // there is such a report
-	peerLeads   bool       // a peer leads a group
-	furthest    wire.Index // of the peers that can send their catalog
+// peerSummary sums up the fresh reports of the peers.
+type peerSummary struct {
+	hasPeers  bool       // there is such a report
+	peerLeads bool       // a peer leads a group
+	furthest  wire.Index // of the peers that can send their catalog
 }
 
-func (r *Syncer) standing() (s standing) {
+func (r *Syncer) peerSummary() (s peerSummary) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, h := range r.heard {
 		if r.within(freshElections, h.at) {
-			s.accompanied, s.peerLeads = true, s.peerLeads || h.Leads
+			s.hasPeers, s.peerLeads = true, s.peerLeads || h.Leads
 			if h.CanSend { // otherwise one full disk could cut all other nodes off
 				s.furthest = max(s.furthest, h.Applied)
 			}
@@ -35,19 +35,19 @@ func (r *Syncer) standing() (s standing) {
 // ReachesLeader reports whether any group has a leader that this node can reach, with or without a replica of that group.
 func (r *Syncer) ReachesLeader() bool {
 	t := r.cfg.Engine.Totals()
-	return t.Groups > t.Quarantined+t.Leaderless || r.standing().peerLeads
+	return t.Groups > t.Quarantined+t.Leaderless || r.peerSummary().peerLeads
 }
 
 // AwaitLeaderless returns nil once a starting node should serve without group 0: it knows no leader of that group, has reached the
 // leader of another for a while, and no peer offers a newer catalog. It fails only if ctx ends.
 func (r *Syncer) AwaitLeaderless(ctx context.Context) error {
-	const looksPerElection = 4
-	for looks := 0; looks <= timeoutElections*looksPerElection || r.replica().Applied < r.standing().furthest; looks++ {
-		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/looksPerElection); err != nil {
+	const pollsPerElection = 4
+	for polls := 0; polls <= timeoutElections*pollsPerElection || r.replica().Applied < r.peerSummary().furthest; polls++ {
+		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/pollsPerElection); err != nil {
 			return err
 		}
 		if own := r.replica(); own.Err != nil || own.Leader != wire.NoNode || !r.ReachesLeader() {
-			looks = 0
+			polls = 0
 		}
 	}
 	return nil
@@ -67,14 +67,14 @@ func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) 
 // Strict undoes BestEffort.
 func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
 
-// Excuse takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
+// TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
 // this node hears a peer, and its catalog has caught up with those that its peers offer now.
-func (r *Syncer) Excuse(ctx context.Context, err error) error {
+func (r *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
 		return err
 	}
-	peers := r.standing()
-	if !peers.accompanied {
+	peers := r.peerSummary()
+	if !peers.hasPeers {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*turnElections*r.cfg.ElectionTimeout)

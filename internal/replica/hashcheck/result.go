@@ -6,12 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// verdict is what a round says of one replica.
-type verdict uint8
+// checkResult is what a round says of one replica.
+type checkResult uint8
 
 const (
 	// inconclusive: too few votes can be compared with the replica's, and none of them differs.
-	inconclusive verdict = iota
+	inconclusive checkResult = iota
 	// agreed: it has the hash of a majority.
 	agreed
 	// outvoted: a majority has another hash.
@@ -21,15 +21,15 @@ const (
 	// deadlocked: voters differ so that no hash can have a majority, whatever the others have.
 	deadlocked
 
-	verdicts
+	results
 )
 
-// judge returns the result for the replica whose vote is own. members are those of the group at own.Index.
+// evaluate returns the result for the replica whose vote is own. members are those of the group at own.Index.
 //
 // Only votes of the same index and format count, and each member's once. A majority is one of all voters, not of those that have
 // voted, and in a joint configuration one of both sets. It also takes two replicas: a sole voter that differs from its learner is no
 // more likely to be right.
-func judge(own vote, votes []vote, members *wire.Membership) verdict {
+func evaluate(own vote, votes []vote, members *wire.Membership) checkResult {
 	sums := map[wire.NodeID]string{}
 	for _, v := range append(slices.Clip(votes), own) {
 		if v.Index == own.Index && v.Format == own.Format && members.Contains(v.Node) {
@@ -61,7 +61,7 @@ func judge(own vote, votes []vote, members *wire.Membership) verdict {
 
 // isMajority reports whether the nodes for which has is true are a majority of the voters.
 func isMajority(m *wire.Membership, has func(wire.NodeID) bool) bool {
-	most := func(voters []wire.NodeID) bool {
+	majorityOf := func(voters []wire.NodeID) bool {
 		n := 0
 		for _, id := range voters {
 			if has(id) {
@@ -70,5 +70,5 @@ func isMajority(m *wire.Membership, has func(wire.NodeID) bool) bool {
 		}
 		return 2*n > len(voters)
 	}
-	return most(m.Voters) && (!m.Joint() || most(m.Outgoing))
+	return majorityOf(m.Voters) && (!m.Joint() || majorityOf(m.Outgoing))
 }

@@ -31,16 +31,16 @@ var placingFaults = []Mutant{
 	},
 	{
 		Name: "shifts-forgotten", Breaks: "sleeping groups move back for each move for load",
-		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
+		Killer: "catalog/placement TestBusyGroupsSpreadAndConverge",
 		Edits: []Edit{{
-			"catalog/placement/roster.go",
+			"catalog/placement/nodetable.go",
 			"r.adoptShifts(c.Shifts)",
 			"if !FAULT { r.adoptShifts(c.Shifts) }",
 		}},
 	},
 	{
 		Name: "burst-moves", Breaks: "a burst of requests counts as work",
-		Killer: "catalog/placement TestBusyGroupsSpreadAndRest",
+		Killer: "catalog/placement TestBusyGroupsSpreadAndConverge",
 		Edits: []Edit{{
 			"catalog/placement/load.go",
 			"slices.Sort(r[:])",
@@ -61,8 +61,8 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
 			"catalog/placement/relieve.go",
-			"s.open() && s.holds(g) && (best == nil",
-			"s.open() && (s.holds(g) || FAULT) && (best == nil",
+			"s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil",
+			"s.acceptsOptionalMove() && (s.hasSpaceFor(g) || FAULT) && (best == nil",
 		}},
 	},
 	{
@@ -76,12 +76,12 @@ var placingFaults = []Mutant{
 	},
 	{
 		Name: "chance-moves", Breaks: "random differences in few requests move groups",
-		Killer: "catalog/placement TestChanceMovesNothing",
-		Edits:  []Edit{{"catalog/placement/relieve.go", "float64(high-low) > chance", "(FAULT || float64(high-low) > chance)"}},
+		Killer: "catalog/placement TestNoiseMovesNothing",
+		Edits:  []Edit{{"catalog/placement/relieve.go", "float64(high-low) > noise", "(FAULT || float64(high-low) > noise)"}},
 	},
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",
 		Killer: "integration/library TestBusyGroupsSpreadOut",
-		Edits:  []Edit{{"catalog/steward/weighing.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
+		Edits:  []Edit{{"catalog/steward/loadpoll.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
 	},
 }

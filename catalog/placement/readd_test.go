@@ -11,11 +11,11 @@ import (
 
 // A voting replica is not destroyed because its node learns late of an earlier removal. Node 3 is removed and wanted again while
 // it lags in group 0's log, so that its first replica is added again and votes. Then it learns of both changes.
-func TestAddedAgainBeforeItWasEnded(t *testing.T) {
+func TestAddedAgainBeforeItWasDestroyed(t *testing.T) {
 	report := func(at wire.Index, voters ids, learners ...wire.NodeID) catalog.Change {
 		return catalog.ReportMembers{ID: 1, Members: wire.Membership{Index: at, Voters: voters, Learners: learners}}
 	}
-	at := []*catalog.View{city(3, "1a 2a 3a 4a", group(0, 1, ids{1, 2, 3, 4}), group(1, 1, ids{1, 2, 3}))}
+	at := []*catalog.View{clusterOf(3, "1a 2a 3a 4a", group(0, 1, ids{1, 2, 3, 4}), group(1, 1, ids{1, 2, 3}))}
 	for i, c := range []catalog.Change{
 		report(10, ids{1, 2, 4}),
 		catalog.PlaceGroup{ID: 1, Voters: ids{1, 2, 3}, Leader: 1},
@@ -38,14 +38,14 @@ func TestAddedAgainBeforeItWasEnded(t *testing.T) {
 		t.Error("node 3 ends a replica that votes, and will make one that knows of no vote")
 	}
 	// The node catches up, destroys its replica, confirms that, and is added.
-	if told := placement.Ended(now, 3, here); len(told) != 0 {
-		t.Errorf("with its replica here node 3 tells %+v", told)
+	if confirmed := placement.Ended(now, 3, here); len(confirmed) != 0 {
+		t.Errorf("with its replica here node 3 tells %+v", confirmed)
 	}
-	told := placement.Ended(now, 3, []wire.GroupID{0})
-	if want := (catalog.ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 10}); len(told) != 1 || told[0] != want {
-		t.Fatalf("without it node 3 tells %+v, want %+v", told, want)
+	confirmed := placement.Ended(now, 3, []wire.GroupID{0})
+	if want := (catalog.ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 10}); len(confirmed) != 1 || confirmed[0] != want {
+		t.Fatalf("without it node 3 tells %+v, want %+v", confirmed, want)
 	}
-	later, _, err := now.After(3, []catalog.Command{{Index: 3, Term: 1, Data: told[0].Append(nil)}})
+	later, _, err := now.After(3, []catalog.Command{{Index: 3, Term: 1, Data: confirmed[0].Append(nil)}})
 	if err != nil {
 		t.Fatal(err)
 	}

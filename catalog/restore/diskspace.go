@@ -23,22 +23,22 @@ const (
 	alwaysCopied = 16 << 20
 )
 
-// room is the disk space that the node will need at its first start, when it builds the file of each keyspace from the snapshot.
-type room struct {
+// spaceNeeded is the disk space that the node will need at its first start, when it builds the file of each keyspace from the snapshot.
+type spaceNeeded struct {
 	files int64
 	// reclaimable is the bytes of the snapshots that can go once their file is built, and largest those of the largest among them.
-	spared, largest int64
+	reclaimable, largest int64
 }
 
 // keyspace copies the state of a keyspace, and notes the space that it will need.
-func (m *maker) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
+func (m *builder) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from, m.plan.BumpRevision)
 	})
-	r := &m.room
+	r := &m.spaceNeeded
 	if r.files += file; len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
-		r.spared, r.largest = r.spared+snapshot.N, max(r.largest, snapshot.N)
+		r.reclaimable, r.largest = r.reclaimable+snapshot.N, max(r.largest, snapshot.N)
 	}
 	return err
 }
@@ -63,12 +63,12 @@ func copyKeyspace(to io.Writer, from io.Reader, bump int64) error {
 	})
 }
 
-// checkRoom refuses a directory in which the node could not build its keyspaces.
-func (m *maker) checkRoom(dir string) error {
-	if m.room.files == 0 {
+// checkSpace refuses a directory in which the node could not build its keyspaces.
+func (m *builder) checkSpace(dir string) error {
+	if m.spaceNeeded.files == 0 {
 		return nil
 	}
-	free, need := m.cfg.Free, logReserve+m.room.files
+	free, need := m.cfg.Free, logReserve+m.spaceNeeded.files
 	if free == nil {
 		free = fileutil.FreeSpace
 	}
@@ -76,7 +76,7 @@ func (m *maker) checkRoom(dir string) error {
 	if _, err := os.Stat(own); err == nil { // the operator has given them a volume
 		dir = own
 	} else {
-		need -= m.room.spared - m.room.largest
+		need -= m.spaceNeeded.reclaimable - m.spaceNeeded.largest
 	}
 	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {
 		return fmt.Errorf("the files of the keyspaces would not fit: %w", err)

@@ -41,7 +41,7 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 	}
 }
 
-func TestAnImpatientCallerDoesNotChangeTheOrder(t *testing.T) {
+func TestACallerWithAShortTimeoutDoesNotChangeTheOrder(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		gate := NewGate(1)
 		gate.TryAcquire(1)

@@ -23,18 +23,18 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 
 // Fetching returns the groups whose replica here has lost its state and expects that of a peer, in order.
 func (r *Repairer) Fetching() []wire.GroupID {
-	return slices.DeleteFunc(r.loans.expected(), func(id wire.GroupID) bool {
+	return slices.DeleteFunc(r.stateTransfers.expected(), func(id wire.GroupID) bool {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
 		return !errors.Is(s.Err, multiraft.ErrNoState)
 	})
 }
 
 // FetchFailed reports whether this node has failed to get the state of group id from any peer, and does not expect it.
-func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.loans.isUnlent(id) }
+func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.stateTransfers.hasFetchFailed(id) }
 
 // Transferring reports whether this node is fetching or serving the state of group id.
 func (r *Repairer) Transferring(id wire.GroupID) bool {
-	_, found := r.loans.of(id)
+	_, found := r.stateTransfers.of(id)
 	return found
 }
 
@@ -45,11 +45,11 @@ func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
 	return file.Index, file.Index+1 >= first
 }
 
-// borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
+// fetchState stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 // If that fails, attempt says how far it came.
-func (r *Repairer) borrow(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
+func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
 	if at, ok := r.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
-		r.loans.expect(id)
+		r.stateTransfers.expect(id)
 		return attempt, nil
 	}
 	began := time.Now()
@@ -62,26 +62,26 @@ func (r *Repairer) borrow(ctx context.Context, id wire.GroupID) (attempt failedL
 		}
 		has := r.hasApplied(ctx, peer, id, first-1)
 		if has { // the others are asked all the same, because their refusals say why
-			r.loans.ask(id, r.cfg.ElectionTimeout)
+			r.stateTransfers.ask(id, r.cfg.ElectionTimeout)
 		}
-		err := r.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
+		err := r.fetchStateFrom(ctx, &stateTransfer{group: id, peer: peer, minIndex: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			r.cfg.Log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
 		}
-		r.loans.refused(id)
+		r.stateTransfers.refused(id)
 		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 	// An offer alone is no progress: this node may have refused it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took, attempt.progressed = time.Since(began), bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
-	attempt.pause = r.loans.fail(id, attempt, r.cfg.ElectionTimeout)
+	attempt.backoff = r.stateTransfers.fail(id, attempt, r.cfg.ElectionTimeout)
 	return attempt, errors.Join(failures...)
 }
 
-// afterFailedLoan returns the operator's next step. disk is the error of this node's disk, or nil.
-func afterFailedLoan(disk error, peerHasState bool) string {
+// adviceAfterFailedFetch returns the operator's next step. disk is the error of this node's disk, or nil.
+func adviceAfterFailedFetch(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
 		return fmt.Sprintf("mend this node's disk (%v), and have the keyspace's other nodes running", disk)
@@ -92,9 +92,9 @@ func afterFailedLoan(disk error, peerHasState bool) string {
 	return "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
 }
 
-func (r *Repairer) borrowFrom(ctx context.Context, x *loan) error {
-	defer r.loans.add(x)()
-	if _, err := lendService.Call(ctx, r.cfg.Peers, x.peer, lendRequest{x.group, x.least}); err != nil {
+func (r *Repairer) fetchStateFrom(ctx context.Context, x *stateTransfer) error {
+	defer r.stateTransfers.add(x)()
+	if _, err := stateService.Call(ctx, r.cfg.Peers, x.peer, stateRequest{x.group, x.minIndex}); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout) // the courier notifies the sender first
@@ -108,11 +108,11 @@ func (r *Repairer) borrowFrom(ctx context.Context, x *loan) error {
 }
 
 // hasApplied reports whether the replica of group id at peer is in service and has come as far as minIndex.
-func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, least wire.Index) bool {
+func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) bool {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 	defer cancel()
 	applied, err := r.cfg.Peers.AppliedAt(ctx, peer, id)
-	return err == nil && applied >= least
+	return err == nil && applied >= minIndex
 }
 
 // ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.
@@ -126,9 +126,9 @@ func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
 
 // OfferSnapshot is courier.Config.Offer.
 func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	if x, _ := r.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
+	if x, _ := r.stateTransfers.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.minIndex {
 		if s, _ := r.cfg.Replicas.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
-			r.loans.expect(m.Group)
+			r.stateTransfers.expect(m.Group)
 			return nil
 		}
 	}
@@ -137,7 +137,7 @@ func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
 
 // InstallSnapshot is courier.Config.Install. A fetched snapshot is restored when its replica starts again.
 func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	if x, _ := r.loans.of(id); x != nil {
+	if x, _ := r.stateTransfers.of(id); x != nil {
 		syncutil.Notify(x.arrived)
 		return nil
 	}

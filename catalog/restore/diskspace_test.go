@@ -23,11 +23,11 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for copies, refused := range map[int]bool{2: true, 5: false} {
-		m := maker{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
+		m := builder{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
 		if err := m.keyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.checkRoom(t.TempDir()); fileutil.IsDiskFull(err) != refused {
+		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {
 			t.Errorf("with room for %d times the snapshot: %v", copies, err)
 		}
 	}

@@ -14,14 +14,14 @@ import (
 	"flotilla/internal/testutil/mutant"
 )
 
-// laboratory builds the checks from the patched source, once for all mutants, and tries them.
-type laboratory struct {
+// runner builds the checks from the patched source, once for all mutants, and tries them.
+type runner struct {
 	root    string // of the module
 	scratch string
 	jobs    chan struct{} // as many as may run at a time
 }
 
-func newLaboratory(jobs int) (*laboratory, error) {
+func newRunner(jobs int) (*runner, error) {
 	out, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		return nil, fmt.Errorf("find the module: %w", err)
@@ -30,10 +30,10 @@ func newLaboratory(jobs int) (*laboratory, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &laboratory{root: filepath.Dir(strings.TrimSpace(string(out))), scratch: scratch, jobs: make(chan struct{}, max(1, jobs))}, nil
+	return &runner{root: filepath.Dir(strings.TrimSpace(string(out))), scratch: scratch, jobs: make(chan struct{}, max(1, jobs))}, nil
 }
 
-func (l *laboratory) close() { _ = os.RemoveAll(l.scratch) }
+func (l *runner) close() { _ = os.RemoveAll(l.scratch) }
 
 // row is one line of the report.
 type row struct {
@@ -52,7 +52,7 @@ type row struct {
 }
 
 // try verifies that every check passes without a mutant, and then runs the checks against each mutant.
-func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
+func (l *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
 	for i, m := range chosen {
@@ -74,7 +74,7 @@ func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	}
 	rows := make([]row, len(chosen))
 	err := l.each(len(chosen), func(i int) (err error) {
-		if rows[i], err = l.judge(chosen[i], named[i], quick); err == nil && !quick {
+		if rows[i], err = l.tryMutant(chosen[i], named[i], quick); err == nil && !quick {
 			fmt.Fprintf(os.Stderr, "%s: %s, %s\n", chosen[i].Name, rows[i].by(), proofs(&rows[i]))
 		}
 		return err
@@ -83,7 +83,7 @@ func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 }
 
 // others are the broader checks of a mutant.
-func (l *laboratory) others(m mutant.Mutant) []check {
+func (l *runner) others(m mutant.Mutant) []check {
 	list := []check{wholePackage(m.Package())}
 	for _, p := range m.Proofs() {
 		list = append(list, broad(p))
@@ -92,7 +92,7 @@ func (l *laboratory) others(m mutant.Mutant) []check {
 }
 
 // build builds each binary once.
-func (l *laboratory) build(checks []check) error {
+func (l *runner) build(checks []check) error {
 	overlay, err := l.writeOverlay()
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func distinct(checks []check, key func(check) string) []check {
 }
 
 // baseline demands that every check is green on the code as it is: a failing one would seem to kill every mutant.
-func (l *laboratory) baseline(checks []check) error {
+func (l *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
 	return l.each(len(once), func(i int) error {
 		o, err := l.run(once[i], "")
@@ -132,8 +132,8 @@ func (l *laboratory) baseline(checks []check) error {
 	})
 }
 
-// judge tries one mutant.
-func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error) {
+// tryMutant tries one mutant.
+func (l *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
 	r := row{mutant: m, Name: m.Name, Breaks: m.Breaks, Package: m.Package(), Broad: map[string]outcome{}}
 	note := func(c check) (outcome, error) {
 		o, err := l.run(c, m.Name)
@@ -171,7 +171,7 @@ func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error
 }
 
 // each calls do with 0 to n-1, as many at a time as there are jobs, and joins the errors.
-func (l *laboratory) each(n int, do func(int) error) error {
+func (l *runner) each(n int, do func(int) error) error {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {

@@ -17,11 +17,11 @@ const (
 	ampleBytes = 1 << 20
 )
 
-// tally counts the bytes that are written to it.
-type tally int64
+// byteCounter counts the bytes that are written to it.
+type byteCounter int64
 
-func (t *tally) Write(b []byte) (int, error) {
-	*t += tally(len(b))
+func (t *byteCounter) Write(b []byte) (int, error) {
+	*t += byteCounter(len(b))
 	return len(b), nil
 }
 
@@ -36,9 +36,9 @@ func (h *history) baseBytes() int64 {
 	return 0
 }
 
-// checkRoom refuses a save that does not fit. One entry of a log can remove most of a state, so an estimate would refuse some that
+// checkSpace refuses a save that does not fit. One entry of a log can remove most of a state, so an estimate would refuse some that
 // do. It therefore decides only the clear cases, and leaves the others to a dry run.
-func (j *job) checkRoom(ctx context.Context) error {
+func (j *job) checkSpace(ctx context.Context) error {
 	if j.cfg.FreeSpace == nil {
 		return nil
 	}
@@ -67,19 +67,19 @@ func (j *job) checkRoom(ctx context.Context) error {
 	if free >= ampleTimes*input+ampleBytes {
 		return nil
 	}
-	need, err := j.measureRoom(ctx, dir, free)
+	need, err := j.measureSpace(ctx, dir, free)
 	if err == nil && need > free {
 		return &fileutil.LowSpaceError{Dir: dir, Free: free, Need: need}
 	}
 	return err
 }
 
-// measureRoom rebuilds each group, and returns the most that write will have in dir at once: the archive so far, the spool and the
+// measureSpace rebuilds each group, and returns the most that write will have in dir at once: the archive so far, the spool and the
 // machine's files. free is the space before any of those.
-func (j *job) measureRoom(ctx context.Context, dir string, free int64) (need int64, _ error) {
+func (j *job) measureSpace(ctx context.Context, dir string, free int64) (need int64, _ error) {
 	var archived int64
 	for _, h := range j.histories {
-		var size tally
+		var size byteCounter
 		g, _ := j.catalog.FindGroup(h.group)
 		if err := cmp.Or(j.writeState(ctx, &size, &g, h), context.Cause(ctx)); err != nil {
 			return 0, fmt.Errorf("rebuild group %d on trial: %w", h.group, err)

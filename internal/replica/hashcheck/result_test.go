@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	nodes := func(ids ...wire.NodeID) []wire.NodeID { return ids }
 	three, five := wire.Membership{Voters: nodes(1, 2, 3)}, wire.Membership{Voters: nodes(1, 2, 3, 4, 5)}
 	learning := wire.Membership{Voters: nodes(2, 3, 4), Learners: nodes(1, 5)}
@@ -16,7 +16,7 @@ func TestJudge(t *testing.T) {
 	for _, tc := range []struct {
 		members wire.Membership
 		votes   string
-		want    verdict
+		want    checkResult
 	}{
 		{three, "aaa", agreed},
 		{three, "aab", agreed},
@@ -56,7 +56,7 @@ func TestJudge(t *testing.T) {
 			}
 			votes = append(votes, v, v) // a vote that comes twice counts once
 		}
-		if got := judge(votes[0], votes, &tc.members); got != tc.want {
+		if got := evaluate(votes[0], votes, &tc.members); got != tc.want {
 			t.Errorf("%s among %+v: verdict %d, want %d", tc.votes, tc.members, got, tc.want)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// seat is one node with its planned load.
-type seat struct {
+// nodeLoad is one node with its planned load.
+type nodeLoad struct {
 	id    wire.NodeID
 	state catalog.NodeState
 	// registered: the node has a generation, so it has run at least once.
@@ -26,49 +26,49 @@ type seat struct {
 	load            [measures]int64
 	shift           Shift
 	// baseDisk is the node's disk as it would be without the replicas whose sizes are known. It is valid if measured is set.
-	bare     Disk
+	baseDisk Disk
 	measured bool
 	// shedding counts the replicas that the node has but is not to keep.
 	shedding int
 }
 
 // disk returns the disk of s as it will be with its wanted replicas. One that was not measured has ample space.
-func (s *seat) disk() Disk {
+func (s *nodeLoad) disk() Disk {
 	if !s.measured {
 		return Disk{Room: 1 << 60}
 	}
-	return s.bare.with(s.load[replicaBytes])
+	return s.baseDisk.with(s.load[replicaBytes])
 }
 
-// holds reports whether s can take a replica of g and still be far from filling.
-func (s *seat) holds(g *placed) bool { return !s.tight && !s.disk().with(g.Bytes).tight() }
+// hasSpaceFor reports whether s can take a replica of g and still be far from filling.
+func (s *nodeLoad) hasSpaceFor(g *placed) bool { return !s.tight && !s.disk().with(g.Bytes).tight() }
 
 // hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a difference of one, a move would
 // just swap them. A difference that Relieve has made does not count.
-func (s *seat) hasMoreReplicas(other *seat) bool {
+func (s *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
 	return s.replicas-other.replicas >= 2+max(s.shift.Replicas-other.shift.Replicas, 0)
 }
 
-func (s *seat) leadsMore(other *seat) bool {
+func (s *nodeLoad) leadsMore(other *nodeLoad) bool {
 	return s.leads-other.leads >= 2+max(s.shift.Leads-other.shift.Leads, 0)
 }
 
-// open reports whether a replica may move to s although it could stay where it is.
-func (s *seat) open() bool { return s.eligible && !s.down && !s.full && !s.waiting }
+// acceptsOptionalMove reports whether a replica may move to s although it could stay where it is.
+func (s *nodeLoad) acceptsOptionalMove() bool { return s.eligible && !s.down && !s.full && !s.waiting }
 
 // deadFor reports whether a voter of g on s is to be replaced.
-func (s *seat) deadFor(g *placed) bool { return s.dead || g.meta && s.absent }
+func (s *nodeLoad) deadFor(g *placed) bool { return s.dead || g.meta && s.absent }
 
 // sharesZone reports whether s and other may fail together. A node without a zone fails alone.
-func (s *seat) sharesZone(other *seat) bool { return s.zone != "" && s.zone == other.zone }
+func (s *nodeLoad) sharesZone(other *nodeLoad) bool { return s.zone != "" && s.zone == other.zone }
 
-// roster is the topology, sorted by id.
-type roster []seat
+// nodeTable is the topology, sorted by id.
+type nodeTable []nodeLoad
 
-func newRoster(v *catalog.View, c Conditions) roster {
-	r := make(roster, len(v.Topology.Nodes))
+func newNodeTable(v *catalog.View, c Conditions) nodeTable {
+	r := make(nodeTable, len(v.Topology.Nodes))
 	for i, n := range v.Topology.Nodes {
-		r[i] = seat{
+		r[i] = nodeLoad{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
 			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), tight: slices.Contains(c.Tight, n.ID),
 			absent: c.absent(v, n.ID), waiting: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
@@ -82,8 +82,8 @@ func newRoster(v *catalog.View, c Conditions) roster {
 
 // adoptShifts gives the nodes their shifts. Those of a removed node are spread over the others that have any, so that the sum stays
 // near 0. Otherwise a new node would get too many replicas or too few.
-func (r roster) adoptShifts(shifts []Shift) {
-	var shifted []*seat
+func (r nodeTable) adoptShifts(shifts []Shift) {
+	var shifted []*nodeLoad
 	var sum Shift
 	for _, shift := range shifts {
 		if s := r.find(shift.Node); s != nil && s.state != catalog.NodeRemoved {
@@ -98,20 +98,20 @@ func (r roster) adoptShifts(shifts []Shift) {
 }
 
 // find returns n's seat, nil if the topology has no such node.
-func (r roster) find(n wire.NodeID) *seat {
-	i, found := slices.BinarySearchFunc(r, n, func(s seat, n wire.NodeID) int { return cmp.Compare(s.id, n) })
+func (r nodeTable) find(n wire.NodeID) *nodeLoad {
+	i, found := slices.BinarySearchFunc(r, n, func(s nodeLoad, n wire.NodeID) int { return cmp.Compare(s.id, n) })
 	if !found {
 		return nil
 	}
 	return &r[i]
 }
 
-func (r roster) eligible(n wire.NodeID) bool {
+func (r nodeTable) eligible(n wire.NodeID) bool {
 	s := r.find(n)
 	return s != nil && s.eligible
 }
 
-func (r roster) countEligible() int {
+func (r nodeTable) countEligible() int {
 	count := 0
 	for i := range r {
 		if r[i].eligible {
@@ -122,23 +122,23 @@ func (r roster) countEligible() int {
 }
 
 // zoned reports whether any eligible node has a zone.
-func (r roster) zoned() bool {
-	return slices.ContainsFunc(r, func(s seat) bool { return s.eligible && s.zone != "" })
+func (r nodeTable) zoned() bool {
+	return slices.ContainsFunc(r, func(s nodeLoad) bool { return s.eligible && s.zone != "" })
 }
 
 // byReplicas returns the eligible nodes, those with the fewest replicas first if order is 1, and last if it is -1. The lowest id wins a tie.
-func (r roster) byReplicas(order int) (seats []*seat) {
+func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	for i := range r {
 		if r[i].eligible {
-			seats = append(seats, &r[i])
+			nodeLoads = append(nodeLoads, &r[i])
 		}
 	}
-	slices.SortStableFunc(seats, func(a, b *seat) int { return order * (a.replicas - b.replicas) })
-	return seats
+	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int { return order * (a.replicas - b.replicas) })
+	return nodeLoads
 }
 
 // margin returns the voters that are up minus those that are down. A group has a majority if that is above 0.
-func (r roster) margin(voters []wire.NodeID) int {
+func (r nodeTable) margin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {
 		if s := r.find(n); s == nil || !s.down {
@@ -149,7 +149,7 @@ func (r roster) margin(voters []wire.NodeID) int {
 }
 
 // count adds delta replicas of weight w to the nodes in list.
-func (r roster) count(list []wire.NodeID, delta int, w Weight) {
+func (r nodeTable) count(list []wire.NodeID, delta int, w Weight) {
 	for _, n := range list {
 		if s := r.find(n); s != nil {
 			s.replicas += delta
@@ -160,7 +160,7 @@ func (r roster) count(list []wire.NodeID, delta int, w Weight) {
 }
 
 // countLeader adds delta leaderships of weight w to node n.
-func (r roster) countLeader(n wire.NodeID, delta int, w Weight) {
+func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
 	if s := r.find(n); s != nil {
 		s.leads += delta
 		s.load[leaderWork] += int64(delta) * w.Work
@@ -168,7 +168,7 @@ func (r roster) countLeader(n wire.NodeID, delta int, w Weight) {
 }
 
 // countStored takes the replicas that g has now off the bare disks of their nodes.
-func (r roster) countStored(g *placed) {
+func (r nodeTable) countStored(g *placed) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {
 		if !g.Members.Contains(left.Node) {
@@ -177,7 +177,7 @@ func (r roster) countStored(g *placed) {
 	}
 	for _, n := range holders {
 		if s := r.find(n); s != nil {
-			s.bare = s.bare.with(-g.Bytes)
+			s.baseDisk = s.baseDisk.with(-g.Bytes)
 			s.shedding += one(!g.Wants(n))
 		}
 	}

@@ -17,8 +17,8 @@ var states = map[byte]catalog.NodeState{
 	'l': catalog.NodeListed, 'a': catalog.NodeActive, 'd': catalog.NodeDraining, 'v': catalog.NodeLeaving, 'r': catalog.NodeRemoved,
 }
 
-// city returns a catalog with the given nodes, with groups; each node but a listed one has registered.
-func city(replication uint64, nodes string, groups ...catalog.Group) *catalog.View {
+// clusterOf returns a catalog with the given nodes, with groups; each node but a listed one has registered.
+func clusterOf(replication uint64, nodes string, groups ...catalog.Group) *catalog.View {
 	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: replication}, Topology: catalog.Topology{Version: 10}, Groups: groups}
 	for word := range strings.FieldsSeq(nodes) {
 		id, err := strconv.ParseUint(word[:len(word)-1], 10, 64)
@@ -48,8 +48,8 @@ func moving(id wire.GroupID, leader wire.NodeID, voters ids, members wire.Member
 
 func text(list ids) string { return strings.Trim(fmt.Sprint(list), "[]") }
 
-// changes formats what Plan returned, a line each.
-func changes(plan []catalog.Change) string {
+// formatChanges formats what Plan returned, a line each.
+func formatChanges(plan []catalog.Change) string {
 	var out []string
 	for _, c := range plan {
 		switch c := c.(type) {
@@ -71,8 +71,8 @@ func changes(plan []catalog.Change) string {
 	return strings.Join(out, "; ")
 }
 
-// words formats what Next returned.
-func words(s placement.Step) string {
+// formatStep formats what Next returned.
+func formatStep(s placement.Step) string {
 	switch s.Kind {
 	case placement.Transfer:
 		return fmt.Sprintf("transfer to %d", s.To)

@@ -17,10 +17,10 @@ import (
 const (
 	// pieceElections is for how many election timeouts a peer may take over one piece. It may have to flush first.
 	pieceElections = 10
-	// maxTestifying bounds the requests for pieces that a node answers at once, and so their memory.
-	maxTestifying = 4
-	// mendStep is how many bytes are read between two calls of the pacer.
-	mendStep = 256 << 10
+	// maxPieceRequests bounds the requests for pieces that a node answers at once, and so their memory.
+	maxPieceRequests = 4
+	// repairStep is how many bytes are read between two calls of the pacer.
+	repairStep = 256 << 10
 )
 
 // pieceRequest has a question of repairapi.FileRepairer about the files of Group.
@@ -40,45 +40,45 @@ func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest
 		return nil, &wire.Error{Code: wire.CodeConflict, Group: q.Group, Detail: "its replica was found to differ from another"}
 	}
 	select {
-	case r.testifying <- struct{}{}:
-		defer func() { <-r.testifying }()
+	case r.pieceRequests <- struct{}{}:
+		defer func() { <-r.pieceRequests }()
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
 	}
 	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
 }
 
-// regain gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
+// recoverState gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
 // does, attempt says how far it came.
-func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
-	patching, unpatched := r.mend(ctx, id, repairapi.FileRepairer.Patch)
+func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
+	patching, unpatched := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
 	if unpatched == nil {
 		return attempt, nil
 	}
-	attempt, unlent := r.borrow(ctx, id)
-	if unlent == nil {
+	attempt, fetchErr := r.fetchState(ctx, id)
+	if fetchErr == nil {
 		return attempt, nil
 	}
-	stitching, unstitched := r.mend(ctx, id, repairapi.FileRepairer.Stitch)
+	stitching, unstitched := r.repairFile(ctx, id, repairapi.FileRepairer.Stitch)
 	if unstitched == nil {
 		return attempt, nil
 	}
-	attempt.pause = max(attempt.pause, min(reopenShare*(patching+stitching), longestLoanPause))
-	return attempt, errors.Join(unlent, unstitched)
+	attempt.backoff = max(attempt.backoff, min(reopenShare*(patching+stitching), maxFetchBackoff))
+	return attempt, errors.Join(fetchErr, unstitched)
 }
 
-// mend tries one method of repairapi.FileRepairer.
-func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(repairapi.FileRepairer, repairapi.Job) error) (took time.Duration, _ error) {
+// repairFile tries one method of repairapi.FileRepairer.
+func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(repairapi.FileRepairer, repairapi.Job) error) (took time.Duration, _ error) {
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
-		return 0, repairapi.ErrNoRemains
+		return 0, repairapi.ErrNoUsableFile
 	}
 	placed, began, unpaced := r.cfg.Catalog.Placed(id), time.Now(), 0
 	first, _ := r.cfg.LogBounds(id)
-	announce := sync.OnceFunc(func() { r.loans.beginMending(id, r.cfg.ElectionTimeout) })
-	defer r.loans.endMending(id)
-	job := repairapi.Job{Group: id, Least: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
+	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
+	defer r.stateTransfers.endRepair(id)
+	job := repairapi.Job{Group: id, MinIndex: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
 		announce()
-		if unpaced += bytes; unpaced < mendStep {
+		if unpaced += bytes; unpaced < repairStep {
 			return context.Cause(ctx)
 		}
 		bytes, unpaced = unpaced, 0
@@ -89,7 +89,7 @@ func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(repairapi
 			job.Peers = append(job.Peers, r.asker(ctx, peer, id))
 		}
 	}
-	err := way(r.cfg.Files, job)
+	err := method(r.cfg.Files, job)
 	return time.Since(began), err
 }
 

@@ -1,9 +1,8 @@
 // Package server serves a node's clients. It speaks the native protocol on QUIC connections that the transport hands over, and
 // HTTP for the key-value API, health, metrics, status and a live page.
 //
-// Requests are checked, bounded and timed here, so a misbehaving client harms only itself. Its memory is bounded whatever it
-// sends and however slowly it reads. No data is served until Host.Serving allows it. Every refusal is typed, and Close waits for
-// all goroutines.
+// Requests are checked, bounded and timed here, so a misbehaving client harms only itself. Its memory is bounded whatever it sends and however
+// slowly it reads. No data is served until Host.Serving allows it. Every refusal is typed, and Close waits for all goroutines.
 //
 // Open starts a node together with its Server. The node's state machines may be your own:
 //

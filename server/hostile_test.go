@@ -45,7 +45,7 @@ func (c *fakeCluster) connect(t *testing.T, n *fakeNode) (*quic.Conn, error) {
 	return transport.Dial(t.Context(), must[*net.UDPAddr](t)(net.ResolveUDPAddr("udp", n.addr)), conf, &quic.Config{MaxIdleTimeout: 20 * time.Second})
 }
 
-// rejectOnce connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
+// connectRejected connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
 // here, so the refusal may come while dialling, while opening a stream, or later.
 func (c *fakeCluster) connectRejected(t *testing.T, n *fakeNode) protocol.CloseCode {
 	t.Helper()
@@ -100,8 +100,7 @@ func (r *rawConn) ended(t *testing.T) protocol.CloseCode {
 
 var anyVersion = protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMax}
 
-// TestHostileClientsAreCutOff: each way to break the protocol ends that connection with a typed reason, and nobody
-// else notices.
+// TestHostileClientsAreCutOff: each way to break the protocol ends that connection with a typed reason, and nobody else notices.
 func TestHostileClientsAreCutOff(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
@@ -230,8 +229,7 @@ func TestSlowReaderCostsNoReads(t *testing.T) {
 	}
 }
 
-// TestTooMuchAtOnceIsRefused: requests over the bound of a connection or of the node get a typed refusal, the others are
-// served.
+// TestTooMuchAtOnceIsRefused: requests over the bound of a connection or of the node get a typed refusal, the others are served.
 func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	b := newBackend(1)
 	held := make(chan struct{})

@@ -27,9 +27,8 @@ const browsePrefix = "/v1/keyspaces/"
 // manualPrefix is where the paths of Config.Manual begin.
 const manualPrefix = "/docs/"
 
-// Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit
-// headers, times and connections. Mount it on a mux of your own: imported packages add unguarded routes, such as /debug/vars,
-// to http.DefaultServeMux.
+// Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit headers, times and
+// connections. Mount it on a mux of your own: imported packages add unguarded routes, such as /debug/vars, to http.DefaultServeMux.
 func (s *Server) Handler() http.Handler { return s.handler }
 
 // routes puts the handlers together.
@@ -161,8 +160,7 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, token [sha256
 	return true
 }
 
-// bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the
-// lengths are.
+// bearer reports whether r carries the token of this hash. Hashes make the comparison constant in time whatever the lengths are.
 func bearer(r *http.Request, want [sha256.Size]byte) bool {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	got := sha256.Sum256([]byte(strings.TrimLeft(token, " ")))

@@ -252,8 +252,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 	}
 }
 
-// TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks
-// like.
+// TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
 	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true, Manual: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})

@@ -52,8 +52,7 @@ func defaultLimits() limits {
 		inFlight: 4096,
 		// The requests under way of all connections: a goroutine each, 8 KiB and a command.
 		workers: 16_384,
-		// The commands of one connection that are under way. Above it the connection is not read, so QUIC's flow control slows
-		// the client down.
+		// The commands of one connection that are under way. Above it the connection is not read, so QUIC's flow control slows the client down.
 		requestBytes: 16 << 20,
 		// A client's unread replies. Above it, gets and scans are refused as overload.
 		replyBytes: 8 << 20,

@@ -398,8 +398,7 @@ func TestForeignClientsAreRefused(t *testing.T) {
 	}
 }
 
-// TestNodeGoesAwayAndComesBack: requests continue at the other nodes, and the restarted one is used again; no write is
-// lost or done twice.
+// TestNodeGoesAwayAndComesBack: requests continue at the other nodes, and the restarted one is used again; no write is lost or done twice.
 func TestNodeGoesAwayAndComesBack(t *testing.T) {
 	b := newBackend(3)
 	c := newCluster(t, b, 3, defaultLimits())
@@ -492,8 +491,7 @@ func TestClosedClient(t *testing.T) {
 	}
 }
 
-// TestOneDeadEndpoint: an endpoint that never answers costs a fraction of what one attempt may take, wherever it stands in
-// the list.
+// TestOneDeadEndpoint: an endpoint that never answers costs a fraction of what one attempt may take, wherever it stands in the list.
 func TestOneDeadEndpoint(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	mute := must[net.PacketConn](t)(net.ListenPacket("udp", "127.0.0.1:0"))

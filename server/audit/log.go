@@ -28,8 +28,7 @@ const (
 	// accessBytes and writeBytes are what one source may log in a second: some 200 and 4,000 lines.
 	accessBytes = 64 << 10
 	writeBytes  = 1 << 20
-	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so they must not soon rotate other
-	// lines away.
+	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so they must not soon rotate other lines away.
 	handshakeBytes = 1 << 10
 	// diskTimeout is how long Open and Close wait for the disk.
 	diskTimeout = 2 * time.Second

@@ -36,7 +36,7 @@ const (
 type pack struct {
 	objectWriter
 	bytes bytes.Buffer
-	// space is how many more bytes of content fit.
+	// bytesLeft is how many more bytes of content fit.
 	bytesLeft int
 	// positions are those that hold once it is stored.
 	positions []position

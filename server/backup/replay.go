@@ -69,9 +69,8 @@ func (s *State) Close() error {
 	return os.RemoveAll(s.dir)
 }
 
-// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns.
-// Where an object cannot be used, it takes any other way to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and
-// those of the bucket.
+// Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns. Where an object
+// cannot be used, it takes any other way to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err

@@ -24,7 +24,7 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 
 // sweepOnce continues if it cannot write a mark, and then deletes all that does not depend on one.
 func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
-	var doomed []string
+	var toDelete []string
 	var unmarked, unread error
 	mark := func(e extent) bool {
 		if unmarked == nil {
@@ -51,7 +51,7 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 			}
 		}
 		for _, p := range expired {
-			doomed = append(doomed, p.object.Key)
+			toDelete = append(toDelete, p.object.Key)
 		}
 		if at := time.UnixMilli(due); due != 0 && (next.IsZero() || at.Before(next)) {
 			next = at
@@ -63,7 +63,7 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 			return next, err
 		}
 	}
-	return next, cmp.Or(t.bucket.Delete(ctx, doomed), unmarked, unread)
+	return next, cmp.Or(t.bucket.Delete(ctx, toDelete), unmarked, unread)
 }
 
 // putEmpty stores an object whose name carries all its information.

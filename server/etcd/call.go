@@ -86,8 +86,7 @@ type call struct {
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
-	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on
-	// with an answer.
+	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on with an answer.
 
 	// memory has the client's current message. answer has what the latest read or write has returned.
 	memory *budget.Reservation

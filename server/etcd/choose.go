@@ -84,8 +84,7 @@ type loginTarget struct {
 	keyspace *keyspace
 	// short is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
 	short string
-	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only
-	// be a user's.
+	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only be a user's.
 	contradicts bool
 }
 

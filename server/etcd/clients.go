@@ -23,8 +23,7 @@ const (
 	recordsGroup = anonymousGroup - 1
 	// recordsPart limits them to this part of what one keyspace may hold, which is about half of the budget.
 	recordsPart = 8
-	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from
-	// most watch events.
+	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from most watch events.
 	streamBatch = 4 << 10
 	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow by design.
 	hashGrace = time.Second

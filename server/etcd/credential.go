@@ -23,7 +23,7 @@ type credentialKind uint8
 const (
 	// noCertificate is a caller without a certificate, anywhere but on a plain loopback port. It has no rights.
 	noCertificate credentialKind = iota
-	// foreignCertificate is a certificate of an CA that a keyspace trusts. It has no rights; see conn.trustedBy.
+	// foreignCertificate is a certificate of a CA that a keyspace trusts. It has no rights; see conn.trustedBy.
 	foreignCertificate
 	// ownCertificate is a certificate of this cluster. conn.rights are those that it names.
 	ownCertificate

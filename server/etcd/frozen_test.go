@@ -34,15 +34,15 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		})
 		c.Create("a")
 		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(c.Create("a"))
-		informed, late, forwarder := placed.Voters[0], placed.Voters[1], flotilla.NodeID(6)
+		upToDate, late, forwarder := placed.Voters[0], placed.Voters[1], flotilla.NodeID(6)
 		if slices.Contains(placed.Voters, forwarder) {
 			t.Fatalf("the learner of group 0 is among the keyspace's voters %v", placed.Voters)
 		}
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(late, "a"), "k", "v") })
-		missed, host, leaked := c.Node(late).Host.Epoch(), c.Node(informed).Host, c.ClientTLS(pki.AllRights())
+		missed, host, leaked := c.Node(late).Host.Epoch(), c.Node(upToDate).Host, c.ClientTLS(pki.AllRights())
 		c.Kill(late)
 		c.Kill(forwarder)
-		for _, to := range []flotilla.NodeID{placed.Voters[2], informed} {
+		for _, to := range []flotilla.NodeID{placed.Voters[2], upToDate} {
 			eventuallyEquals(t, nil, func() error { return host.Admin().TransferLeader(ctx, 0, to) })
 		}
 		eventuallyEquals(t, nil, func() error { return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf) })
@@ -52,7 +52,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			}
 		}
 
-		survivors := []flotilla.NodeID{informed, late, forwarder}
+		survivors := []flotilla.NodeID{upToDate, late, forwarder}
 		for _, id := range survivors {
 			c.Restart(id)
 		}
@@ -86,7 +86,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 
 		// The bound stays for a node that is alone. When group 0 is back, its log continues from the snapshot.
 		c.Node(forwarder).Server.AskForEpoch(func() error { return nil })
-		c.Kill(informed)
+		c.Kill(upToDate)
 		c.Kill(late)
 		time.Sleep(certauth.DefaultLimit + time.Minute/2)
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no news of the cluster")

@@ -87,8 +87,7 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 	return slices.Compact(names), err
 }
 
-// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it checks the node
-// instead.
+// probe reads the alarms of the client's keyspace. If the client names none and can reach none, it checks the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
 	c.needsLeader, c.diagnoses = !stale, true

@@ -8,8 +8,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment has the
-// whole way.
+// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment has the whole way.
 func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
 
 // kvRange serves etcd's Range.

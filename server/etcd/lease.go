@@ -87,7 +87,7 @@ type renewal struct {
 	lease    int64
 	response encoded
 	err      error
-	// space is set while the renewal counts as a request of the keyspace; see countAsRequest.
+	// counted is set while the renewal counts as a request of the keyspace; see countAsRequest.
 	counted *budget.Reservation
 	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine that answers it.
 	done chan struct{}

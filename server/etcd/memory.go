@@ -45,8 +45,7 @@ func (m *method) fixedCost() (budget.Purpose, int64) {
 	return budget.Session, streamMemory
 }
 
-// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then with size 0. memory is what
-// that will take.
+// admitFunc is asked before a message of size bytes is read, and again before it is parsed, then with size 0. memory is what that will take.
 type admitFunc = func(size int, memory int64) error
 
 // awaitMemory takes memory for the client's current message from the keyspace's account. If the budget is exhausted, the request

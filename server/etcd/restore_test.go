@@ -170,10 +170,10 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
 		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
 		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
-		twin := c.Dial(1, "then")
-		wantValue(t, twin, "k", "v")
-		mustValue(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-		wantValue(t, twin, "k", "")
+		copied := c.Dial(1, "then")
+		wantValue(t, copied, "k", "v")
+		mustValue(pb.NewLeaseClient(copied).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		wantValue(t, copied, "k", "")
 
 		mustValue(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
 		for _, revision := range []int64{then, then + 2} {

@@ -48,7 +48,7 @@ func (i *issuedTokens) keep(t token) {
 // last for as long as they are used. No token is evicted by others: if there is no capacity for a new one, that is checked with each
 // request and ends tokenTTL after it was issued.
 type tokensInUse struct {
-	// space counts the verified tokens and learnedQuota the others, so neither kind can crowd out the other. Each is a part of the node's.
+	// verifiedQuota counts the verified tokens and learnedQuota the others, so neither kind can crowd out the other. Each is a part of the node's.
 	verifiedQuota, learnedQuota gauge
 
 	mu    sync.Mutex

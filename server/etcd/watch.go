@@ -23,8 +23,7 @@ import (
 const (
 	// watchQueueBytes is how much waits for one stream before its watches fall behind and must read the history.
 	watchQueueBytes = 2 << 20
-	// A stream whose client takes no message for stallElections election timeouts counts as stalledBytes: what it is sending,
-	// and its queue.
+	// A stream whose client takes no message for stallElections election timeouts counts as stalledBytes: what it is sending, and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
 	// maxPostponedWeight is the weight of watches up to which a stream is ended when there is no capacity for its next one.

@@ -66,9 +66,8 @@ func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
 	})
 }
 
-// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its slot.
-// A proposal continues after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the
-// end of the connection.
+// proposeInSlot proposes command within the keyspace's fair share and Limits.KeyspaceWrites. ctx bounds the wait for its slot. A proposal
+// continues after its client has given up, so under that limit it keeps the slot until its outcome, its deadline or the end of the connection.
 func (c *call) proposeInSlot(ctx context.Context, command []byte, deadline time.Time) ([]byte, error) {
 	lane, weight := &c.keyspace.tenant.Share.Writes, fair.Weight(len(command))
 	if lane.Enter(ctx, weight) != nil {

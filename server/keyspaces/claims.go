@@ -19,8 +19,7 @@ const (
 	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in it besides its key.
 	maxWriteLogBytes = 256 << 10
 	writeBytes       = 64
-	// maxBarred is the number of requests that a replica keeps out of its log. Each beyond freeBarred takes barredBytes of the
-	// keyspace's memory.
+	// maxBarred is the number of requests that a replica keeps out of its log. Each beyond freeBarred takes barredBytes of the keyspace's memory.
 	maxBarred   = 4096
 	freeBarred  = 128
 	barredBytes = 16
@@ -199,9 +198,8 @@ func (cs *claims) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyVal
 	return found && l.(*writeLog).abandoned(kv), nil
 }
 
-// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the claim kv were given up.
-// It asks all voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to
-// other programs.
+// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the claim kv were given up. It asks all
+// voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to other programs.
 func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
 	kv.Value, kv.Lease = nil, int64(g)
 	placed, _ := n.host.View().FindGroup(g)

@@ -21,8 +21,7 @@ import (
 )
 
 const (
-	// logReserve is the free space below which the log takes no entries. A snapshot leaves minReserve plus its own size, up to
-	// snapshotReserve.
+	// logReserve is the free space below which the log takes no entries. A snapshot leaves minReserve plus its own size, up to snapshotReserve.
 	logReserve      = 64 << 20
 	minReserve      = 48 << 20
 	snapshotReserve = 128 << 20
@@ -47,7 +46,7 @@ const (
 	freeUpSpace = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
 
-// space keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
+// diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
 // refused while those still fit. A node's headroom is its free space without the reserves and without what those writes need (headroomLeft).
 //
 // Each node asks the others for theirs while it has writes, and spends only its share
@@ -86,8 +85,7 @@ func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla
 	return !anyFull || tally.SureOfQuorum()
 }
 
-// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not
-// allow them.
+// admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not allow them.
 func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

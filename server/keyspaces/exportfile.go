@@ -19,8 +19,7 @@ import (
 
 const (
 	pieceBytes = 512 << 10
-	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave
-	// space for others.
+	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave space for others.
 	maxExports     = 8
 	maxExportsEach = 2
 	// exportIdle is how long a file is held without a read.

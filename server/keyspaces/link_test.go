@@ -62,8 +62,8 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		free.Store(1 << 40)
 		time.Sleep(15 * time.Second)
 
-		twin, err := admin.CopyKeyspace(ctx, "copy", "twin", 0)
-		if l, _ := n.LocalLink(twin.Group); err != nil || l.State != linkwire.None {
+		copied, err := admin.CopyKeyspace(ctx, "copy", "twin", 0)
+		if l, _ := n.LocalLink(copied.Group); err != nil || l.State != linkwire.None {
 			t.Errorf("a copy has the link %+v: %v", l, err)
 		}
 		if _, err := admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true}); flotilla.CodeOf(err) != flotilla.CodeConflict {

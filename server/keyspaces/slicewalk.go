@@ -37,7 +37,7 @@ func (f *Feed) walk(x *watch.Selection) *sliceWalk {
 	return &sliceWalk{feed: f, x: x, sliceBytes: historyBytes}
 }
 
-// space returns the memory that a step needs.
+// stepBytes returns the memory that a step needs.
 func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
 // each yields the events that the watches want, slice by slice, with the reservation that covers them and one copy. If the caller has

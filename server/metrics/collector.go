@@ -1,7 +1,6 @@
 // Package metrics exports a node's counters to Prometheus.
 //
-// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per group, so ten thousand groups
-// add no series.
+// It keeps no counters of its own and reads the host's at each scrape. No metric has a label per group, so ten thousand groups add no series.
 //
 //	registry.MustRegister(metrics.New(host))
 package metrics

@@ -16,8 +16,8 @@ const (
 	maxBundle = 4 << 20
 )
 
-// CAs returns the CAs that may sign a server's certificate: the system's, and those in the file that bundleName names. It adds to system.
-// If the system has none, as in an image with nothing but the program, the public ones take their place.
+// trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the file that bundleName names. It adds to
+// system. If the system has none, as in an image with nothing but the program, the public ones take their place.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	if pool = system; pool == nil || pool.Equal(x509.NewCertPool()) {
 		if pool, err = publicCAs(); err != nil {

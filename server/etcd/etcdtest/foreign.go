@@ -36,7 +36,7 @@ func NewAuthority(t testing.TB, name string) *Authority {
 	return (&Authority{t: t}).Intermediate(name)
 }
 
-// Intermediate returns an CA below a.
+// Intermediate returns a CA below a.
 func (a *Authority) Intermediate(name string) *Authority {
 	a.t.Helper()
 	cert := a.Issue(name, func(c *x509.Certificate) {

@@ -6,6 +6,6 @@
 //	kv.go         bench put, get and mixed; latencies.go keeps their times
 //	keyspaces.go  bench keyspaces; etcd.go has bench etcd, and plan.go the flags of both
 //	run.go        runs a load of flotilla/internal/admin/workload for those two
-//	tenant.go     connects to a tenant of that load through endpoint.go, and removes its keys
+//	tenant.go     connects to a tenant of that load and removes its keys; login.go logs in to an etcd
 //	result.go     prints what was measured; meter.go reads the servers' metrics, and errors.go chooses the exit code
 package bench

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/link/source"
 
@@ -36,18 +37,18 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 			s.Refuse("argument %d: %s", i+1, forBench.Replace(err.Error()))
 			continue
 		}
-		t := &benchTenant{name: urls[0]}
+		t := &benchTenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
 		for _, url := range urls {
 			scheme, addr, _ := strings.Cut(url, "://")
-			e := &benchEndpoint{addr: addr, authority: cmp.Or(id.ServerName, addr), user: id.User, password: id.Password}
+			e := &etcdclient.Endpoint{Addr: addr, Authority: cmp.Or(id.ServerName, addr), Options: dialOptions(id.User, id.Password)}
 			if scheme == "https" {
-				e.tls = id.TLS
+				e.TLS = id.TLS
 			} else if id.WantsTLS {
 				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
 			}
 			if t.endpoints = append(t.endpoints, e); b.findMetrics {
-				e.metrics = b.meter.add(url + "/metrics")
-				e.metrics.tls = id.TLS
+				t.metrics[e] = b.meter.add(url + "/metrics")
+				t.metrics[e].tls = id.TLS
 			}
 		}
 		b.tenants = append(b.tenants, t)
@@ -73,7 +74,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 func (b *loadRun) countMembers(ctx context.Context, t *benchTenant) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
-	return t.endpoints[0].visit(func(conn *grpc.ClientConn) error {
+	return t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
 		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{}) // a user who is denied the list may still measure
 		t.members = len(r.GetMembers())
 		return nil

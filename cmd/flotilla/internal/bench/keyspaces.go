@@ -79,13 +79,9 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // addKeyspaces reads how the nodes are reached, as "flotilla etcd" does.
 func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
-	k := &etcdclient.Client{Nodes: etcdclient.ReadEndpoints(s)}
-	err := s.Err()
-	if err == nil && len(k.Nodes) == 0 {
-		k.Nodes, err = etcdclient.DevEndpoints()
-	}
-	if err == nil && (s.Given("tls-dir") || slices.ContainsFunc(k.Nodes, func(n *etcdclient.Endpoint) bool { return !n.Plain })) {
-		err = k.LoadCertificates(s.Text("tls-dir"), s.Text("etcd-ca"))
+	nodes, err := etcdclient.ReadNodes(s)
+	if err == nil && (s.Given("tls-dir") || nodes.NeedTLS()) {
+		err = nodes.LoadCertificates(s.Text("tls-dir"), s.Text("etcd-ca"), "")
 	}
 	if err == nil {
 		b.meter.token, err = shell.ReadHTTPToken(s.Text("http-token-file"))
@@ -94,23 +90,15 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 		return err
 	}
 	// A node leads the certificate of a keyspace there under any name, so a "temporary" keyspace would be that tenant's.
-	if own := k.Name; own != "" && !slices.Equal(names, []string{own}) {
+	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(exit.Auth, "forbidden", err, "use an administrator's, or load that keyspace: flotilla bench keyspaces "+own)
 	}
-	if k.Credentials != nil {
-		b.meter.tls = pki.NewSource(k.Credentials).DialNode("http/1.1", wire.NoNode)
+	if nodes.Credentials != nil {
+		b.meter.tls = pki.NewSource(nodes.Credentials).DialNode("http/1.1", wire.NoNode)
 	}
 	for _, name := range names {
-		t := &benchTenant{name: name}
-		for _, n := range k.Nodes {
-			e := &benchEndpoint{addr: n.Addr, authority: name + etcdclient.KeyspaceDomain}
-			if !n.Plain {
-				e.tls = k.TLSConfig(n)
-			}
-			t.endpoints = append(t.endpoints, e)
-		}
-		b.tenants = append(b.tenants, t)
+		b.tenants = append(b.tenants, &benchTenant{name: name, endpoints: nodes.Endpoints(name, dialOptions("", "")...)})
 	}
 	return nil
 }

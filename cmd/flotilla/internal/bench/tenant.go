@@ -24,7 +24,9 @@ import (
 // benchTenant is a keyspace or an etcd under load.
 type benchTenant struct {
 	name      string
-	endpoints []*benchEndpoint
+	endpoints []*etcdclient.Endpoint
+	// metrics has the members of an etcd whose metrics are read at their client URL.
+	metrics map[*etcdclient.Endpoint]*meteredServer
 
 	conns     []*grpc.ClientConn
 	clusterID uint64
@@ -39,9 +41,9 @@ type benchTenant struct {
 // reach reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
 func (b *loadRun) reach(ctx context.Context, t *benchTenant, expected func(error) bool) error {
 	for _, e := range t.endpoints {
-		err := e.visit(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
+		err := e.WithConn(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
 		if err != nil && !expected(err) {
-			return fmt.Errorf("%s: %w", e.addr, err)
+			return fmt.Errorf("%s: %w", e.Addr, err)
 		}
 	}
 	return nil
@@ -73,13 +75,13 @@ func (b *loadRun) connect(ctx context.Context, t *benchTenant) error {
 	first := slices.Index(b.tenants, t)
 	for i := range b.Mix.Connections {
 		e := t.endpoints[(first+i)%len(t.endpoints)]
-		conn, err := e.dial()
+		conn, err := e.Dial()
 		if err != nil {
 			return err
 		}
 		t.conns = append(t.conns, conn)
 		if err := b.awaitTenant(ctx, t, conn); err != nil {
-			return fmt.Errorf("%s, connection %d, to %s: %w", t.name, i+1, e.addr, err)
+			return fmt.Errorf("%s, connection %d, to %s: %w", t.name, i+1, e.Addr, err)
 		}
 	}
 	if b.temporary || b.maxGrowth > 0 {
@@ -106,21 +108,21 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
 	var free []int64
 	for _, e := range t.endpoints {
 		var st *pb.StatusResponse
-		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+		err := e.WithConn(func(conn *grpc.ClientConn) (err error) {
 			ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 			defer cancel()
 			st, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
 			return err
 		})
-		switch {
+		switch m := t.metrics[e]; {
 		case etcdclient.IsTransient(err):
-			return fmt.Errorf("%s: %w", e.addr, err)
+			return fmt.Errorf("%s: %w", e.Addr, err)
 		case st.GetDbSizeQuota() > 0:
 			free = append(free, st.DbSizeQuota-st.DbSize)
-		case e.metrics != nil && e.metrics.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
-			free = append(free, int64(e.metrics.last.quota-e.metrics.last.size))
+		case m != nil && m.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
+			free = append(free, int64(m.last.quota-m.last.size))
 		default:
-			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", e.addr)
+			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", e.Addr)
 		}
 	}
 	t.free = slices.Min(free)
@@ -131,7 +133,7 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
 func (b *loadRun) removeKeys(ctx context.Context, t *benchTenant) error {
 	var failures []error
 	for _, e := range t.endpoints {
-		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+		err := e.WithConn(func(conn *grpc.ClientConn) (err error) {
 			for more := true; more && err == nil; {
 				more, err = b.removeSome(ctx, pb.NewKVClient(conn))
 			}
@@ -140,7 +142,7 @@ func (b *loadRun) removeKeys(ctx context.Context, t *benchTenant) error {
 		if err == nil {
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %s", e.addr, etcdclient.ErrorMessage(err)))
+		failures = append(failures, fmt.Errorf("%s: %s", e.Addr, etcdclient.ErrorMessage(err)))
 	}
 	return errors.Join(failures...)
 }

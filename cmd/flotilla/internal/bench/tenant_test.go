@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/etcdclient"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 )
@@ -37,7 +39,7 @@ func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
 		pb.RegisterClusterServer(server, member)
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
-		etcd.endpoints = append(etcd.endpoints, &benchEndpoint{addr: listener.Addr().String()})
+		etcd.endpoints = append(etcd.endpoints, &etcdclient.Endpoint{Addr: listener.Addr().String()})
 	}
 	b := &loadRun{tenants: []*benchTenant{etcd}}
 	b.Timeout = time.Minute

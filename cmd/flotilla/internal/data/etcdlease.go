@@ -108,9 +108,9 @@ func leaseRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 func leaseKeepAlive(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	id := readLeaseID(s, s.Args[0])
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
-		return k.Stream(ctx, sh, func(ctx context.Context, node *etcdclient.Endpoint, begun func()) error {
+		return k.Stream(ctx, sh, func(ctx context.Context, conn *grpc.ClientConn, _ string, begun func()) error {
 			for {
-				ttl, err := renewLease(ctx, node.Conn, id, k.AttemptTimeout())
+				ttl, err := renewLease(ctx, conn, id, k.AttemptTimeout())
 				if err != nil {
 					return err
 				}

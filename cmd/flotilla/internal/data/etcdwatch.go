@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
 )
 
 // watcher prints each change of a range of keys once and in order, through whichever node answers.
@@ -34,10 +35,10 @@ func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 }
 
 // watchAt prints what one node sends, until that fails.
-func (w *watcher) watchAt(ctx context.Context, node *etcdclient.Endpoint, begun func()) error {
+func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := pb.NewWatchClient(node.Conn).Watch(ctx)
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return err
 	}
@@ -54,13 +55,13 @@ func (w *watcher) watchAt(ctx context.Context, node *etcdclient.Endpoint, begun 
 				fmt.Sprintf("read the keys anew, or watch with --rev %d", r.CompactRevision),
 			)
 		case r.Canceled:
-			return exit.Named(exit.Unavailable, "canceled", fmt.Errorf("%s ended the watch: %s", node.Addr, r.CancelReason), "")
+			return exit.Named(exit.Unavailable, "canceled", fmt.Errorf("%s ended the watch: %s", addr, r.CancelReason), "")
 		case r.Created:
 			if w.next == 0 {
 				w.next = r.GetHeader().GetRevision() + 1
 			}
 			begun()
-			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, node.Addr)
+			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, addr)
 		case len(r.Events) == 0: // a progress notification, which keeps next ahead of compactions while the keys do not change
 			w.next = max(w.next, r.GetHeader().GetRevision()+1)
 		}

@@ -2,7 +2,6 @@ package etcdclient
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,6 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/util/syncutil"
-	"flotilla/quictransport/pki"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -40,10 +38,9 @@ type Client struct {
 	Mode    string
 	timeout time.Duration
 
-	Credentials *pki.Credentials // nil if all nodes are plain
-	etcdCAs     *x509.CertPool   // nil without --etcd-ca
-
-	Nodes []*Endpoint
+	nodes []*Endpoint
+	// conn is the connection to the node in use, or nil.
+	conn *grpc.ClientConn
 	// cursor is the index of the node in use, and failures counts the nodes that have failed since one last answered.
 	cursor, failures int
 	// clusterID is what etcd's API calls the identity of the keyspace. It is 0 until a node has answered.
@@ -59,8 +56,8 @@ func Read[C, Q, R any](
 ) (response R, err error) {
 	ctx, cancel := context.WithTimeout(ctx, k.timeout)
 	defer cancel()
-	err = k.atAnyNode(ctx, func(n *Endpoint) (err error) {
-		response, err = method(stub(n.Conn), requireLeader(ctx), request)
+	err = k.atAnyNode(ctx, func(*Endpoint) (err error) {
+		response, err = method(stub(k.conn), requireLeader(ctx), request)
 		return err
 	})
 	return response, err
@@ -82,14 +79,16 @@ func Write[C, Q, R any](
 
 // Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx ends, which is no error. run calls
 // begun once it works. The timeout holds only until the first such call.
-func (k *Client) Stream(ctx context.Context, sh *shell.Shell, run func(ctx context.Context, n *Endpoint, begun func()) error) error {
+func (k *Client) Stream(
+	ctx context.Context, sh *shell.Shell, run func(ctx context.Context, conn *grpc.ClientConn, addr string, begun func()) error,
+) error {
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timeout := time.AfterFunc(k.timeout, cancel)
 	defer timeout.Stop()
 	err := k.atAnyNode(trying, func(n *Endpoint) error {
 		worked := false
-		err := run(requireLeader(trying), n, func() {
+		err := run(requireLeader(trying), k.conn, n.Addr, func() {
 			worked, k.failures = true, 0
 			timeout.Stop()
 		})
@@ -110,9 +109,9 @@ func (k *Client) Stream(ctx context.Context, sh *shell.Shell, run func(ctx conte
 // atAnyNode runs call at the first node that passes the probe, and again at the next ones for as long as it fails in a way that
 // another node may not.
 func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
-	reasons := make([]error, len(k.Nodes)) // why each node has failed last
+	reasons := make([]error, len(k.nodes)) // why each node has failed last
 	for ctx.Err() == nil {
-		n := k.Nodes[k.cursor]
+		n := k.nodes[k.cursor]
 		err := k.probe(ctx, n)
 		if err == nil {
 			err = call(n)
@@ -130,8 +129,8 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			reasons[k.cursor] = err
 		}
 		k.disconnect()
-		k.cursor = (k.cursor + 1) % len(k.Nodes)
-		if k.failures++; k.failures%len(k.Nodes) == 0 {
+		k.cursor = (k.cursor + 1) % len(k.nodes)
+		if k.failures++; k.failures%len(k.nodes) == 0 {
 			if allCertificatesRejected(reasons) {
 				break
 			}
@@ -142,15 +141,15 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 }
 
 // probe connects to n if need be, and makes a linearizable read there.
-func (k *Client) probe(ctx context.Context, n *Endpoint) error {
-	if n.Conn == nil {
-		if err := k.dial(n); err != nil {
+func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
+	if k.conn == nil {
+		if k.conn, err = n.Dial(); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
 	defer cancel()
-	r, err := pb.NewKVClient(n.Conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	r, err := pb.NewKVClient(k.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
 	if err != nil {
 		return err
 	}
@@ -166,14 +165,14 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) error {
 
 // AttemptTimeout is how long a node has for a small request before the next is tried.
 func (k *Client) AttemptTimeout() time.Duration {
-	return min(firstTimeout*time.Duration(1+k.failures/len(k.Nodes)), maxTimeout)
+	return min(firstTimeout*time.Duration(1+k.failures/len(k.nodes)), maxTimeout)
 }
 
 // disconnect closes the connection to the node in use.
 func (k *Client) disconnect() {
-	if n := k.Nodes[k.cursor]; n.Conn != nil {
-		_ = n.Conn.Close() // a socket that does not close changes no outcome
-		n.Conn = nil
+	if k.conn != nil {
+		_ = k.conn.Close() // a socket that does not close changes no outcome
+		k.conn = nil
 	}
 }
 

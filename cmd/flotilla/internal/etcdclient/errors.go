@@ -91,7 +91,7 @@ func (k *Client) unavailableError(reasons []error) error {
 	lines := []error{fmt.Errorf("no node could serve keyspace %s; the request has had no effect", k.Name)}
 	for i, err := range reasons {
 		if err != nil {
-			lines = append(lines, fmt.Errorf("%s: %s", k.Nodes[i].Addr, ErrorMessage(err)))
+			lines = append(lines, fmt.Errorf("%s: %s", k.nodes[i].Addr, ErrorMessage(err)))
 		}
 	}
 	if slices.ContainsFunc(reasons, exit.HasCause[certificateError]) {

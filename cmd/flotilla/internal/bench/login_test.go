@@ -25,7 +25,7 @@ func TestBenchRepeatsACallOnlyIfItsTokenWasRefused(t *testing.T) {
 		tokens = append(tokens, md.Get(rpctypes.TokenFieldNameGRPC)...)
 		return answers[len(tokens)-1]
 	}
-	e := &benchEndpoint{user: "u", password: "p"}
+	e := &login{user: "u", password: "p"}
 	for _, want := range []error{nil, rpctypes.ErrGRPCTimeout, nil} {
 		if err := e.callAsUser(t.Context(), pb.KV_Put_FullMethodName, nil, nil, nil, server); err != want {
 			t.Errorf("got %v, want %v", err, want)

@@ -1,0 +1,79 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+)
+
+// dialOptions are those of a connection under load. If user is not empty, its calls are made as that user.
+func dialOptions(user, password string) []grpc.DialOption {
+	options := []grpc.DialOption{grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-bench")}
+	if user != "" {
+		l := &login{user: user, password: password}
+		options = append(options, grpc.WithUnaryInterceptor(l.callAsUser), grpc.WithStreamInterceptor(l.streamAsUser))
+	}
+	return options
+}
+
+// login is a user's session at one member of an etcd.
+type login struct {
+	user, password string
+	// token is shared by the connections, because each login costs the server a bcrypt hash. It is empty while Auth is off.
+	token     atomic.Pointer[string]
+	loggingIn sync.Mutex
+}
+
+// callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no effect, so it is sent again.
+func (l *login) callAsUser(
+	ctx context.Context, method string, request, response any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	token := l.token.Load()
+	if token != nil {
+		err := invoke(withToken(ctx, token), method, request, response, conn, options...)
+		if !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) && !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+			return err
+		}
+	}
+	if err := l.logIn(ctx, token, conn, invoke); err != nil {
+		return err
+	}
+	return invoke(withToken(ctx, l.token.Load()), method, request, response, conn, options...)
+}
+
+// logIn replaces the token, unless another call has replaced the refused one already.
+func (l *login) logIn(ctx context.Context, refused *string, conn *grpc.ClientConn, invoke grpc.UnaryInvoker) error {
+	l.loggingIn.Lock()
+	defer l.loggingIn.Unlock()
+	if l.token.Load() != refused {
+		return nil
+	}
+	var r pb.AuthenticateResponse
+	err := invoke(ctx, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: l.user, Password: l.password}, &r, conn)
+	if err != nil && !errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
+		return err
+	}
+	l.token.Store(&r.Token)
+	return nil
+}
+
+// streamAsUser makes a small call first, which renews a token that has expired. A stream would report that only by ending its watches.
+func (l *login) streamAsUser(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	_, _ = pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{}) // if the server is down, opening fails too
+	return open(withToken(ctx, l.token.Load()), desc, conn, method, options...)
+}
+
+func withToken(ctx context.Context, token *string) context.Context {
+	if token == nil || *token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, *token)
+}

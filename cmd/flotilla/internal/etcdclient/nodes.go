@@ -1,0 +1,168 @@
+package etcdclient
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/textutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	"google.golang.org/grpc"
+)
+
+// keyspaceDomain follows the name of the keyspace in the TLS server name and in :authority. A node chooses the keyspace by the first
+// label. The name is never looked up, because the node is dialled by its address.
+const keyspaceDomain = ".keyspace.invalid"
+
+// maxCABundleBytes leaves room for the bundle of a system's public authorities.
+const maxCABundleBytes = 4 << 20
+
+// Nodes are the etcd ports of a cluster's nodes, and the certificates with which they are reached.
+type Nodes struct {
+	ports []port
+	// Credentials is nil until LoadCertificates is called. OnlyKeyspace is set if they are for that keyspace alone.
+	Credentials  *pki.Credentials
+	OnlyKeyspace string
+	etcdCAs      *x509.CertPool // nil without --etcd-ca
+}
+
+type port struct {
+	addr  string
+	plain bool // without TLS
+}
+
+// ReadNodes reads EndpointFlags. If they name no node, it takes those of a running dev. Errors in any settings so far are reported first.
+func ReadNodes(s *cmdline.Settings) (*Nodes, error) {
+	ports := readPorts(s)
+	err := s.Err()
+	if err == nil && len(ports) == 0 {
+		ports, err = devPorts()
+	}
+	return &Nodes{ports: ports}, err
+}
+
+// NeedTLS reports whether any of the nodes is reached with TLS. If so, LoadCertificates must precede Endpoints.
+func (n *Nodes) NeedTLS() bool {
+	return slices.ContainsFunc(n.ports, func(p port) bool { return !p.plain })
+}
+
+// Endpoints returns the endpoint of a keyspace at each node.
+func (n *Nodes) Endpoints(keyspace string, options ...grpc.DialOption) (all []*Endpoint) {
+	for _, p := range n.ports {
+		e := &Endpoint{Addr: p.addr, Authority: keyspace + keyspaceDomain, Options: options}
+		if !p.plain {
+			e.TLS = n.tlsConfig(e)
+		}
+		all = append(all, e)
+	}
+	return all
+}
+
+// readPorts returns the nodes of --etcd-endpoints, or else those of --endpoints.
+func readPorts(s *cmdline.Settings) (nodes []port) {
+	x := s.Find("etcd-endpoints")
+	for _, item := range s.Items(x) {
+		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
+		addr, secure := strings.CutPrefix(addr, "https://")
+		if err := cmdline.CheckAddress(addr); err != nil {
+			s.Fault(x, "%v", err)
+		}
+		nodes = append(nodes, port{addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr)})
+	}
+	// An --endpoints on the command line must not lose against a variable that may describe another cluster.
+	if len(nodes) > 0 && (x.Origin == cmdline.FromFlag || s.Find("endpoints").Origin != cmdline.FromFlag) {
+		return nodes
+	}
+	// The port is a guess, and anything may listen there. So these nodes are only ever dialled with TLS, which proves who answers.
+	nodes, etcdPort := nil, strconv.FormatUint(s.Number("etcd-port", 1, math.MaxUint16), 10)
+	for _, endpoint := range s.Addresses("endpoints") {
+		host, _, _ := net.SplitHostPort(endpoint)
+		if addr := net.JoinHostPort(host, etcdPort); !slices.ContainsFunc(nodes, func(p port) bool { return p.addr == addr }) {
+			nodes = append(nodes, port{addr: addr})
+		}
+	}
+	return nodes
+}
+
+// devPorts returns the nodes of the dev that runs in the working directory.
+func devPorts() (nodes []port, _ error) {
+	dev, _, err := connect.ReadDevFile()
+	if err != nil {
+		return nil, err
+	}
+	if len(dev.Etcd) == 0 {
+		return nil, cmdline.Usagef("give --etcd-endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
+	}
+	for _, addr := range dev.Etcd {
+		nodes = append(nodes, port{addr: addr, plain: true})
+	}
+	return nodes, nil
+}
+
+// LoadCertificates reads the client's directory, and the file of --etcd-ca if there is one. keyspace is the one that the user has
+// named, or empty.
+func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
+	if dir == "" {
+		return cmdline.Usagef("give --tls-dir DIR with ca.crt, client.crt, client.key; for a port without TLS: --etcd-endpoints http://h:p")(
+			"no certificate to show")
+	}
+	if n.Credentials, err = pki.LoadClient(dir, ""); err != nil {
+		return err
+	}
+	// A node leads the certificate of a keyspace there under any name, so it would not refuse another --keyspace.
+	if own := n.Credentials.Rights.Keyspace; own != "" {
+		if keyspace != "" && keyspace != own {
+			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)
+			return exit.Named(exit.Auth, "forbidden", err, "leave --keyspace away, or use another --tls-dir")
+		}
+		n.OnlyKeyspace = own
+	}
+	if caFile == "" {
+		return nil
+	}
+	pem, err := textutil.ReadFile(caFile, maxCABundleBytes)
+	if n.etcdCAs = x509.NewCertPool(); err == nil && !n.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
+		err = errors.New("it holds no certificate in PEM")
+	}
+	if err != nil {
+		return cmdline.Usagef("check --etcd-ca")("%s: %w", caFile, err)
+	}
+	return nil
+}
+
+// tlsConfig accepts a node of the client's own cluster, as the native protocol does. With --etcd-ca it also accepts a certificate
+// of that authority for the host that is dialled.
+func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
+	conf := pki.NewSource(n.Credentials).DialNode("h2", wire.NoNode)
+	verifyNode := conf.VerifyConnection
+	conf.VerifyConnection = func(state tls.ConnectionState) error {
+		err := verifyNode(state)
+		if chain := state.PeerCertificates; err != nil && n.etcdCAs != nil && len(chain) > 0 {
+			options := x509.VerifyOptions{Roots: n.etcdCAs, Intermediates: x509.NewCertPool()}
+			options.DNSName, _, _ = net.SplitHostPort(e.Addr)
+			options.DNSName = cmp.Or(options.DNSName, "localhost") // an empty name would not be checked
+			for _, c := range chain[1:] {
+				options.Intermediates.AddCert(c)
+			}
+			_, err = chain[0].Verify(options)
+		}
+		if err != nil {
+			e.certErr.Store(&err)
+		}
+		return err
+	}
+	return conf
+}

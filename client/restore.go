@@ -29,6 +29,9 @@ type RestoreOptions struct {
 }
 
 // RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
+//
+// It restores data only. For a state from a continuous backup, take o.Bump from Reader.RevisionBump of package server/backup. If the name
+// was free, the keyspace has none of its saved trust, settings, suspension and revocations: Reader.Terms returns them.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &longOp{
 		ask:   protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},

@@ -1,7 +1,10 @@
 // Package revisions chooses the revision at which a restored keyspace goes on. ADR 0035 has the reasons.
 package revisions
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Warning is for an operator whose keyspace has got a long revision.
 const Warning = "revisions have more than 14 digits, so clients in Lua, such as APISIX, round them and miss changes: " +
@@ -44,4 +47,22 @@ func Floor(revision int64, seen time.Time) int64 {
 		return 0
 	}
 	return revision + lead
+}
+
+// Seen is the last revision that a keyspace is known to have had, and when it had it.
+type Seen struct {
+	Revision int64
+	At       time.Time
+}
+
+// BumpAbove returns by how much a state with the revision saved must be raised, so that it goes on above all that its name has had.
+// history is what a backup knows of the name, oldest first.
+func BumpAbove(history []Seen, saved int64) (bump int64) {
+	for _, s := range slices.Backward(history) {
+		bump = max(bump, Floor(s.Revision, s.At)-saved)
+		if FromClock(s.Revision) { // any long revisions before this one have been renumbered
+			break
+		}
+	}
+	return bump
 }

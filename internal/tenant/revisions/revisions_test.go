@@ -25,3 +25,23 @@ func TestFreshRevisionsRiseAndStayShort(t *testing.T) {
 		}
 	}
 }
+
+func TestBumpLeadsAboveTheHistory(t *testing.T) {
+	then := time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
+	const saved, long = 5, 2e15
+	clock := Fresh(0, then)
+	for name, c := range map[string]struct {
+		history []Seen
+		want    int64
+	}{
+		"no history":           {nil, 0},
+		"behind the clock":     {[]Seen{{900, then}}, 0},
+		"ahead of the clock":   {[]Seen{{clock + 7, then}}, clock + 7 + lead - saved},
+		"long, then recreated": {[]Seen{{long, then}, {900, then}}, long + lead - saved},
+		"long, then shortened": {[]Seen{{long, then}, {clock - 7, then}}, 0},
+	} {
+		if got := BumpAbove(c.history, saved); got != c.want {
+			t.Errorf("%s: the bump is %d, want %d", name, got, c.want)
+		}
+	}
+}

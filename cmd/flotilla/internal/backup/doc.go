@@ -6,7 +6,8 @@
 //	source.go           finds and opens the backup that a command reads
 //	lives.go            lists the lives in a backup, and finds the cluster's own
 //	purge.go            removes a deleted keyspace from the backup
-//	restore.go          keyspace restore; terms.go and restoreeffects.go say what it changes, and ask
+//	restore.go          keyspace restore, whose safety rules are in flotilla/internal/admin/restore
+//	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go and snapshotrestore.go
 //	offline.go          offline verify and dump
 //	offlinesave.go      offline save; offlinemachines.go has its state machines

@@ -19,8 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/admin/restore"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -94,8 +93,7 @@ type restoring struct {
 	name, as      string
 	options       client.RestoreOptions
 	yes, dataOnly bool
-	// terms returns the saved trust and settings. It is nil for a source that has none.
-	terms func() (backup.Terms, error)
+	source        restore.Source
 	// saved describes what is restored, as far as that is known.
 	saved restoreResult
 	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
@@ -194,18 +192,9 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
 			x.name, state.Complete.Format(TimeLayout))})
 	}
-	if err := x.stayAboveBackup(r, state.Revision); err != nil {
-		return err
-	}
 	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
-	x.terms = func() (backup.Terms, error) {
-		terms, err := r.Terms(x.BaseCtx, x.name, state.Group)
-		if own { // the cluster's are newer
-			terms.Revoked = nil
-		}
-		return terms, err
-	}
+	x.source = restore.FromBackup(r, x.name, state, own)
 	from, to := io.Pipe()
 	defer from.Close()
 	go func() {
@@ -214,27 +203,6 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
 	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(TimeLayout)))
-}
-
-// stayAboveBackup makes the restored revision rise above the last one that the backup has of the name. The cluster cannot know that
-// one if the keyspace is deleted or lost, and its clock is below the revisions that version 0.3 or a large bump has given out.
-func (x *restoring) stayAboveBackup(r *backup.Reader, saved int64) error {
-	if !x.options.Replace || x.options.Renumber {
-		return nil
-	}
-	for _, k := range running(x.Connection) {
-		if k.Name == x.name && revisions.FromClock(k.Revision) { // it may be renumbered, which the backup need not know yet
-			return nil
-		}
-	}
-	spans, err := r.List(x.BaseCtx, x.name)
-	for _, s := range slices.Backward(spans) {
-		x.options.Bump = max(x.options.Bump, revisions.Floor(s.ToRevision, s.To)-saved)
-		if revisions.FromClock(s.ToRevision) { // any long revisions before this span have been brought down
-			break
-		}
-	}
-	return err
 }
 
 // checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
@@ -267,13 +235,7 @@ func (x *restoring) fromFile(path string) error {
 	if !found {
 		return exit.New(exit.Precondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
 	}
-	x.terms = func() (backup.Terms, error) {
-		g, _ := saved.Catalog().FindGroup(id)
-		return backup.Terms{
-			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved,
-			Revoked: saved.Catalog().Revocations(), Shared: certauth.Shared(saved.Catalog(), &g),
-		}, nil
-	}
+	x.source = restore.FromArchive(saved, id)
 	for {
 		g, err := saved.Next() // the catalog promises the group, so the end does not come first
 		if err != nil {
@@ -293,21 +255,28 @@ func (x *restoring) send(in io.Reader, size int64, what string) (err error) {
 			return err
 		}
 	}
-	back := &handback{Connection: x.Connection, name: x.name}
-	if err := x.prepare(back, what); err != nil {
-		x.sh.PrintNotes(back.notes())
-		return err
-	}
 	sent := &shell.Meter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
-	made, err := x.RestoreKeyspace(x.BaseCtx, x.as, io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent), x.options)
+	r, err := restore.Keyspace(x.BaseCtx, x.Client, restore.Request{
+		Name: x.as, Options: x.options, Source: x.source, DataOnly: x.dataOnly, Timeout: x.Timeout, ConfirmAccess: x.confirmAccess,
+		Confirm: func(replaces bool) error {
+			if replaces {
+				return x.confirmReplace(what)
+			}
+			return x.confirmNew()
+		},
+		Data: func() io.Reader { return io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent) },
+	})
+	if e, ok := errors.AsType[*restore.RevokeError](err); ok {
+		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only goes without revocations, trust and settings")
+	}
 	if sent.Progress.End(); err != nil {
-		x.sh.PrintNotes(back.notes())
+		x.sh.PrintNotes(r.Notes)
 		return err
 	}
 	defer shell.SurviveBrokenPipes()()
-	back.finish()
-	made.Notes = slices.Concat(x.saved.Notes, made.Notes, back.notes())
-	x.saved.GivenBack, x.saved.Withheld = back.given, back.withheld
+	made := r.Imported
+	made.Notes = slices.Concat(x.saved.Notes, made.Notes, r.Notes)
+	x.saved.GivenBack, x.saved.Withheld = r.Applied, r.Withheld
 	x.sh.PrintNotes(made.Notes)
 	result := x.saved
 	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes

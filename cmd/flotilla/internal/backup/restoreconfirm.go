@@ -5,11 +5,65 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
+	"time"
 
+	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/mvcc/state"
+	"flotilla/server/backup"
 )
+
+// confirmReplace has a person agree that what takes the place of the live keyspace.
+func (x *restoring) confirmReplace(what string) error {
+	if x.yes {
+		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
+		return nil
+	}
+	l := shell.Loss{Question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), Costs: x.ContentCosts("replaces", x.name)}
+	l.Rights = x.Effects(effectOfRestore(x.head), x.name)
+	if x.options.Renumber {
+		l.Costs = append(l.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
+	}
+	for _, k := range running(x.Connection) {
+		if k.Name == x.name && k.State == protocol.GroupLeaderless {
+			l.Costs = append(l.Costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+
+				"or they acknowledge writes that the restored keyspace lacks")
+		}
+	}
+	return x.sh.ConfirmLoss(x.BaseCtx, l)
+}
+
+// confirmNew says who gets into a restored keyspace that replaces none.
+func (x *restoring) confirmNew() error {
+	var rights []string
+	if !x.options.Replace {
+		rights = x.ReusedNames(x.sh, x.yes, x.as)
+	}
+	if x.head != nil && x.head.Auth.Enabled {
+		rights = append(rights, fmt.Sprintf("the saved passwords open keyspace %s, also those that were changed or removed since", x.as))
+	}
+	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
+}
+
+// confirmAccess asks a person before the saved terms let anybody in again.
+func (x *restoring) confirmAccess(terms backup.Terms) error {
+	var who []string
+	for _, der := range terms.Access.Authorities {
+		who = append(who, fmt.Sprintf("the clients of the authority %.8x", der.Fingerprint()))
+	}
+	if terms.Access.Open {
+		who = append(who, "callers without a certificate")
+	}
+	question := fmt.Sprintf("At %s, keyspace %s let in %s. Let them in again?",
+		terms.Saved.Format(time.RFC3339), x.name, strings.Join(who, ", and "))
+	if !x.yes && x.sh.Confirm(x.BaseCtx, question) != nil {
+		return errors.New("it was not confirmed, as by --yes; use 'flotilla keyspace trust' or 'open'")
+	}
+	return nil
+}
 
 // effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head is unknown.
 func effectOfRestore(saved *state.Head) connect.Effect {

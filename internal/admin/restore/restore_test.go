@@ -1,0 +1,159 @@
+package restore
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// fake is a cluster that records the changes which it is asked for, and a backup of its keyspace "a".
+type fake struct {
+	// live is the revision of the keyspace, or 0 if its name is free.
+	live    int64
+	revoked []catalog.Revocation
+	bound   bool
+	// refused is the change that fails.
+	refused  string
+	changes  []string
+	bump     int64
+	terms    backup.Terms
+	termsErr error
+}
+
+func (f *fake) change(what string) error {
+	if f.changes = append(f.changes, what); what == f.refused {
+		return errors.New("refused")
+	}
+	return nil
+}
+
+func (f *fake) Command(context.Context, string, []byte) ([]byte, error) {
+	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
+}
+
+func (f *fake) Survey(context.Context) (client.Status, error) {
+	return client.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "b", Revision: 99}, {Name: "a", Revision: f.live}}}, nil
+}
+
+func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, error) {
+	if f.live == 0 {
+		return nil, client.ErrNotFound
+	}
+	return nil, nil
+}
+
+func (f *fake) RestoreKeyspace(_ context.Context, _ string, _ io.Reader, o client.RestoreOptions) (client.Imported, error) {
+	f.bump = o.Bump
+	return client.Imported{}, f.change("data")
+}
+
+func (f *fake) Revocations(context.Context) ([]catalog.Revocation, error) { return f.revoked, nil }
+func (f *fake) Revoke(_ context.Context, r catalog.Revocation) error      { return f.change(r.String()) }
+func (f *fake) SetKeyspace(_ context.Context, _, name, _ string) error    { return f.change(name) }
+func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error  { return f.change("suspend") }
+func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error       { return f.change("open") }
+
+func (f *fake) TrustAuthorities(context.Context, string, ...*x509.Certificate) error {
+	return f.change("trust")
+}
+
+func (f *fake) Terms(context.Context, string, wire.GroupID) (backup.Terms, error) {
+	return f.terms, f.termsErr
+}
+
+// RevisionBump returns a number that shows its arguments.
+func (f *fake) RevisionBump(_ context.Context, _ string, saved, live int64) (int64, error) {
+	return 100*saved + live, nil
+}
+
+// request returns a restore of revision 3 that replaces keyspace "a", with everything confirmed.
+func (f *fake) request() Request {
+	return Request{
+		Name: "a", Options: client.RestoreOptions{Replace: true}, Timeout: time.Minute,
+		Source:  FromBackup(f, "a", &backup.State{Revision: 3}, false),
+		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil }, Data: func() io.Reader { return nil },
+	}
+}
+
+func TestRestoredRevisionRisesAboveTheBackup(t *testing.T) {
+	for options, want := range map[client.RestoreOptions]int64{
+		{Replace: true}: 307, {Replace: true, Bump: 900}: 900, {Replace: true, Renumber: true}: 0, {}: 0,
+	} {
+		f := &fake{live: 7}
+		q := f.request()
+		q.Options = options
+		if _, err := Keyspace(t.Context(), f, q); err != nil || f.bump != want {
+			t.Errorf("%+v: the bump is %d, want %d: %v", options, f.bump, want, err)
+		}
+	}
+}
+
+func TestWhichSavedTermsReturn(t *testing.T) {
+	ca, err := pki.CreateCA("tenant")
+	if err != nil {
+		t.Fatal(err)
+	}
+	trusted, declined := []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}, errors.New("declined")
+	now := uint64(time.Now().Unix())
+	revocation := func(kind, name string, at uint64) catalog.Revocation {
+		return catalog.Revocation{Kind: kind, Name: name, At: at, Until: now + 3600}
+	}
+	serial := revocation(catalog.RevokedSerial, "1f", now-100)
+	const all = "serial:1f data suspend audit-writes trust open"
+	const restricting = "serial:1f data suspend audit-writes"
+	for name, c := range map[string]struct {
+		arrange  func(*fake, *Request)
+		changes  string
+		withheld int
+		fails    bool
+	}{
+		"the name is free":      {func(*fake, *Request) {}, all, 0, false},
+		"the keyspace lives":    {func(f *fake, _ *Request) { f.live = 7 }, "data", 0, false},
+		"a copy":                {func(_ *fake, q *Request) { q.Options.Replace = false }, "data", 0, false},
+		"data only":             {func(_ *fake, q *Request) { q.DataOnly = true }, "data", 0, false},
+		"a snapshot of etcd":    {func(_ *fake, q *Request) { q.Source = Source{} }, "data", 0, false},
+		"a damaged catalog":     {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, "data", 1, false},
+		"an unreadable catalog": {func(f *fake, _ *Request) { f.termsErr = context.DeadlineExceeded }, "", 0, true},
+		"restore declined":      {func(_ *fake, q *Request) { q.Confirm = func(bool) error { return declined } }, "", 0, true},
+		"access declined":       {func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return declined } }, restricting, 2, false},
+		"a revocation fails":    {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
+		"the data is refused":   {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
+		"suspending fails":      {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
+		"a shared CA":           {func(f *fake, _ *Request) { f.terms.Shared = trusted }, restricting + " open", 1, false},
+		"a shared, bound CA":    {func(f *fake, _ *Request) { f.terms.Shared, f.bound = trusted, true }, all, 0, false},
+		"certificates revoked since": {func(f *fake, _ *Request) {
+			f.revoked = []catalog.Revocation{revocation(catalog.RevokedKeyspace, "a", now)}
+		}, restricting, 2, false},
+		"the cluster's own backup": {func(f *fake, q *Request) {
+			q.Source = FromBackup(f, "a", &backup.State{}, true)
+		}, strings.TrimPrefix(all, "serial:1f "), 0, false},
+		"revocations that are known, ended or of others": {func(f *fake, _ *Request) {
+			f.revoked = []catalog.Revocation{revocation(catalog.RevokedSerial, "2f", now)}
+			f.terms.Revoked = append(f.terms.Revoked, f.revoked[0], catalog.Revocation{Kind: catalog.RevokedSerial, Name: "3f", Until: now - 1},
+				revocation(catalog.RevokedKeyspace, "b", now), catalog.Revocation{Kind: catalog.RevokedSerial, Name: "4f", Until: now + 3600, Node: 1})
+		}, all, 0, false},
+	} {
+		f := &fake{terms: backup.Terms{
+			Access: catalog.Access{Open: true, Suspended: true, Authorities: trusted}, Wishes: catalog.Wishes{AuditWrites: true},
+			Saved: time.Now().Add(-time.Minute), Revoked: []catalog.Revocation{serial},
+		}}
+		q := f.request()
+		c.arrange(f, &q)
+		r, err := Keyspace(t.Context(), f, q)
+		if got := strings.Join(f.changes, " "); got != c.changes || len(r.Withheld) != c.withheld || (err != nil) != c.fails {
+			t.Errorf("%s: changed %q, want %q; withheld %q; error %v", name, got, c.changes, r.Withheld, err)
+		}
+	}
+}

@@ -15,18 +15,23 @@ import (
 	"flotilla/catalog"
 )
 
-var oldBinary = flag.String("old", "", "the program that TestRollingUpgrade upgrades from; scripts/upgrade.sh builds it")
+var oldBinary = flag.String("old", "", "the program of an older version; scripts/upgrade.sh builds it, and selects the tests that apply to it")
+
+func oldProgram(t *testing.T) string {
+	t.Helper()
+	if *oldBinary == "" {
+		t.Fatal("this test needs an older program: run scripts/upgrade.sh")
+	}
+	return *oldBinary
+}
 
 // TestRollingUpgrade upgrades three nodes of an older version one by one, under load. After each step every node is down once, so
 // every pair of nodes has to form a majority. The node that was down catches up by a snapshot. No node loses its data directory, and
 // no acknowledged write is lost. The load uses the new client; commands use the old one.
 func TestRollingUpgrade(t *testing.T) {
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
 	c := prepareCluster(t, 3, snapshotFlags...)
 	newBinary := c.bin
-	c.bin = *oldBinary
+	c.bin = oldProgram(t)
 	c.startAll(t)
 	writes := new(WriteLoad)
 	load, stop := context.WithCancel(t.Context())
@@ -159,12 +164,9 @@ func (c *testCluster) startBehind(t *testing.T, id int, groups []uint64) {
 
 // TestOlderBackupRestores saves a cluster of the older version with that version's command, and restores it with this one.
 func TestOlderBackupRestores(t *testing.T) {
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
 	old := prepareCluster(t, 1)
 	newBinary := old.bin
-	old.bin = *oldBinary
+	old.bin = oldProgram(t)
 	old.startAll(t)
 	writes := new(WriteLoad)
 	writes.Fill(t.Context(), old.stores(t), 4, "saved", 200)

@@ -17,7 +17,7 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestUpgradeCanBeUndone takes a cluster from the last release to this version, back, and forward again, and then finalizes it.
+// TestUpgradeCanBeUndone takes a cluster from release 0.3 or later to this version, back, and forward again, and then finalizes it.
 // All the while users write to a keyspace that is too large for snapshot files, and the continuous backup runs. Each version finds
 // all that the other one has stored, in the cluster and in the backup.
 //
@@ -112,6 +112,14 @@ func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	c.awaitSettled(t, 3, 1, 2, 3)
 }
 
+// oldKnowsLevel4 reports whether the older program knows level 4. A cluster that it has founded then has the features of that level.
+func oldKnowsLevel4(t *testing.T) bool {
+	t.Helper()
+	help, err := run(oldProgram(t), "cluster", "--help")
+	must(t, err)
+	return strings.Contains(string(help), "upgrade") // the command came with that level
+}
+
 // useFeatures has the running version store something of each kind, and checks what the version of the round before has stored.
 func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round int) {
 	t.Helper()
@@ -119,6 +127,11 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 		earlier := fmt.Sprint("round-", round-1)
 		if got := c.mustCommand(t, "keyspace", "get", earlier, "audit-writes", "-o", "json"); !strings.Contains(got, `"on"`) {
 			t.Errorf("the setting of %s is %s", earlier, got)
+		}
+		if oldKnowsLevel4(t) {
+			if got := c.mustCommand(t, "keyspace", "get", earlier, "compaction", "-o", "json"); !strings.Contains(got, `"7h`) {
+				t.Errorf("the compaction of %s is %s", earlier, got)
+			}
 		}
 		c.mustCommand(t, "keyspace", "restore", earlier, "--from", c.Path(earlier+".snap"), "--yes")
 		if got := c.etcd(t, 1, keyspace{name: earlier}, "kv/range", fields{"key": []byte("k")}).Kvs; len(got) != 1 {
@@ -129,7 +142,9 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k")})
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
 	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
-	if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil || c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
+	if oldKnowsLevel4(t) {
+		c.mustCommand(t, "keyspace", "set", k.name, "compaction", "7h")
+	} else if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil || c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
 		t.Errorf("the setting compaction before the upgrade is finalized: %s, %v", out, err)
 	}
 	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
@@ -149,6 +164,7 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 		return regexp.MustCompile(`"size_bytes":\d+`).FindString(c.mustCommand(t, "keyspace", "show", k.name, "-o", "json"))
 	}
 	before := size()
+	c.mustCommand(t, "keyspace", "set", k.name, "compaction", "default")
 	c.mustCommand(t, "cluster", "set", "compaction", "1s")
 	c.eventually(t, "the history is compacted", func() error {
 		if size() == before {
@@ -158,19 +174,21 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	})
 }
 
-// finalizeForAnotherLife is finalize. Before it, a place that has a history under the cluster's id must be refused, because an older
-// node would not ship to another folder. Neither the restarts nor the changes of version may have begun a life.
+// finalizeForAnotherLife is finalize. Below level 4, a place that has a history under the cluster's id must be refused, because an
+// older node would not ship to another folder. Neither the restarts nor the changes of version may have begun a life.
 func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	t.Helper()
 	markers, err := os.ReadDir(c.Path("backup/clusters"))
 	if err != nil || len(markers) != 1 {
 		t.Fatalf("the markers are %v, %v", markers, err)
 	}
-	if err := os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
-		t.Fatalf("the place of an ancestor: %s, %v", out, err)
+	if !oldKnowsLevel4(t) {
+		if err := os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
+			t.Fatalf("the place of an ancestor: %s, %v", out, err)
+		}
 	}
 	if status := c.mustCommand(t, "status", "-o", "json"); strings.Contains(status, "another history") {
 		t.Error(status)

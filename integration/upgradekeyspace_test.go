@@ -10,15 +10,12 @@ import (
 
 // A command with a name would stop group 0 at a node that knows no keyspaces.
 func TestFirstKeyspaceWaitsForTheUpgrade(t *testing.T) {
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
 	c := prepareCluster(t, 3)
 	newBinary := c.bin
-	c.bin = *oldBinary
+	c.bin = oldProgram(t)
 	c.startAll(t)
 	if _, err := c.Command("keyspace", "list"); err == nil {
-		t.Skip("the older program has keyspaces")
+		t.Fatal("this test is for version 0.1, but the older program has keyspaces")
 	}
 	create := func(name string, wants ...string) {
 		c.eventually(t, "the answer to a creation", func() error {

@@ -18,11 +18,8 @@ import (
 // startOlderKeyspaceCluster starts nodes of the older program, each with an etcd port. The cluster's own bin stays the new program.
 func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *testCluster {
 	t.Helper()
-	if *oldBinary == "" {
-		t.Skip("needs an older program: run scripts/upgrade.sh")
-	}
-	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
-		t.Skip("the older program has no keyspaces")
+	if help, _ := run(oldProgram(t), "--help"); !bytes.Contains(help, []byte("keyspace")) {
+		t.Fatal("this test is for version 0.2 or later, but the older program has no keyspaces")
 	}
 	c := prepareCluster(t, nodes, serveFlags...)
 	for _, n := range c.nodes {

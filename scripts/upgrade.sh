@@ -1,19 +1,20 @@
 #!/usr/bin/env bash
-# Tries the working tree beside released versions, with real nodes under load. It runs their examples against it, upgrades their
-# clusters and restores their backups. The last release is also upgraded, taken back and upgraded again, and must lose nothing.
+# Tries the working tree beside released versions. It runs the examples of every release against it. Then real nodes of the last
+# release are upgraded, taken back and upgraded again under load, and a backup of that release is restored. Nothing may be lost.
 #   scripts/upgrade.sh [--all | REF]
-#     --all  also the long runs for every release: each node is killed at each step, and catches up by a snapshot
-#     REF    only that commit, with the long runs
-# A failure keeps the nodes' data and logs and says where.
+#     --all  every test for every release, also the long runs: each node is killed at each step, and catches up by a snapshot
+#     REF    every test for that commit only
+# FLOTILLA_BIN names a build of the working tree to use. TEST_EVENTS names a file to append the output of go test -json to.
+# The programs of releases are kept in bin/. A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-v01=9afe1c3 v02=36900b6 v03=2f946b7
-usage() { sed -n '2,7p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
+v01=9afe1c3 v02=36900b6 v03=2f946b7 v04=d2de8835
+usage() { sed -n '2,8p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 [ $# -le 1 ] || { usage >&2; exit 2; }
-refs=("$v03" "$v02" "$v01")
-long='|RollingUpgrade|KeyspacesDuringUpgrade'
+releases=("$v04" "$v03" "$v02" "$v01") # the last one first
+refs=("${releases[@]}") all=true
 case "${1:-}" in
-"") long='' ;;
+"") all=false ;;
 --all) ;;
 --help | -h) usage; exit ;;
 -*) usage >&2; exit 2 ;;
@@ -22,27 +23,51 @@ esac
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# The examples become a module of their own, so they can import only what another program can.
-run_examples() {
-	local program=$old/_program
-	mkdir "$program"
-	git ls-tree -r --name-only "$ref" | grep -E '(^|/)example[^/]*_test\.go$' | xargs git archive "$ref" | tar -x -C "$program"
-	if ! grep -q '^type frozenCounter' "$program"/*.go; then # in 0.1 an example borrows this type from a test
-		printf 'package flotilla_test\nimport "bytes"\n' >"$program/borrowed_test.go"
-		grep -hE '^(type |func \()frozenCounter' "$old"/*_test.go >>"$program/borrowed_test.go"
+go_test() {
+	if [ -z "${TEST_EVENTS:-}" ]; then
+		go test -count=1 -v "$@"
+		return
 	fi
-	cp "$old/go.mod" "$old/go.sum" "$program"
-	go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
-	go mod tidy -C "$program" # as after any upgrade: flotilla may need modules that the older version did not
-	go test -C "$program" -count=1 -v -run '^Example' ./...
+	go test -count=1 -json "$@" | while IFS= read -r event; do
+		printf '%s\n' "$event" >>"$TEST_EVENTS" # line by line, because other steps of the gate append too
+		printf '%s\n' "$event"
+	done | jq -j --unbuffered '.Output // empty'
 }
 
-# Prints the tests that apply to the version of $ref.
+# The examples become a module of their own, so they can import only what another program can.
+run_examples() {
+	local program
+	program=$(mktemp -d "$work/XXXXXX")
+	git ls-tree -r --name-only "$ref" | grep -E '(^|/)example[^/]*_test\.go$' | xargs git archive "$ref" go.mod go.sum | tar -x -C "$program"
+	if ! grep -q '^type frozenCounter' "$program"/*.go; then # in 0.1 an example uses this type of a test
+		printf 'package flotilla_test\nimport "bytes"\n' >"$program/counter_test.go"
+		git grep -hE '^(type |func \()frozenCounter' "$ref" -- ':(glob)*_test.go' >>"$program/counter_test.go"
+	fi
+	go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
+	go mod tidy -C "$program" # as after any upgrade: flotilla may need modules that the older version did not
+	(cd "$program" && go_test -run '^Example' ./...)
+}
+
+# Sets old to the program of $ref. Only those of releases are kept, because another name may stand for another commit next time.
+build_old() {
+	old=$work/flotilla-old
+	[[ " ${releases[*]} " != *" $ref "* ]] || old=$PWD/bin/flotilla-$ref
+	[ ! -x "$old" ] || return 0
+	mkdir -p bin "$work/$ref"
+	git archive "$ref" | tar -x -C "$work/$ref"
+	# With -trimpath, Go's build cache has the release from the last run, although its directory is another.
+	go build -C "$work/$ref" -trimpath -buildvcs=false -ldflags='-s -w' -o "$old.$$" ./cmd/flotilla
+	mv "$old.$$" "$old"
+}
+
+# Prints the tests that apply to the version of $ref, besides OlderBackupRestores.
 tests() {
-	if git merge-base --is-ancestor "$v03" "$ref"; then
-		echo 'UpgradeCanBeUndone|NewSettingIsRefusedBesideOlderNodes'
+	if ! $all; then
+		echo UpgradeCanBeUndone
+	elif git merge-base --is-ancestor "$v03" "$ref"; then
+		echo 'RollingUpgrade|KeyspacesDuringUpgrade|UpgradeCanBeUndone|NewSettingIsRefusedBesideOlderNodes'
 	elif git merge-base --is-ancestor "$v02" "$ref"; then
-		echo 'KeyspacesDuringUpgrade|AuthBesideOlderNodes|UpgradeGate'
+		echo 'RollingUpgrade|KeyspacesDuringUpgrade|AuthBesideOlderNodes|UpgradeGate'
 	else
 		echo 'RollingUpgrade|FirstKeyspaceWaitsForTheUpgrade'
 	fi
@@ -51,10 +76,9 @@ tests() {
 for ref in "${refs[@]}"; do
 	git cat-file -e "$ref^{commit}" 2>/dev/null || { echo "no commit $ref here; in a shallow clone, run: git fetch --unshallow" >&2; exit 1; }
 	echo "--- from $ref"
-	old=$(mktemp -d "$work/XXXXXX")
-	git archive "$ref" | tar -x -C "$old"
 	run_examples
-	# With -trimpath, Go's build cache has the release from the last run, although its directory is another.
-	go build -C "$old" -trimpath -buildvcs=false -ldflags='-s -w' -o flotilla-old ./cmd/flotilla
-	go test -tags e2e,upgrade ./integration -count=1 -v -timeout 30m -run "^Test(OlderBackupRestores|$(tests)$long)\$" -old "$old/flotilla-old"
+	if $all || [ "$ref" = "${releases[0]}" ]; then
+		build_old
+		go_test -tags e2e,upgrade -timeout 30m ./integration -run "^Test(OlderBackupRestores|$(tests))\$" -old "$old"
+	fi
 done

@@ -28,7 +28,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --faults LIST      kinds and families from below, all or none; -NAME takes one out again (default all)
   --seed N           decides the schedule (default: a random one, which is printed)
   --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
-  --from VERSION     where the fault upgrade begins: 0.1 or 0.2 (default: the seed chooses)
+  --from VERSION     where the fault upgrade begins: 0.1, 0.2, 0.3 or 0.4 (default: the seed chooses)
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
@@ -51,7 +51,7 @@ Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 inter
 `
 
 // releases has the commit of each released version; see docs/upgrading.md.
-var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
+var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6", "0.3": "2f946b7", "0.4": "d2de8835"}
 
 // options are the flags, with every default filled in.
 type options struct {
@@ -161,7 +161,7 @@ func (o *options) fillDefaults() {
 		o.Replication = 3
 	}
 	if o.from == "" && o.has(schedule.Upgrade) {
-		o.from = []string{"0.1", "0.2"}[o.Seed/2%2]
+		o.from = slices.Sorted(maps.Keys(releases))[o.Seed/2%uint64(len(releases))]
 	}
 }
 

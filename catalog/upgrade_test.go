@@ -2,6 +2,10 @@ package catalog
 
 import (
 	"bytes"
+	"compress/gzip"
+	"io"
+	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -30,10 +34,11 @@ func TestUpgradeWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
 	wantResults(t, apply(t, c, 1, joiner), Result{Done, 5})
 }
 
-// Version 0.2 refuses every format above 4, and version 0.3 every one above 5.
+// Version 0.2 refuses every format above 4, version 0.3 every one above 5, and version 0.4 every one above 6.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
+	wantFormatAfter(t, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, level.Version05, 7)
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
@@ -60,10 +65,42 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 	wantCarried(t, c, path)
 }
 
+// The file is the catalog of a single node of version 0.4, after `flotilla keyspace create team`.
+func TestCatalogOfVersion04KeepsItsFormatUntilTheLevelRises(t *testing.T) {
+	packed, err := os.ReadFile("testdata/catalog-0.4.db.gz")
+	must(t, err)
+	r, err := gzip.NewReader(bytes.NewReader(packed))
+	must(t, err)
+	content, err := io.ReadAll(r)
+	must(t, err)
+	path := filepath.Join(t.TempDir(), "catalog.db")
+	must(t, os.WriteFile(path, content, 0o600))
+	c := open(t, path, Options{})
+	node := c.View().Topology.Nodes[0]
+	upgraded := RegisterNode{ID: node.ID, Generation: node.Generation, Addr: node.Addr, Version: MarkVersion("0.5")}
+	for _, step := range []struct {
+		change Change
+		level  Level
+		format uint64
+	}{{RaiseLevel{To: level.Version05}, level.Numbered, 6}, {upgraded, level.Numbered, 6}, {RaiseLevel{To: level.Version05}, level.Version05, 7}} {
+		apply(t, c, 1, step.change)
+		v := c.View()
+		if _, found := v.Keyspace("team"); !found || v.Level() != step.level || v.Format != step.format {
+			t.Fatalf("after %+v: level %d, format %d, keyspaces %v", step.change, v.Level(), v.Format, v.Names)
+		}
+	}
+	wantCarried(t, c, path)
+}
+
 func TestRaiseLevelWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
+	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5"} {
+		t.Run(older, func(t *testing.T) { wantRaiseLevelToBar(t, older) })
+	}
+}
+
+func wantRaiseLevelToBar(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
-	const older = "0.3+born+c5"
-	this, raise := MarkVersion("0.4"), RaiseLevel{To: level.Top}
+	this, raise := MarkVersion("0.5"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateFounder := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}

@@ -7,7 +7,7 @@ set -Eeuo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cluster=$root/integration/kubernetes/cluster/cluster.sh
 parts=(values resources crashes many releases upgrade nodes issuer)
-released=2f946b7 # the commit of the last version
+released=2f946b7 # version 0.3, whose chart differs most from this one
 
 usage() {
 	sed -n '2,5s/^# //p' "$0"
@@ -20,7 +20,7 @@ image_next() {
 	BINARY='' CONTROLLER=$work/controller VERSION=9.9 "$cluster" image flotilla:next
 }
 
-# image_released has the program of the last version. That version's chart goes to /var/released.
+# image_released has the program of that release. That version's chart goes to /var/released.
 image_released() {
 	git -C "$root" archive --prefix released/ $released | tar -C "$work" -x
 	tar -C "$work" -c released/deploy | "$cluster" run tar -C /var -x

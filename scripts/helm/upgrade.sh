@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# A release of the last version is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
+# A release of version 0.3 is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
 
 credentials() { kubectl get secret flotilla-ca flotilla-keyspace-team-a -o 'jsonpath={.items[*].data}'; }
 
-step "the chart and the image of the last version"
+step "the chart and the image of version 0.3"
 helm install flotilla /var/released/deploy/helm/flotilla --set 'image=flotilla:released,keyspaces={team-a}' --wait >/dev/null
 manual tenant
 credentials >before
@@ -29,7 +29,7 @@ kubectl get cronjob flotilla-renew
 eventually says '^shop$' client prod get greeting
 
 step "upgraded again and finalized, the resource gets its retention"
-upgrade --set image=flotilla:latest,upgradeLevel=4 --timeout 10m >/dev/null
+upgrade --set image=flotilla:latest,upgradeLevel=5 --timeout 10m >/dev/null
 whole 1 2 3
 eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"
 says '^shop$' client prod get greeting

@@ -25,11 +25,13 @@ const (
 	Keyspaces Level = 2
 	// Tenants is what version 0.3 knows: users, trusted CAs, revocations, zones, settings and the continuous backup.
 	Tenants Level = 3
-	// Numbered is the first level of version 0.4, and the first that only the operator can take a cluster to.
+	// Numbered is what version 0.4 knows. It is the first level that only the operator can take a cluster to.
 	Numbered Level = 4
+	// Version05 is the level of version 0.5.
+	Version05 Level = 5
 
 	// Top is the highest level that this program knows.
-	Top = Numbered
+	Top = Version05
 	// LastAutomatic is the highest level that a cluster reaches by the first use of one of its features, as released versions promise.
 	LastAutomatic = Tenants
 )

@@ -7,7 +7,7 @@ import (
 )
 
 // released has a checksum of the rows of each level that a release knows. A release adds those of its levels.
-var released = map[Level]uint32{Base: 0xc87f91b9, Keyspaces: 0xdeb74b2b, Tenants: 0x2f619a11}
+var released = map[Level]uint32{Base: 0xc87f91b9, Keyspaces: 0xdeb74b2b, Tenants: 0x2f619a11, Numbered: 0xd4a288e1}
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows something new.
 func TestReleasedLevelsNeverChange(t *testing.T) {

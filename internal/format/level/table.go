@@ -65,4 +65,8 @@ var table = [Top + 1]additions{
 		keyspaceOps: map[byte]string{25: "Link", 26: "Replay", 27: "LinkInfo", 28: "MayWrite"},
 		formats:     map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1, "keyspace state": 3},
 	},
+	Version05: {
+		release: "0.5", summary: "no new features",
+		formats: map[string]uint64{"catalog": 7},
+	},
 }

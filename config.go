@@ -92,9 +92,9 @@ type Config struct {
 	SnapshotThreshold int64
 	SnapshotChunk     int64
 	SnapshotRate      int64
-	// ScrubInterval is the pause between two passes that check all files for corruption. Default an hour; negative means never.
+	// ScrubInterval is the time between two passes that check all files for corruption. Default an hour; negative means never.
 	ScrubInterval time.Duration
-	// CheckInterval is the pause between two passes in which the groups led here compare their replicas, if their machine is
+	// CheckInterval is the time between two passes in which the groups led here compare their replicas, if their machine is
 	// Comparable and has changed. The default, 0, is off: this node neither leads a check nor takes part in one. To switch checks
 	// on, set it on all nodes. An hour is a good value.
 	CheckInterval time.Duration

@@ -28,7 +28,7 @@ type Health struct {
 	// Do not stop another node while there are any.
 	Behind []GroupID
 	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching that of a peer. That includes
-	// the time in which the peer reads its state, the rebuilding after the transfer, and the pause after one that broke halfway.
+	// the time in which the peer reads its state, the rebuilding after the transfer, and the backoff after one that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID

@@ -117,7 +117,7 @@ func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
 // View is the catalog as applied here.
 func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 
-// CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from relay.BestEffort.
+// CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from catalogsync.BestEffort.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
 	return m.host.relay.TolerateNoLeader(ctx, err)

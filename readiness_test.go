@@ -22,7 +22,7 @@ func TestMissingVotes(t *testing.T) {
 		"founder":              {group: catalog.Group{Members: all}},
 		"lost":                 {group: catalog.Group{Members: all, Lost: []NodeID{1}}, missing: true},
 		"another is lost":      {group: catalog.Group{Members: all, Lost: []NodeID{2}}},
-		"taken out":            {group: catalog.Group{Members: voters(2, 3)}, missing: true},
+		"removed":              {group: catalog.Group{Members: voters(2, 3)}, missing: true},
 		"replaces a dead node": {group: catalog.Group{Members: voters(2, 3)}, newHere: true},
 		"moves here":           {group: catalog.Group{Members: voters(2, 3, 4)}},
 		"replays":              {group: catalog.Group{Members: all, Since: added}, replica: GroupStatus{Members: all, Applied: 9}, missing: true},

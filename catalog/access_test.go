@@ -61,7 +61,7 @@ func TestTrustIsBounded(t *testing.T) {
 	}
 	for _, a := range []Authority{"", Authority(strings.Repeat("x", MaxAuthorityBytes+1))} {
 		if _, err := Encode(Trust{3, []Authority{a}}); err == nil {
-			t.Errorf("an authority of %d bytes was encoded", len(a))
+			t.Errorf("a CA of %d bytes was encoded", len(a))
 		}
 	}
 }

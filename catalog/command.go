@@ -140,7 +140,7 @@ func appendChange(dst []byte, kind uint64, c Change) []byte {
 	return codec.Append(dst, c, commandVersion, kind)
 }
 
-// read reads a command that has the given number of fields. Its texts may be of any length: apply refuses a long one.
+// read reads a command that has that many fields. Its texts may be of any length: apply refuses a long one.
 func read[C Change](r *wire.Reader, fields int) Change {
 	var c C
 	codec.ReadFields(r, &c, fields)

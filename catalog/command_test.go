@@ -43,7 +43,7 @@ func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	}
 	apply(t, c, 1, report(10, nodes(1, 2), nil), report(11, nodes(1, 2), nodes(3)))
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 11 || g.SinceOf(1) != 0 {
-		t.Errorf("taken out and added again: %+v", g)
+		t.Errorf("removed and added again: %+v", g)
 	}
 	apply(t, c, 1, report(12, nodes(1, 2, 3), nil))
 	if g := group(t, c, 1); g.SinceOf(3) != 11 {
@@ -121,7 +121,7 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	ended := func(i wire.Index) ReplicaEnded { return ReplicaEnded{ID: 1, Node: 3, Generation: 7, Index: i} }
 	apply(t, c, 1, RegisterNode{ID: 3, Generation: 7, Addr: "a:3"}, report(10, nodes(1, 2)))
 	if g := group(t, c, 1); g.LeftAt(3) != 10 || g.LeftAt(1) != 0 {
-		t.Errorf("taken out: %+v", g)
+		t.Errorf("removed: %+v", g)
 	}
 	apply(t, c, 1, report(11, nodes(1, 2), 3))
 	if g := group(t, c, 1); g.Hosted(3) || !cmp.Equal(g.Lost, nodes(3)) || g.LeftAt(3) != 10 {
@@ -136,7 +136,7 @@ func TestAddedAgainAfterItsReplicaEnded(t *testing.T) {
 	}
 	apply(t, c, 1, report(12, nodes(1, 2)), report(13, nodes(1, 2), 3))
 	if g := group(t, c, 1); !g.Hosted(3) || g.SinceOf(3) != 13 || len(g.Left)+len(g.Lost) != 0 {
-		t.Errorf("taken out again, and added: %+v", g)
+		t.Errorf("removed again, and added: %+v", g)
 	}
 	// The node is removed again, and confirms the first removal late. Then it loses its disk, or leaves the cluster.
 	apply(t, c, 1, report(14, nodes(1, 2)), ended(10))
@@ -237,13 +237,13 @@ func TestSharedValidated(t *testing.T) {
 		"late origin":          func(s *View) { s.Groups[1].Origin.Index = 1 },
 		"joint origin":         func(s *View) { s.Groups[1].Origin.Outgoing = nodes(1) },
 		"joint members":        func(s *View) { s.Groups[1].Members.Outgoing = nodes(1) },
-		"stranger since":       func(s *View) { s.Groups[1].Since = []Since{{7, 1}} },
+		"unknown node since":   func(s *View) { s.Groups[1].Since = []Since{{7, 1}} },
 		"since tomorrow":       func(s *View) { s.Groups[1].Since = []Since{{3, 5}} },
 		"since never":          func(s *View) { s.Groups[1].Origin.Voters = nodes(1, 2) },
 		"left and at home":     func(s *View) { s.Groups[2].Left = []Since{{2, 6}} },
 		"left tomorrow":        func(s *View) { s.Groups[2].Left = []Since{{3, 7}} },
 		"left group 0":         func(s *View) { s.Groups[0].Left = []Since{{9, 1}} },
-		"stranger lost":        func(s *View) { s.Groups[1].Lost = nodes(7) },
+		"unknown node lost":    func(s *View) { s.Groups[1].Lost = nodes(7) },
 		"lost twice":           func(s *View) { s.Groups[1].Lost = nodes(2, 2) },
 		"leader no voter":      func(s *View) { s.Groups[1].Leader = 9 },
 		"token twice":          func(s *View) { s.Tokens = []Token{s.Tokens[0], s.Tokens[0]} },
@@ -409,7 +409,7 @@ func TestBrokenReplica(t *testing.T) {
 	}
 	apply(t, c, 1, report(10, nodes(1, 2)))
 	if g := group(t, c, 1); len(g.Lost) != 0 || g.LeftAt(3) != 1 {
-		t.Errorf("taken out: %+v", g)
+		t.Errorf("removed: %+v", g)
 	}
 	wantResults(t, apply(t, c, 1, broken(3, 0), broken(2, 0), ReplicaEnded{ID: 1, Node: 3, Generation: 3, Index: 1}, report(11, nodes(1, 2), 3)),
 		Result{Unchanged, 0}, Result{RefusedQuorum, 0}, Result{Done, 1}, Result{Done, 11})

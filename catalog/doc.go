@@ -17,4 +17,32 @@
 //	incarnation, err := c.NextIncarnation()
 //	results, err := c.Apply(last, commands) // group 0's commands, in log order
 //	group := c.View().Routing.Of(key)
+//
+// # Files
+//
+// The state:
+//
+//	view.go, group.go     View: the nodes, groups and routing at one moment
+//	birth.go              the initial state, and the validation of every state
+//	quorum.go             whether a group keeps its quorum without a node
+//	version.go            the program version that a node registers; registration.go: what it sends to its peers
+//	limits.go, errors.go  bounds and errors
+//
+// The commands of group 0, each with the part of the state that it changes:
+//
+//	command.go, result.go  their encoding and their results
+//	apply.go, draft.go     applying a batch to a copy of the view
+//	command_*.go           nodes, groups and routing; token.go: join tokens; tombstone.go: deleted groups
+//	broken.go              damaged replicas and disks; recovery.go: a lost majority of group 0
+//	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
+//	access.go              who may use a keyspace; revocation.go: revoked certificates
+//	wishes.go, backup.go   the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
+//
+// Storage:
+//
+//	catalog.go                     Catalog: opening it, and its transactions
+//	file.go, lock*.go              creating, checking and locking the bbolt file; scrub.go: repairing it
+//	record.go, table.go            checksummed records, and the table of groups
+//	state.go, format.go            the records of a state, and their versions
+//	shared.go, snapshotstate.go    the state as a joiner and a snapshot get it
 package catalog

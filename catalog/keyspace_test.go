@@ -99,7 +99,7 @@ func TestTombstonesAreSwept(t *testing.T) {
 	}
 	v := c.View()
 	if g, _ := v.FindGroup(4); !g.Deleted || v.Swept(3) || v.Swept(5) || len(v.Groups) > 200 || v.RoomForGroups() != before.RoomForGroups()+1 {
-		t.Errorf("group 4 is %+v, in %d rows with room for %d", g, len(v.Groups), v.RoomForGroups())
+		t.Errorf("group 4 is %+v, in %d rows with space for %d", g, len(v.Groups), v.RoomForGroups())
 	}
 	if !slices.ContainsFunc(slices.Collect(v.ChangedSince(before)), func(g *Group) bool { return g.ID == 4 && g.Deleted }) {
 		t.Error("a node that has skipped the tombstone does not learn of the deletion")

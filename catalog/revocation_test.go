@@ -64,11 +64,11 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	one := Revoke{Revocation{Kind: RevokedSerial, Name: "1"}}
 	wantResults(t, []Result{one.apply(d, 1)}, Result{RefusedInvalid, MaxRevocations})
 	if (DeleteGroup{ID: 3}).apply(d, 1); !v.HadTenant("last") || v.HadTenant(a.Former[0]) {
-		t.Error("the oldest name has not made room for the latest")
+		t.Error("the oldest name has not made space for the latest")
 	}
 	shared := v.AppendShared(nil)
 	if _, err := ReadShared(shared); err != nil || len(shared) > maxShared-maxShared/5-MaxTrustBytes {
-		t.Errorf("with all groups and authorities, a joiner cannot be told these %d bytes: %v", len(shared), err)
+		t.Errorf("with all groups and CAs, a joiner cannot be told these %d bytes: %v", len(shared), err)
 	}
 }
 

@@ -18,7 +18,7 @@ func repairsOnce(t *testing.T, c *Catalog) {
 	t.Helper()
 	for _, want := range []bool{true, false} {
 		if repaired, err := c.Scrub(func(int) error { return nil }); repaired != want || err != nil {
-			t.Fatalf("mended: %v, %v; want %v", repaired, err, want)
+			t.Fatalf("repaired: %v, %v; want %v", repaired, err, want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestChangesResumeAfterNoSpace(t *testing.T) {
 		}
 	}
 	free = reserveBytes
-	refused("no room beyond the reserve")
+	refused("no space beyond the reserve")
 	free, fault = 1<<40, syscall.EIO
 	refused("nobody knows")
 	fault = nil

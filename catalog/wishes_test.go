@@ -28,7 +28,7 @@ func TestWishesAndZonesAreKept(t *testing.T) {
 	}
 	apply(t, c, 1, SetWishes{ID: 3, Was: own})
 	if k, _ = c.View().FindGroup(3); len(k.Learners) > 0 {
-		t.Errorf("without a wish for read replicas, the keyspace keeps %v", k.Learners)
+		t.Errorf("without a setting for read replicas, the keyspace keeps %v", k.Learners)
 	}
 }
 

@@ -65,7 +65,7 @@ func (j *job) listKept(ctx context.Context, d *directory, cluster wire.ClusterID
 }
 
 // startAtKept makes the newest intact state of a machine the base, if it is ahead of the committed entries in h. It reports whether it
-// has done so. It considers either the doubtful states or at the others.
+// has done so. It considers either the Doubtful states or the others.
 func (j *job) startAtKept(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.kept[h.group]
 	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })

@@ -61,7 +61,7 @@ var (
 // Verdict says how much of a group the directories hold.
 type Verdict string
 
-// The verdicts, best first.
+// The values of Verdict, best first.
 const (
 	// Complete has every acknowledged write: the logs of a majority of the voters were read, and none is known to be an older copy.
 	Complete Verdict = "complete"

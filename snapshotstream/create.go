@@ -15,7 +15,7 @@ type Writer struct {
 }
 
 // Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or ErrOvertaken if the snapshot
-// is not needed; ErrHeader; *diskspace.LowSpaceError; file system errors.
+// is not needed; ErrHeader; *fileutil.LowSpaceError; file system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{draft{s: s, header: h, path: s.at.file(&h, tmpSuffix)}, s.group(state.Group)}

@@ -12,7 +12,7 @@ import (
 // buffers one chunk and is not safe for concurrent use.
 type Staged struct{ draft }
 
-// Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes. Errors: ErrHeader; *diskspace.LowSpaceError; the
+// Stage begins a snapshot of state, whose Group is not known yet, with a body of length bytes. Errors: ErrHeader; *fileutil.LowSpaceError; the
 // file system's.
 func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st := &Staged{draft{s: s, header: Header{State: state, ChunkSize: s.cfg.ChunkSize, BodyLength: length}, sized: true}}

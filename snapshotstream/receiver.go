@@ -52,7 +52,7 @@ func (r *Receiver) Durable() uint64 {
 }
 
 // Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the checkpoint. Errors: *CorruptError for
-// the first strike against the snapshot, *QuarantinedError for the second; ErrTakenOver; *diskspace.LowSpaceError; file system
+// the first strike against the snapshot, *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system
 // errors. Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {

@@ -25,7 +25,7 @@ type staging struct {
 // part of a different snapshot of the group is deleted. An open session of the group is taken over, because its connection is
 // most likely dead.
 //
-// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *diskspace.LowSpaceError, ErrHeader, or the file system's.
+// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *fileutil.LowSpaceError, ErrHeader, or the file system's.
 func (s *Store) Accept(h Header) (*Receiver, error) {
 	r := &Receiver{s: s, g: s.group(h.Group), header: h}
 	err := h.Validate()

@@ -41,7 +41,7 @@ func TestEveryNodeBootstrapsAlike(t *testing.T) {
 		t.Fatalf("generations %d and %d", a.Identity.Generation, b.Identity.Generation)
 	}
 	if again := p.Of(1); again.Identity.Generation == a.Identity.Generation {
-		t.Fatal("the same node born twice has the same generation")
+		t.Fatal("the same node bootstrapped twice has the same generation")
 	}
 	if err := errors.Join(a.Validate(), b.Validate()); err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func TestVerdict(t *testing.T) {
 		{"one of four, often", five, []wire.NodeID{2, 2, 2, 2}, false},
 		{"half of four", five, []wire.NodeID{2, 3}, false},
 		{"three of four", five, []wire.NodeID{2, 3, 4}, true},
-		{"strangers", five, []wire.NodeID{7, 8, 9, 10}, false},
+		{"unknown nodes", five, []wire.NodeID{7, 8, 9, 10}, false},
 		{"two and one that was removed", five, []wire.NodeID{2, 3, 6}, false},
 		{"the only other one", two, []wire.NodeID{2}, true},
 	} {

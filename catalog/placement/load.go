@@ -45,7 +45,7 @@ func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
-// with returns d after replicas of the given number of bytes have come, or gone if that is negative.
+// with returns d after replicas of that many bytes have come, or gone if that is negative.
 func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
 
 // Reading is what one node says of its load. It travels between nodes, so its fields keep their order.

@@ -67,7 +67,7 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	return size
 }
 
-// canSurviveZone reports whether the given number of voters can be spread over r in such a way that the loss of any one zone leaves their
+// canSurviveZone reports whether that many voters can be spread over r in such a way that the loss of any one zone leaves their
 // majority.
 func (r nodeTable) canSurviveZone(voters int) bool {
 	perZone, room := map[string]int{}, 0

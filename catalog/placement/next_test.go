@@ -44,7 +44,7 @@ func TestNext(t *testing.T) {
 
 		{name: "removed voter", nodes: "1a 2a 3r 4a", wanted: group(1, 1, ids{1, 2, 4}), members: m{Voters: ids{1, 2, 3}}, down: ids{3}, want: "remove 3 @5"},
 		{name: "removed while wanted", nodes: "1a 2a 3r 4a", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, want: "remove 3 @5"},
-		{name: "removed and wanted anew", nodes: "1a 2a 3r 4a", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2}}, want: "nothing"},
+		{name: "removed and wanted again", nodes: "1a 2a 3r 4a", wanted: group(1, 1, ids{1, 2, 3}), members: m{Voters: ids{1, 2}}, want: "nothing"},
 		{name: "removed learner of group 0", nodes: "1a 2r 3a 4a", wanted: group(0, 0, ids{1, 3}), members: m{Voters: ids{1, 3}, Learners: ids{2}}, want: "remove 2 @5"},
 		{name: "removed ourselves", nodes: "1r 2a 3a 4a", wanted: group(1, 3, ids{2, 3, 4}), members: m{Voters: ids{1, 2, 3}}, want: "transfer to 3"},
 		{name: "removed ourselves, to a remaining voter", nodes: "1r 2a 3a 4a", wanted: group(1, 4, ids{4}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "transfer to 3"},

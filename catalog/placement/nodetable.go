@@ -97,7 +97,7 @@ func (r nodeTable) adoptShifts(shifts []Shift) {
 	}
 }
 
-// find returns n's seat, nil if the topology has no such node.
+// find returns n's entry, nil if the topology has no such node.
 func (r nodeTable) find(n wire.NodeID) *nodeLoad {
 	i, found := slices.BinarySearchFunc(r, n, func(s nodeLoad, n wire.NodeID) int { return cmp.Compare(s.id, n) })
 	if !found {

@@ -31,7 +31,7 @@ func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 	return p.changes()
 }
 
-// Large reports whether v has the given number of groups that PlanBulk applies.
+// Large reports whether v has so many groups that PlanBulk applies.
 func Large(v *catalog.View) bool { return len(v.Groups) > bulkGroups }
 
 // Bulk says when PlanBulk plans.
@@ -121,7 +121,7 @@ func (p *planner) place(g *catalog.Group) placed {
 	}
 }
 
-// wantedVoters returns how many voters the data group g is to have in a cluster with the given number of eligible nodes.
+// wantedVoters returns how many voters the data group g is to have in a cluster with that many eligible nodes.
 func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 	return min(max(int(min(v.ReplicationOf(g), wire.MaxMembers)), 1), eligible)
 }
@@ -159,7 +159,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 	return p
 }
 
-// count adds g's wanted members and leader to the roster's counts.
+// count adds g's wanted members and leader to the counts in the nodeTable.
 func (p *planner) count(g *placed) {
 	p.countReplicas(g, 1)
 	p.nodeTable.countLeader(g.leader, 1, g.Weight)

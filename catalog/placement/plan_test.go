@@ -23,8 +23,8 @@ func TestPlan(t *testing.T) {
 		want string
 	}{
 		{"content", clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), ""},
-		{"just born", clusterOf(2, "1l 2l 3l", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2})), ""},
-		{"born with six", clusterOf(1, "1l 2l 3l 4l 5l 6l", group(0, 0, ids{1, 2, 3, 4, 5}, 6), group(1, 6, ids{6})), ""},
+		{"just bootstrapped", clusterOf(2, "1l 2l 3l", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2})), ""},
+		{"bootstrapped with six", clusterOf(1, "1l 2l 3l 4l 5l 6l", group(0, 0, ids{1, 2, 3, 4, 5}, 6), group(1, 6, ids{6})), ""},
 		{"unborn", &catalog.View{}, ""},
 		{"nobody is eligible", clusterOf(1, "1d 2v 3r", group(0, 0, ids{1, 2}), group(1, 3, ids{3})), ""},
 
@@ -124,7 +124,7 @@ func placed(plan []catalog.Change) (out []catalog.PlaceGroup) {
 func TestMotionIsBounded(t *testing.T) {
 	v := pair(100)
 	if got := len(placed(placement.Plan(v))); got != 7 {
-		t.Errorf("%d groups set in motion at rest", got)
+		t.Errorf("%d groups set in motion after convergence", got)
 	}
 	for i := range 5 {
 		v.Groups[10+i].Members = wire.Membership{Index: 9, Voters: ids{3}, Learners: ids{1}}

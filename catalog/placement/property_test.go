@@ -36,7 +36,7 @@ func TestRandomTopologies(t *testing.T) {
 				}
 			}
 			for _, what := range []string{
-				"reported", "changed, kind 1", "changed, kind 3", "changed, kind 4", "taken out as lost", "promoted", "handed over", "ended",
+				"reported", "changed, kind 1", "changed, kind 3", "changed, kind 4", "removed as lost", "promoted", "handed over", "ended",
 				"wiped", "damaged", "broken: done", "removed by force", "left", "planned too late",
 			} {
 				if tally[what] < n/parts/20 {
@@ -67,7 +67,7 @@ func simulate(seed uint64, tally map[string]int, trace func(string, ...any)) err
 	rounds := 0
 	for w.busy = true; w.busy && w.err == nil; rounds++ {
 		if rounds > timeout {
-			return fmt.Errorf("no rest after %d rounds", rounds)
+			return fmt.Errorf("no convergence after %d rounds", rounds)
 		}
 		w.round()
 	}
@@ -187,10 +187,10 @@ func spread(v *catalog.View) (low, high int, good bool) {
 func (w *world) checkConverged() {
 	v := w.now()
 	if plan := placement.Plan(v); len(plan) > 0 {
-		w.fail("planned at rest: %s", formatChanges(plan))
+		w.fail("planned after convergence: %s", formatChanges(plan))
 	}
 	if low, high, good := spread(v); !good || high-low > 1 {
-		w.fail("at rest nodes have %d to %d replicas, right ones: %v", low, high, good)
+		w.fail("after convergence nodes have %d to %d replicas, right ones: %v", low, high, good)
 	}
 	w.checkMetaConverged(v)
 	leads := map[wire.NodeID]int{}

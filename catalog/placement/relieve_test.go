@@ -82,7 +82,7 @@ func (m *loadSim) reading(n wire.NodeID) placement.Reading {
 	return placement.NewReading(room, work, sizes)
 }
 
-// count returns the rate that ten seconds show of the given number of requests a minute.
+// count returns the rate that ten seconds show of that many requests a minute.
 func (m *loadSim) count(work int64) int64 {
 	if !m.random {
 		return work
@@ -91,7 +91,7 @@ func (m *loadSim) count(work int64) int64 {
 	return 6 * max(int64(mean+m.r.NormFloat64()*math.Sqrt(mean)+0.5), 0)
 }
 
-// rounds does what the leader of group 0 does in the given number of rounds of readings, and returns in how many of them something moved.
+// rounds does what the leader of group 0 does in that many rounds of readings, and returns in how many of them something moved.
 func (m *loadSim) rounds(count int) (moving int) {
 	for range count {
 		before, c, readings := slices.Clone(m.v.Groups), &m.conditions, map[wire.NodeID]placement.Reading{}
@@ -232,7 +232,7 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 	}
 	m.disks[1] = 3 * held
 	if m.rounds(40); len(m.moved) == 0 || m.rounds(10) > 0 {
-		t.Errorf("%d groups have moved, and there is no rest", len(m.moved))
+		t.Errorf("%d groups have moved, and it does not converge", len(m.moved))
 	}
 	for n := wire.NodeID(2); n <= 5; n++ {
 		if r := m.reading(n); r.Filling() {
@@ -241,7 +241,7 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 	}
 	clear(m.disks)
 	if m.rounds(20); votesOn(m.v, 1) < 300 {
-		t.Errorf("node 1 has room again, and %d replicas", votesOn(m.v, 1))
+		t.Errorf("node 1 has space again, and %d replicas", votesOn(m.v, 1))
 	}
 }
 
@@ -279,8 +279,8 @@ func TestAFillingDiskSheds(t *testing.T) {
 		others     int64
 		sheds      bool
 	}{
-		{"others have room", "-----", 1 << 40, true},
-		{"its zone has room", "aabbcc", 1 << 40, true},
+		{"others have space", "-----", 1 << 40, true},
+		{"its zone has space", "aabbcc", 1 << 40, true},
 		{"it is alone in its zone", "abbcc", 1 << 40, false},
 		{"the others would fill", "-----", 12*3*gib + 8*gib, false},
 	} {
@@ -296,10 +296,10 @@ func TestAFillingDiskSheds(t *testing.T) {
 		m.rounds(10)
 		reading := m.reading(1)
 		if shed := len(m.moved); c.sheds && (reading.Filling() || shed > 3) || !c.sheds && shed > 0 {
-			t.Errorf("%s: %d groups have moved, and node 1 has %d MiB of room for %d MiB", c.why, shed, reading.Room/mib, reading.Held/mib)
+			t.Errorf("%s: %d groups have moved, and node 1 has %d MiB of space for %d MiB", c.why, shed, reading.Room/mib, reading.Held/mib)
 		}
 		if risks := m.conditions.Unmet(m.v).AtRisk; m.rounds(10) > 0 || len(risks) > 0 {
-			t.Errorf("%s: there is no rest, or at risk are %v", c.why, risks)
+			t.Errorf("%s: it does not converge, or at risk are %v", c.why, risks)
 		}
 	}
 }
@@ -345,7 +345,7 @@ func TestRandomLoads(t *testing.T) {
 		m := randomLoadSim(t, r, int(seed%5))
 		for tries := 0; m.rounds(4) > 0; tries++ {
 			if tries == 15 {
-				t.Fatalf("seed %d: no rest; the groups have moved so often: %v", seed, m.moved)
+				t.Fatalf("seed %d: no convergence; the groups have moved so often: %v", seed, m.moved)
 			}
 		}
 		for g := range m.v.Live() {

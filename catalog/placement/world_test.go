@@ -212,7 +212,7 @@ func (w *world) change(t *groupState, v *catalog.View, set *wire.ChangeSet) {
 	if w.faultFree || w.chance(80) {
 		w.tally[fmt.Sprintf("changed, kind %d", set.Changes[0].Kind)]++
 		if slices.Contains(g.Lost, set.Changes[0].Node) {
-			w.tally["taken out as lost"]++
+			w.tally["removed as lost"]++
 		}
 		w.adopt(t, next)
 	}
@@ -283,7 +283,7 @@ func (w *world) syncReplicas(n wire.NodeID) {
 
 func (w *world) create(t *groupState, n wire.NodeID) {
 	if t.counted[n] {
-		w.fail("group %d: node %d makes a replica anew, a member of %+v since it had one", t.id, n, t.members)
+		w.fail("group %d: node %d makes a replica again, a member of %+v since it had one", t.id, n, t.members)
 	}
 	w.trace("group %d: replica at %d", t.id, n)
 	t.replicas[n], w.busy = true, true

@@ -51,7 +51,7 @@ func settle(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) 
 		}
 		copies += carryOut(v, plan)
 	}
-	t.Fatalf("no rest under %+v: %s", c, formatChanges(c.Plan(v)))
+	t.Fatalf("no convergence under %+v: %s", c, formatChanges(c.Plan(v)))
 	return copies
 }
 
@@ -76,7 +76,7 @@ func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 	return highest
 }
 
-// bestSpread tries all sets of the given number of nodes, and returns the lowest maxInOneZone.
+// bestSpread tries all sets of that many nodes, and returns the lowest maxInOneZone.
 func bestSpread(v *catalog.View, voters int) int {
 	best := voters
 	for set := range 1 << len(v.Topology.Nodes) {

@@ -28,7 +28,7 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {
-			t.Errorf("with room for %d times the snapshot: %v", copies, err)
+			t.Errorf("with space for %d times the snapshot: %v", copies, err)
 		}
 	}
 }

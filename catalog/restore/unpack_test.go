@@ -312,7 +312,7 @@ func TestRefusals(t *testing.T) {
 		"epoch": {func(c *Config) { c.Epoch = 9 }, config}, "a group's epoch": {func(c *Config) { c.Epoch = 10 }, config},
 		"another node's certificate": {func(c *Config) { c.TLS = s.config(t, 2).TLS }, config}, "another name": {func(c *Config) { c.Cluster = "other" }, config},
 		"damaged": {func(c *Config) { c.Archive = damaged }, snapshotstream.ErrCorrupt}, "missing": {func(c *Config) { c.Archive += "?" }, fs.ErrNotExist},
-		"no room": {func(c *Config) { c.Free = func(string) (int64, error) { return 1, nil } }, wire.ErrNoSpace},
+		"no space": {func(c *Config) { c.Free = func(string) (int64, error) { return 1, nil } }, wire.ErrNoSpace},
 	} {
 		cfg := s.config(t, 1)
 		c.change(&cfg)

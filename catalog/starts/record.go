@@ -57,7 +57,7 @@ func (r *Record) Own() wire.Start {
 	return r.own[len(r.own)-1]
 }
 
-// Reached notes that the log has made the given number of commits durable. Begin must have been called.
+// Reached notes that the log has made that many commits durable. Begin must have been called.
 func (r *Record) Reached(commits uint64) {
 	own := &r.own[len(r.own)-1]
 	own.Commits = max(own.Commits, commits)

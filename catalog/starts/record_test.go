@@ -61,7 +61,7 @@ func TestBegin(t *testing.T) {
 	}{
 		"the next start":            {at(3, 1, 20), nil},
 		"starts without the record": {at(6, 1, 50), nil},
-		"joined anew":               {wire.Start{Generation: 8, Incarnation: 1}, nil},
+		"rejoined":                  {wire.Start{Generation: 8, Incarnation: 1}, nil},
 		"an older catalog":          {at(2, 1, 20), ErrReverted},
 		"an older log":              {at(3, 1, 19), ErrReverted},
 	} {
@@ -150,7 +150,7 @@ func TestFileOutlivesAKill(t *testing.T) {
 		time.Sleep(saveInterval)
 		synctest.Wait()
 		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || problems != nil {
-			t.Errorf("seen %+v, verdict %v, trouble %v", next.Seen(2), next.Err(), problems)
+			t.Errorf("seen %+v, result %v, problem %v", next.Seen(2), next.Err(), problems)
 		}
 		if err := os.Truncate(filepath.Join(cfg.Dir, FileName), 9); err != nil {
 			t.Fatal(err)

@@ -56,14 +56,14 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	m.view.Groups[1].Name, m.view.Groups[1].Access.Authorities = "a", []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
 	ctx, a := t.Context(), s.Admin()
 	if err := a.DistrustAuthorities(ctx, "a"); !strings.Contains(fmt.Sprint(err), "cert unrevoke") {
-		t.Errorf("distrust without room for the binding: %v", err)
+		t.Errorf("distrust without space for the binding: %v", err)
 	}
 	if err := a.Unrevoke(ctx, full[0]); err != nil || !certauth.IsKeyspaceName(m.View(), "gone") {
 		t.Errorf("the deleted name went with its revocation: %v", err)
 	}
 	for _, err := range []error{a.Unrevoke(ctx, full[1]), a.DistrustAuthorities(ctx, "a")} {
 		if err != nil {
-			t.Errorf("with room: %v", err)
+			t.Errorf("with space: %v", err)
 		}
 	}
 }

@@ -161,7 +161,7 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 	return a.decideAndPropose(ctx, decide)
 }
 
-// dryRun returns the error with which carry would fail on the present catalog, and changes nothing.
+// dryRun returns the error with which decideAndPropose would fail on the present catalog, and changes nothing.
 func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
 	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
 		change, err := decide(v)

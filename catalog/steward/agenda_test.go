@@ -32,7 +32,7 @@ func TestAgendaFollowsChanges(t *testing.T) {
 		}
 	}
 	take("start", groups, 0)
-	take("at rest", 0, 0)
+	take("after convergence", 0, 0)
 	view = &catalog.View{Topology: view.Topology, Groups: slices.Clone(view.Groups)}
 	view.Groups[7].Leader = 2
 	take("another leader is preferred", 1, 0)

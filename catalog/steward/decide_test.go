@@ -62,7 +62,7 @@ func TestSchedule(t *testing.T) {
 	}
 	s.End(&task, errors.New("failed"), now)
 	if s.Begin(&task, now) || !s.Begin(&task, now.Add(backoffAfterError)) {
-		t.Error("want a rest after a failure")
+		t.Error("want a backoff after a failure")
 	}
 	for id := wire.GroupID(1); id <= maxTasks; id++ {
 		if other := groupTask(id, ""); s.Begin(&other, now) != (id < maxTasks) {

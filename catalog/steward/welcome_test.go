@@ -118,16 +118,16 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 			t.Errorf("an unknown token, after %v: %v", time.Since(start), err)
 		}
 		if err := certifyNode(t, s, tok.Text(), 1); err != errNoToken {
-			t.Errorf("a stranger heard of node 1: %v", err)
+			t.Errorf("an anonymous caller heard of node 1: %v", err)
 		}
 		for _, node := range []wire.NodeID{wire.NoNode, 1, 7} {
 			q := admit{Node: node, Generation: 5, Addr: "n:7", Version: "v1"}
 			if _, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest {
-				t.Errorf("a stranger joins as node %d: %v", node, err)
+				t.Errorf("an anonymous caller joins as node %d: %v", node, err)
 			}
 		}
 		if n := m.count(); n != 0 {
-			t.Errorf("strangers had %d commands proposed", n)
+			t.Errorf("anonymous callers had %d commands proposed", n)
 		}
 		late := time.AfterFunc(tokenWait/2, func() { // the log is a little behind
 			put := catalog.PutToken{Hash: tok.Hash(), Expires: time.Now().Add(time.Hour).Unix(), Now: time.Now().Unix()}
@@ -214,7 +214,7 @@ func TestTokenNeedsTheKeyOfTheClustersCA(t *testing.T) {
 	before := m.count()
 	s.cfg.Authority = func() (*pki.Authority, error) { return other, nil }
 	if _, err := admin.JoinToken(t.Context()); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != before {
-		t.Errorf("a token for an authority that joiners will not know: %v", err)
+		t.Errorf("a token for a CA that joiners will not know: %v", err)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 var (
 	// mayCallRaw matches the files that implement calls, and those that use flotilla as other programs do.
 	mayCallRaw = regexp.MustCompile(`^(call\.go$|internal/cluster/peerrpc/|examples/|integration/)`)
-	// notAHost matches the receivers whose Handle or Call is another method: of a calls.Service, an ops.Command, net/http or log/slog.
+	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service, an ops.Command, net/http or log/slog.
 	notAHost = regexp.MustCompile(`[sS]ervice$|^op$|^ops\.|^mux$|^http$|\.Handler$`)
 )
 
@@ -29,7 +29,7 @@ func TestCallsBetweenNodesAreTyped(t *testing.T) {
 			}
 			// The released steward.Gauge passes bytes, so the host only relays them. Package steward has the typed service.
 			if f.pkg() != "." || !strings.Contains(types.ExprString(call), "loadService") {
-				t.Errorf("%s: %s passes raw bytes: declare a calls.Service, in a variable whose name ends in Service",
+				t.Errorf("%s: %s passes raw bytes: declare a peerrpc.Service, in a variable whose name ends in Service",
 					fset.Position(call.Pos()), types.ExprString(call.Fun))
 			}
 		}

@@ -31,7 +31,7 @@ func (w *world) compactSource(revision int64) {
 func (w *world) awaitHealthy() {
 	w.t.Helper()
 	w.awaitEqual()
-	w.within(10*time.Second, "no trouble and no lag", func() bool {
+	w.within(10*time.Second, "no problem and no lag", func() bool {
 		r := w.report()
 		return len(r.Problems) == 0 && r.Lag == 0 && r.Confirmed
 	})

@@ -110,7 +110,7 @@ func conflictf(format string, args ...any) error {
 	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(format, args...)}
 }
 
-// during returns a context that ends with ctx or with life.
+// during returns a context that ends with ctx or with other.
 func during(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, cancel)

@@ -41,13 +41,13 @@ func TestReloadThatReplacesEveryCAWarns(t *testing.T) {
 		check(pki.EnsureCA(ca, "c"))
 		for i := range 2 {
 			if !warnsAfterReload() {
-				t.Errorf("reload %d with another authority leaves no warning", i+1)
+				t.Errorf("reload %d with another CA leaves no warning", i+1)
 			}
 		}
 		check(os.RemoveAll(ca))
 		check(os.Rename(ca+".old", ca))
 		if warnsAfterReload() {
-			t.Error("the old authority is back, and the warning stays")
+			t.Error("the old CA is back, and the warning stays")
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"flotilla/internal/tenant/diagnose"
 )
 
-// This file feeds package callers, which keeps the busiest clients and the slow requests of each keyspace.
+// This file feeds package diagnose, which keeps the busiest clients and the slow requests of each keyspace.
 
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.

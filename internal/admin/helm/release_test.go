@@ -145,7 +145,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	changes("under half of the validity", true, func() { w.Validity = 49 * time.Hour; w.upgrade(1) })
 	changes("a renewal", true, func() { w.must(w.Renew(t.Context())) })
 	if !bytes.Equal(caIssuer, w.object("secrets/f-ca")) {
-		t.Error("the authority has changed")
+		t.Error("the CA has changed")
 	}
 	w.Cluster = "other"
 	w.refuses(w.Prepare(t.Context(), 1), "that of cluster flotilla")
@@ -184,7 +184,7 @@ func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 		w.upgrade(replicas)
 	}
 	if w.object("certificates/f-node-2") == nil || w.object("certificates/f-node-3") != nil || w.object("secrets/f-ca") != nil {
-		t.Error("want Certificates for the pods that are there, and no authority beside the issuer")
+		t.Error("want Certificates for the pods that are there, and no CA beside the issuer")
 	}
 }
 

@@ -60,7 +60,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
 // is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority. A group is
-// also deleted unclosed if the given number of voters are out of service permanently that the others are no majority, or if no member
+// also deleted unclosed if so many voters are out of service permanently that the others are no majority, or if no member
 // has a state left to serve.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout

@@ -55,12 +55,12 @@ func TestAnswersMakeARound(t *testing.T) {
 		all  [3]member
 		want closeRound
 	}{
-		"closed":        {[3]member{silent, follower, {}}, closeRound{closed: true, able: 2}},
-		"an old leader": {[3]member{silent, old, follower}, closeRound{oldLeader: 2, able: 3}},
-		"in doubt":      {[3]member{out, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
-		"no quorum":     {[3]member{out, out, silent}, closeRound{dead: true}},
-		"one may lend":  {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
-		"none can lend": {[3]member{stateless, stateless, out}, closeRound{stateless: true, dead: true}},
+		"closed":         {[3]member{silent, follower, {}}, closeRound{closed: true, able: 2}},
+		"an old leader":  {[3]member{silent, old, follower}, closeRound{oldLeader: 2, able: 3}},
+		"uncertain":      {[3]member{out, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
+		"no quorum":      {[3]member{out, out, silent}, closeRound{dead: true}},
+		"one may serve":  {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
+		"none can serve": {[3]member{stateless, stateless, out}, closeRound{stateless: true, dead: true}},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			m, began := members{all: row.all}, time.Now()

@@ -168,7 +168,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		left := leader%3 + 1
 		other := 6 - leader - left
 		if plan, err := recovery.PlanGroup(ctx, c.Node(left), 1); err != nil || !plan.Done {
-			t.Fatalf("a sound group has the plan %+v, %v", plan, err)
+			t.Fatalf("a healthy group has the plan %+v, %v", plan, err)
 		}
 		c.Kill(other)
 		put := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1")})

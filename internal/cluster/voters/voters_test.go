@@ -21,12 +21,12 @@ func TestTheRule(t *testing.T) {
 		"no voter":                  {wire.Membership{}, nil, Tally{0, -1, -1}},
 		"one voter":                 {wire.Membership{Voters: ids{1}}, nil, Tally{1, 0, 0}},
 		"two voters":                {wire.Membership{Voters: ids{1, 2}}, nil, Tally{2, 0, 0}},
-		"all are sound":             {three, nil, Tally{3, 1, 1}},
+		"all are healthy":           {three, nil, Tally{3, 1, 1}},
 		"down":                      {three, known{1: {Down: true}}, Tally{2, 0, 0}},
 		"removed":                   {three, known{1: {Removed: true}}, Tally{2, 0, 0}},
 		"lost":                      {three, known{1: {Lost: true}}, Tally{2, 0, 0}},
 		"quarantined":               {three, known{1: {OutOfService: true}}, Tally{2, 0, 0}},
-		"in doubt":                  {three, known{1: {Uncertain: true}}, Tally{3, 1, 0}},
+		"uncertain":                 {three, known{1: {Uncertain: true}}, Tally{3, 1, 0}},
 		"one with many faults":      {three, known{1: {Down: true, Lost: true, Uncertain: true}}, Tally{2, 0, 0}},
 		"a learner does not help":   {three, known{1: {Down: true}, 2: {Lost: true}}, Tally{1, -1, -1}},
 		"joint":                     {moving, nil, Tally{3, 1, 1}},
@@ -68,7 +68,7 @@ func TestSpareIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 		m := wire.Membership{Voters: list(incoming), Outgoing: list(outgoing)}
 		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), Uncertain: has(uncertain, id)} })
 		if spare, sure := survives(down), survives(down|uncertain); max(got.Spare, -1) != spare || max(got.SureSpare, -1) != sure {
-			t.Fatalf("%+v with %v down and %v in doubt: %+v, want %d and %d", m, list(down), list(uncertain), got, spare, sure)
+			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d", m, list(down), list(uncertain), got, spare, sure)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 const (
 	MaxLink     = 3200
 	MaxSource   = 2 << 10 // bytes of an encoded Source
-	MaxUnlifted = 16      // from the given number of on, no switch begins
+	MaxUnlifted = 16      // from this many on, no switch begins
 	maxCause    = 32
 	maxReason   = 400
 )

@@ -49,7 +49,7 @@ func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) 
 }
 
 // Renew gives the leases their full time, and returns it in the order of ids. It is 0 for a lease that is gone. etcd
-// serves the keep-alives of a stream one after the other, the given number of are spread over several streams.
+// serves the keep-alives of a stream one after the other, so many are spread over several streams.
 func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	ttls = make([]int64, len(ids))
 	batches := slices.Collect(slices.Chunk(ids, renewalsPerStream))

@@ -337,7 +337,7 @@ func TestMarkConcernsOneReplica(t *testing.T) {
 		must(t, err)
 		for since, want := range map[wire.Index]bool{5: true, 9: false, wire.MaxNumber: true} {
 			if restarted.IsMarked(1, since) != want {
-				t.Errorf("the replica since %d is condemned: %v", since, !want)
+				t.Errorf("the replica since %d is marked as diverged: %v", since, !want)
 			}
 		}
 	})

@@ -57,7 +57,7 @@ func TestEvaluate(t *testing.T) {
 			votes = append(votes, v, v) // a vote that comes twice counts once
 		}
 		if got := evaluate(votes[0], votes, &tc.members); got != tc.want {
-			t.Errorf("%s among %+v: verdict %d, want %d", tc.votes, tc.members, got, tc.want)
+			t.Errorf("%s among %+v: result %d, want %d", tc.votes, tc.members, got, tc.want)
 		}
 	}
 }

@@ -48,7 +48,7 @@ type suspicion struct {
 }
 
 // statusOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
-// A spared replica is due as soon as the evidence no longer stands in the way of its repair.
+// A replica that is Spared is due as soon as the evidence no longer stands in the way of its repair.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	r, _ := c.cfg.Node.Replica(g)
 	n := c.notes.of(g)
@@ -274,7 +274,7 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 		return
 	}
-	c.notes.forget(s.group) // it is no longer spared
+	c.notes.forget(s.group) // it is no longer Spared
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
 	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))

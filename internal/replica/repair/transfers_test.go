@@ -38,7 +38,7 @@ func TestBackoffAfterAFailedFetch(t *testing.T) {
 		{time.Minute, 0}, {time.Second, 0}, {time.Minute, 0}, {time.Minute, 3 * time.Minute}, {time.Second, 0}, {time.Hour, 5 * time.Minute},
 	} {
 		if backoff := l.fail(1, failedFetch{took: c.took}, time.Second); backoff != c.backoff {
-			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, backoff, c.backoff)
+			t.Errorf("attempt %d took %v: a backoff of %v, want %v", i+1, c.took, backoff, c.backoff)
 		}
 	}
 }

@@ -94,7 +94,7 @@ func TestPass(t *testing.T) {
 	s := newFixture(t, t.TempDir())
 	s.Pass(t.Context())
 	if p, ok := s.events[0].(Passed); !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
-		t.Fatalf("sound files: %+v, %v, %v", s.events, s.damaged, s.remade)
+		t.Fatalf("intact files: %+v, %v, %v", s.events, s.damaged, s.remade)
 	}
 	s.corrupt(t, "log/g-*.db", "an entry of group 1")
 	s.corrupt(t, "snap/1/*", "a state")
@@ -144,6 +144,6 @@ func TestPassReadsTheDisk(t *testing.T) {
 		t.Errorf("%+v, and %d of %d bits are still flipped in the log", st, left(), flipped)
 	}
 	if len(s.damaged) != 0 || len(s.remade) != 1 {
-		t.Errorf("replicas given up: %v; snapshots made anew: %v", s.damaged, s.remade)
+		t.Errorf("replicas given up: %v; snapshots rebuilt: %v", s.damaged, s.remade)
 	}
 }

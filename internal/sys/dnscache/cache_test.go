@@ -58,16 +58,16 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 		want   string
 		err    error
 	}{
-		"dead servers":                      {good, time.Hour, Entry{Reached: good}, good, nil},
-		"dead servers, and a last answer":   {good, time.Hour, Entry{Answer: []string{good}}, good, nil},
-		"a stale name":                      {silent, 0, Entry{Reached: good}, good, nil},
-		"a stale name leads to a stranger":  {taken, 0, Entry{Reached: good}, good, nil},
-		"the name is gone":                  {"", 0, Entry{Reached: good}, good, nil},
-		"a move is learned during the dial": {good, 400 * time.Millisecond, Entry{Reached: silent}, good, nil},
-		"the name wins over the old host":   {alsoGood, 0, Entry{Reached: good}, alsoGood, nil},
-		"a stranger has the old address":    {good, time.Hour, Entry{Reached: taken}, "", context.DeadlineExceeded},
-		"the named host refuses":            {taken, 0, Entry{Reached: silent}, "", errRefused},
-		"a damaged entry":                   {good, 0, Entry{Reached: "?"}, good, nil},
+		"dead servers":                       {good, time.Hour, Entry{Reached: good}, good, nil},
+		"dead servers, and a last answer":    {good, time.Hour, Entry{Answer: []string{good}}, good, nil},
+		"a stale name":                       {silent, 0, Entry{Reached: good}, good, nil},
+		"a stale name leads to another host": {taken, 0, Entry{Reached: good}, good, nil},
+		"the name is gone":                   {"", 0, Entry{Reached: good}, good, nil},
+		"a move is learned during the dial":  {good, 400 * time.Millisecond, Entry{Reached: silent}, good, nil},
+		"the name wins over the old host":    {alsoGood, 0, Entry{Reached: good}, alsoGood, nil},
+		"another host has the old address":   {good, time.Hour, Entry{Reached: taken}, "", context.DeadlineExceeded},
+		"the named host refuses":             {taken, 0, Entry{Reached: silent}, "", errRefused},
+		"a damaged entry":                    {good, 0, Entry{Reached: "?"}, good, nil},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			b := cacheWith(c.answer, c.delay, c.known)

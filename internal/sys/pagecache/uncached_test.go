@@ -56,7 +56,7 @@ func TestCorruptionBelowTheCacheIsSeenAndRewritten(t *testing.T) {
 	left := disk.Rot(mark)
 	got := make([]byte, len(content))
 	if _, err := NewUncachedReader(f, f.Name()).ReadAt(got, 0); err != nil || bytes.Equal(got, content) {
-		t.Fatalf("the read misses the rot: %v", err)
+		t.Fatalf("the read misses the corruption: %v", err)
 	}
 	for _, want := range []bool{true, false} {
 		excluded := false

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// mutexFraction has one in the given number of waits for a lock sampled.
+	// mutexFraction has one in that many waits for a lock sampled.
 	mutexFraction = 10
 	// blockRate has one wait sampled for so much time spent blocked.
 	blockRate = 10 * time.Millisecond

@@ -53,7 +53,7 @@ func TestLargeReservationsWaitInOrder(t *testing.T) {
 		}
 		reservations[0].Close()
 		if synctest.Wait(); len(got) != 0 {
-			t.Fatalf("a hold of %d bytes has jumped the queue", <-got)
+			t.Fatalf("a reservation of %d bytes has jumped the queue", <-got)
 		}
 		reservations[1].Close()
 		if synctest.Wait(); len(got) != 2 || b.Used() != 220*mib {
@@ -96,7 +96,7 @@ func TestOptionalMemoryLeavesSpaceForSmallReservations(t *testing.T) {
 	}
 	spare := a.Used()
 	if err := a.Reservation().TryTake(Small); err != nil || spare != a.MaxReservation() {
-		t.Errorf("after %d spare bytes, a small hold gets %v", spare, err)
+		t.Errorf("after %d spare bytes, a small reservation gets %v", spare, err)
 	}
 }
 

@@ -180,7 +180,7 @@ func (f *PrefixFinder) Rows() []PrefixRow {
 	return rows
 }
 
-// choose returns the parts that stand out among siblings of the given number of bytes together. Such a part has over 5 % of the
+// choose returns the parts that stand out among siblings of that many bytes together. Such a part has over 5 % of the
 // keyspace, or over a tenth of what its larger siblings leave.
 func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
 	slices.SortStableFunc(parts, largerFirst)

@@ -45,8 +45,8 @@ func TestLeakIsFound(t *testing.T) {
 	close(old)
 	<-ended
 	for name, check := range map[string]func(testing.TB){
-		"joined":  before.CheckJoined,
-		"patient": func(t testing.TB) { before.Check(t, 20*time.Millisecond) },
+		"joined":       before.CheckJoined,
+		"with timeout": func(t testing.TB) { before.Check(t, 20*time.Millisecond) },
 	} {
 		v := &recorder{TB: t}
 		check(v)

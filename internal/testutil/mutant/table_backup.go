@@ -59,7 +59,7 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "positions-forgotten", Breaks: "a restart ships every keyspace anew",
+		Name: "positions-forgotten", Breaks: "a restart ships every keyspace again",
 		Killer: "server/backup TestIdleBackupMakesNoRequest",
 		Edits: []Edit{{
 			"server/backup/shipper.go",

@@ -72,7 +72,7 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "forget-lost", Breaks: "takes any report for the proof that a lost replica was taken out",
+		Name: "forget-lost", Breaks: "takes any report for the proof that a lost replica was removed",
 		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
@@ -81,7 +81,7 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "forget-since", Breaks: "lets a replica that is made anew stand from the beginning",
+		Name: "forget-since", Breaks: "lets a replica that is rebuilt stand from the beginning",
 		Killer: "catalog TestReadmittedNodeHasLostItsReplicas",
 		Edits: []Edit{{
 			"catalog/group.go",
@@ -112,7 +112,7 @@ var catalogFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "revive-group", Breaks: "makes a group anew under the id of a deleted one",
+		Name: "revive-group", Breaks: "makes a group again under the id of a deleted one",
 		Killer: "catalog TestDeletedGroupStaysDeleted",
 		Edits: []Edit{{
 			"catalog/command_group.go",

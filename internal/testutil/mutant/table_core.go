@@ -165,7 +165,7 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was taken out for one of the replica made anew",
+		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
 		Killer: "raft TestLateAnswerOfAnEarlierLife",
 		Edits: []Edit{{
 			"raft/replicate.go",
@@ -183,7 +183,7 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "help-before-since", Breaks: "a replica made anew helps leaders and candidates that do not know of its being made anew",
+		Name: "help-before-since", Breaks: "a rebuilt replica helps leaders and candidates that do not know that it was rebuilt",
 		Killer: "raft TestOldLeaderIsNotHelpedByAReplicaMadeAnew",
 		Edits: []Edit{{
 			"raft/anew.go",
@@ -255,7 +255,7 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "reuse-read-number", Breaks: "numbers reads alike in each life of a node",
+		Name: "reuse-read-number", Breaks: "numbers reads alike in each incarnation of a node",
 		Killer: "raft TestReadNumbersOfTwoLivesDiffer", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/core.go",

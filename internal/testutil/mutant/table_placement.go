@@ -66,7 +66,7 @@ var placingFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "relief-crowds", Breaks: "a move for load or room may spoil the spread",
+		Name: "relief-crowds", Breaks: "a move for load or space may spoil the spread",
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
 			"catalog/placement/spread.go",

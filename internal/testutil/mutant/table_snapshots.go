@@ -66,7 +66,7 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "repair-needs-majority", Breaks: "mends a keyspace's file only if the other replicas are a majority",
+		Name: "repair-needs-majority", Breaks: "repairs a keyspace's file only if the other replicas are a majority",
 		Killer: "integration/library TestOneIntactReplicaRepairsTheOthers",
 		Edits: []Edit{{
 			"raft/multiraft/startup.go",
@@ -75,7 +75,7 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "lapsed-reference-prunes", Breaks: "removes a borrowed snapshot for the sake of a state that is lost",
+		Name: "lapsed-reference-prunes", Breaks: "removes a fetched snapshot for the sake of a state that is lost",
 		Killer: "snapshotstream TestReferenceReplacesOlderFiles",
 		Edits: []Edit{{
 			"snapshotstream/store.go",

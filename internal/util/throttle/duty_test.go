@@ -13,12 +13,12 @@ func TestDuty(t *testing.T) {
 		yield            bool
 		work, peer, want time.Duration // for each MiB
 	}{
-		"an idle node never rests":          {false, ms, 0, ms},
-		"clients get three quarters":        {true, ms, 0, 4 * ms},
-		"also of a slower disk":             {true, 10 * ms, 0, 40 * ms},
-		"waiting for a peer is no work":     {true, ms, 20 * ms, 24 * ms},
-		"rests end at the least rate":       {true, 30 * ms, 0, 50 * ms},
-		"work below that rate has no rests": {true, 80 * ms, 0, 80 * ms},
+		"an idle node never sleeps":          {false, ms, 0, ms},
+		"clients get three quarters":         {true, ms, 0, 4 * ms},
+		"also of a slower disk":              {true, 10 * ms, 0, 40 * ms},
+		"waiting for a peer is no work":      {true, ms, 20 * ms, 24 * ms},
+		"sleeps end at the minimum rate":     {true, 30 * ms, 0, 50 * ms},
+		"work below that rate has no sleeps": {true, 80 * ms, 0, 80 * ms},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			d, began := NewDuty(func() bool { return c.yield }), time.Now()

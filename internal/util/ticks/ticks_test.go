@@ -19,7 +19,7 @@ func TestSleepsEndAlignedAndAreNeverLonger(t *testing.T) {
 			time.Sleep(130 * ms)
 			for _, end := range want {
 				if err := Sleep(t.Context(), period); err != nil || time.Since(began) != end {
-					t.Errorf("a pause of %v ends at %v, not %v: %v", period, time.Since(began), end, err)
+					t.Errorf("a sleep of %v ends at %v, not %v: %v", period, time.Since(began), end, err)
 				}
 				time.Sleep(3 * ms)
 			}
@@ -66,10 +66,10 @@ func TestSleepJustBeforeAnAlignedInstantStillSleeps(t *testing.T) {
 			time.Sleep(period - ms)
 			began := time.Now()
 			if _ = Sleep(t.Context(), period); time.Since(began) < period/2 {
-				t.Errorf("a pause of %v took %v", period, time.Since(began))
+				t.Errorf("a sleep of %v took %v", period, time.Since(began))
 			}
 			if _ = Sleep(t.Context(), period); time.Since(began) != period+ms {
-				t.Errorf("the second pause of %v ends after %v, off the beat", period, time.Since(began))
+				t.Errorf("the second sleep of %v ends after %v, not aligned", period, time.Since(began))
 			}
 		})
 	}

@@ -1,5 +1,5 @@
 // Package escape keeps text from outside from being taken for commands by a terminal.
-// It applies package visible to the output of commands, to cells of tables and to words of a shell.
+// It applies package textutil to the output of commands, to cells of tables and to words of a shell.
 package escape
 
 import (

@@ -78,7 +78,7 @@ func (h *Host) given() *birth.Given {
 // bootstrapOrJoin checks the directory at a restart, and joins or founds a cluster at a first start. A founder writes its logs, then the
 // catalog. A crash in between leaves untouched logs, which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
-	given, authority := h.given(), birth.AuthorityOf(h.tls.Current())
+	given, ca := h.given(), birth.AuthorityOf(h.tls.Current())
 	if h.identity.NodeID != wire.NoNode {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
@@ -93,7 +93,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		h.identity = id
 		return err
 	}
-	plan := given.Plan(authority, h.cfg.Listen)
+	plan := given.Plan(ca, h.cfg.Listen)
 	if err := plan.CheckSelf(h.cfg.NodeID, h.cfg.Advertise); err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ const (
 // operators take "ready" as permission to stop the next node. Nothing of it is stored.
 // The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
-	look := h.cfg.Heartbeat
+	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
 		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), noStateSource: h.repairer.FetchFailed,
@@ -58,14 +58,14 @@ func (h *Host) watchReadiness() {
 			if !ready && h.Serving() {
 				ready = true
 				close(h.ready)
-				look = h.cfg.ElectionTimeout
+				pollInterval = h.cfg.ElectionTimeout
 			}
 		case time.Since(reminded) >= remindInterval:
 			reminded = time.Now()
 			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
 				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
-		if ticks.Sleep(h.ctx, look) != nil {
+		if ticks.Sleep(h.ctx, pollInterval) != nil {
 			return
 		}
 	}

@@ -27,7 +27,7 @@ func TestScrubRepairsTheDiskFromThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
 	must(t, c.Bootstrap(testBirth()))
-	left := disk.Rot(anAddress)
+	left := disk.Corrupt(anAddress)
 	if repairsOnce(t, c); left() != 0 {
 		t.Error("the disk is still damaged")
 	}

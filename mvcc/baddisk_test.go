@@ -25,7 +25,7 @@ func TestOfflineVerifyReportsCorruptionAndLeavesIt(t *testing.T) {
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleSpace}}).open()
 	r.apply(put("a corrupted key", 5000))
 	must(t, r.Flush())
-	left := disk.Rot("a corrupted key")
+	left := disk.Corrupt("a corrupted key")
 	before := left()
 	if err := (mvcc.File{Path: r.path(), Group: 1}).Verify(); !errors.Is(err, flotilla.ErrDamaged) || left() != before {
 		t.Errorf("%d of %d bits are still flipped: %v", left(), before, err)

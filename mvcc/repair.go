@@ -33,8 +33,8 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 	return h
 }
 
-// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
-func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+// ReadPiece implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+func (s storeRepairer) ReadPiece(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
 	}

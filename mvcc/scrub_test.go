@@ -13,7 +13,7 @@ func TestScrubRepairsCorruptionBelowThePageCache(t *testing.T) {
 	r.apply(put("a corrupted key", 5000))
 	must(t, r.Flush())
 	for _, text := range []string{"FLKT", "a corrupted key"} {
-		left := disk.Rot(text)
+		left := disk.Corrupt(text)
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
 		if must(t, err); damaged != 1 || left() != 0 {
 			t.Fatalf("%q: %d damaged files, and %d bits are still flipped", text, damaged, left())

@@ -23,8 +23,8 @@ func (j *job) findOlder(context.Context) error {
 		}
 		self, own := d.view.Identity, &records[i]
 		own.Begin(wire.Start{Generation: self.Generation, Incarnation: d.view.Incarnation + 1, Commits: d.log.Commits()})
-		for k, witness := range j.dirs {
-			if err := own.Check(witness.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
+		for k, other := range j.dirs {
+			if err := own.Check(other.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
 				d.older = true
 				j.note("%s: %v", d.path, err)
 				break

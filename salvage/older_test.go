@@ -44,11 +44,11 @@ func TestOlderCopyIsNotComplete(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, disk{node: 1, log: "1a"}, disk{node: 2, log: "1a"})
-			own, witness := started(t, cfg.Dirs[0]), started(t, cfg.Dirs[1])
+			own, other := started(t, cfg.Dirs[0]), started(t, cfg.Dirs[1])
 			seen := own.Own()
 			tc.change(own, &seen)
-			witness.Note(1, seen)
-			for i, r := range []*record{own, witness} {
+			other.Note(1, seen)
+			for i, r := range []*record{own, other} {
 				check(t, os.WriteFile(filepath.Join(cfg.Dirs[i], starts.FileName), r.Encode(), 0o600))
 			}
 			if tc.older {

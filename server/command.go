@@ -32,7 +32,7 @@ func command[Request, Reply any](
 			if err != nil {
 				return nil, err
 			}
-			if result, ok := any(r).(ops.Verdict); ok {
+			if result, ok := any(r).(ops.FailureReporter); ok {
 				t.failure = result.Failure()
 			}
 			return c.EncodeReply(r)

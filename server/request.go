@@ -29,7 +29,7 @@ type task struct {
 	// payload is the command or the query for the group's machine, or the Value of an operation.
 	payload []byte
 	cost    int64
-	// failure is that of a reply which is an ops.Verdict.
+	// failure is that of a reply which is an ops.FailureReporter.
 	failure error
 }
 

@@ -34,8 +34,8 @@ func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 // node that must not start.
 func (g *Given) Check(view *catalog.View) error {
 	var errs []error
-	compare := func(said bool, setting, given, have, next string) {
-		if said && given != have {
+	compare := func(isSet bool, setting, given, have, next string) {
+		if isSet && given != have {
 			errs = append(errs, &ContradictionError{Setting: setting, Given: given, Have: have, Next: next})
 		}
 	}

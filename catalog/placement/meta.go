@@ -70,12 +70,12 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 // canSurviveZone reports whether that many voters can be spread over r in such a way that the loss of any one zone leaves their
 // majority.
 func (r nodeTable) canSurviveZone(voters int) bool {
-	perZone, room := map[string]int{}, 0
+	perZone, capacity := map[string]int{}, 0
 	for _, s := range r {
 		if s.zone == "" || perZone[s.zone] < (voters-1)/2 {
 			perZone[s.zone]++
-			room++
+			capacity++
 		}
 	}
-	return room >= voters
+	return capacity >= voters
 }

@@ -18,7 +18,7 @@ type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
 	// Room returns by how many bytes this node's files may grow, and the sizes of its replicas.
-	Room() (room int64, sizes map[wire.GroupID]int64, err error)
+	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
 	// Relieved is called with the moves that this node has proposed. It must not block.
@@ -175,11 +175,11 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 	defer w.measuring.Unlock()
 	work := s.takeWork()
-	room, sizes, err := s.cfg.Gauge.Room()
+	freeBytes, sizes, err := s.cfg.Gauge.Room()
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Cause: err}
 	}
-	reading := placement.NewReading(room, work, sizes)
+	reading := placement.NewReading(freeBytes, work, sizes)
 	w.change(func() { w.filling = reading.Filling() })
 	return loadService.Reply.Encode(&reading), nil
 }

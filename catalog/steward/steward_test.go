@@ -14,24 +14,24 @@ import (
 // A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
 func TestStuckStepsAreReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var told []StepFailed
+		var reported []StepFailed
 		stuck := func(ctx context.Context) error {
 			<-ctx.Done()
 			return context.Cause(ctx)
 		}
-		s := New(Config{Replace: stuck, Events: func(e StepFailed) { told = append(told, e) }})
+		s := New(Config{Replace: stuck, Events: func(e StepFailed) { reported = append(reported, e) }})
 		first, second := groupTask(1, "stick", ReplaceDisk{}), groupTask(2, "stick", ReplaceDisk{})
 		s.start(t.Context(), &first)
 		s.tasks.Wait()
-		if len(told) != 1 || told[0].Group != 1 || !errors.Is(told[0].Err, context.DeadlineExceeded) {
-			t.Errorf("told %+v", told)
+		if len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, context.DeadlineExceeded) {
+			t.Errorf("told %+v", reported)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		s.start(ctx, &second)
 		cancel()
 		s.tasks.Wait()
-		if len(told) != 1 {
-			t.Errorf("told of the node's end, too: %+v", told)
+		if len(reported) != 1 {
+			t.Errorf("told of the node's end, too: %+v", reported)
 		}
 	})
 }

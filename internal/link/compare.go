@@ -201,7 +201,7 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	if err != nil {
 		return nil, err
 	}
-	if second == nil || second.Detail != first.Detail || c.live && (s == nil || s.life.Err() != nil) {
+	if second == nil || second.Detail != first.Detail || c.live && (s == nil || s.ctx.Err() != nil) {
 		return nil, errRaced
 	}
 	return second, nil

@@ -216,7 +216,7 @@ func (r *runner) heldBy(err error) heldError {
 		return errHeldByFence
 	case kind == Restored, kind == Replaced:
 		return errHeldByUncertainty
-	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.life.Err() != nil):
+	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
 		return errHeldBySource
 	}
 	return errHeldByLag

@@ -21,7 +21,7 @@ var errSilentWatch = errors.New("the source has later revisions, but its watch d
 type session struct {
 	r      *runner
 	member *source.Client
-	life   context.Context
+	ctx    context.Context
 	// first is the source's revision when the session began.
 	first int64
 	// checked is closed once the source is known to continue the history of the copy.
@@ -44,7 +44,7 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	}
 	work, ctx := errgroup.WithContext(ctx)
 	s := &session{
-		r: r, member: member, life: ctx, first: revision,
+		r: r, member: member, ctx: ctx, first: revision,
 		checked: make(chan struct{}), queue: newEventQueue(r.tenant.Memory), activity: make(chan struct{}, 1),
 	}
 	defer s.queue.close()
@@ -132,7 +132,7 @@ func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 // awaitSession waits for a verified session. It fails at once if the link has a problem that keeps one from coming.
 func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
-		if s := r.verified.Load(); s != nil && s.life.Err() == nil {
+		if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
 			return s, nil
 		}
 		if l := r.link(); !l.Replays() {
@@ -157,12 +157,12 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 		if s, err = r.awaitSession(ctx); err != nil {
 			return err
 		}
-		bound, cancel := during(ctx, s.life)
+		bound, cancel := during(ctx, s.ctx)
 		if err = do(bound, s.member); err != nil && problemFromError(err).Kind == Unreachable {
 			_ = syncutil.Sleep(bound, busyProbe) // the session may be about to notice
 		}
 		cancel()
-		if err == nil || ctx.Err() != nil || s.life.Err() == nil && problemFromError(err).Kind != Unreachable {
+		if err == nil || ctx.Err() != nil || s.ctx.Err() == nil && problemFromError(err).Kind != Unreachable {
 			return err
 		}
 	}

@@ -25,21 +25,21 @@ const (
 	safeTTL = 10
 )
 
-// Verdict is the outcome of a Check.
-type Verdict string
+// CheckResult is the outcome of a Check.
+type CheckResult string
 
 // The results of a check. Only Failed prevents a switch.
 const (
-	Passed  Verdict = "ok"
-	Warned  Verdict = "warning"
-	Failed  Verdict = "failed"
-	Skipped Verdict = "skipped"
+	Passed  CheckResult = "ok"
+	Warned  CheckResult = "warning"
+	Failed  CheckResult = "failed"
+	Skipped CheckResult = "skipped"
 )
 
 // Check is one condition of a switch. Detail says what was found, and what to do about it.
 type Check struct {
 	Name    string
-	Verdict Verdict
+	Verdict CheckResult
 	Detail  string
 }
 

@@ -47,12 +47,12 @@ func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 			return n
 		}
 		check(ready().Kill())
-		for part, spoil := range map[string]func(*node.Config){
+		for part, breakConfig := range map[string]func(*node.Config){
 			"host":      func(c *node.Config) { c.Host.NodeID = 2 },
 			"etcd port": func(c *node.Config) { c.Etcd.Limits.Calls = -1 },
 		} {
 			cfg := config()
-			spoil(&cfg)
+			breakConfig(&cfg)
 			if n, err := node.Start(t.Context(), cfg); err == nil {
 				check(errors.Join(errors.New("the node starts with a bad "+part), n.Kill()))
 			}

@@ -122,7 +122,7 @@ func (c *call) send(message encoded) error {
 		return c.transport.send(message, nil)
 	}
 	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.unmarked
-	if c.unmarked = 0; reservation.TrySpare(int64(bytes)) {
+	if c.unmarked = 0; reservation.TryTakeOptional(int64(bytes)) {
 		return c.sendHeld(message, reservation, func() {})
 	}
 	return c.sendAndWait(message, reservation)

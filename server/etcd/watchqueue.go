@@ -30,7 +30,7 @@ func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *meter
 func (q *meteredQueue) reserve(bytes int, exist bool) (counted bool) {
 	if exist {
 		q.reservation.Count(int64(bytes))
-	} else if !q.reservation.TrySpare(int64(bytes)) {
+	} else if !q.reservation.TryTakeOptional(int64(bytes)) {
 		return false
 	}
 	q.queueBytes += int64(bytes)

@@ -198,7 +198,7 @@ func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read rea
 	return f.retry(ctx, from, func() (again bool, err error) {
 		q, reservation := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: minBatch}, f.memory.Reservation()
 		defer reservation.Close()
-		if backlog && reservation.TrySpare(batchCopies*historyBytes) {
+		if backlog && reservation.TryTakeOptional(batchCopies*historyBytes) {
 			q.maxBytes = historyBytes
 		}
 		for {

@@ -109,7 +109,7 @@ func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, re
 		most = maxResponse
 	}
 	reservation = memory.Reservation()
-	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !reservation.TrySpare(batchCopies*int64(q.maxBytes)) {
+	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
 		q.maxBytes = minBatch
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, answerWait)

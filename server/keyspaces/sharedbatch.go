@@ -90,7 +90,7 @@ func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budge
 	if readers != nil {
 		return readers.Split(size)
 	}
-	if reservation := f.memory.Reservation(); reservation.TrySpare(size) {
+	if reservation := f.memory.Reservation(); reservation.TryTakeOptional(size) {
 		return reservation
 	}
 	return nil

@@ -14,8 +14,8 @@ const (
 	partBytes = ops.MaxReplyBytes - 4<<10
 	// MaxHeld bounds the compressed files that wait at a node to be fetched in parts, and so each of them.
 	MaxHeld = 32 << 20
-	// holdTime is how long such a file waits for the next request. It also outlasts its last part, whose reply may be lost.
-	holdTime = time.Minute
+	// heldFileTTL is how long such a file waits for the next request. It also outlasts its last part, whose reply may be lost.
+	heldFileTTL = time.Minute
 )
 
 // largeFiles holds the files that need several replies, because a file that was made again would not match its earlier parts.
@@ -50,7 +50,7 @@ func (l *largeFiles) first(f *ops.BundleFile, packed []byte) {
 	for handle == 0 || l.byHandle[handle].packed != nil {
 		handle = rand.Uint32()
 	}
-	l.byHandle[handle] = heldFile{packed, time.AfterFunc(holdTime, func() { l.drop(handle) })}
+	l.byHandle[handle] = heldFile{packed, time.AfterFunc(heldFileTTL, func() { l.drop(handle) })}
 	l.bytes += len(packed)
 	f.Gzip, f.Handle = packed[:partBytes], handle
 }
@@ -64,7 +64,7 @@ func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 		f.Problem = "the node no longer has the rest of it"
 		return
 	}
-	held.expiry.Reset(holdTime)
+	held.expiry.Reset(heldFileTTL)
 	if f.Gzip = held.packed[q.Offset:]; len(f.Gzip) > partBytes {
 		f.Gzip, f.Handle = f.Gzip[:partBytes], q.Handle
 	}

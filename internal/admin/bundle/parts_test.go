@@ -17,7 +17,7 @@ func TestLargeFilesAreBoundedAndExpire(t *testing.T) {
 		if l.first(&refused, packed); held.Handle == 0 || refused.Problem == "" {
 			t.Errorf("the first file has the handle %d, and the second the problem %q", held.Handle, refused.Problem)
 		}
-		time.Sleep(2 * holdTime)
+		time.Sleep(2 * heldFileTTL)
 		if l.next(&late, ops.BundleRequest{Handle: held.Handle, Offset: partBytes}); late.Problem == "" || l.bytes != 0 {
 			t.Errorf("%d bytes are still held", l.bytes)
 		}

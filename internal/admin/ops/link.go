@@ -111,7 +111,7 @@ type Difference struct {
 	Detail string `json:"detail"`
 }
 
-// Failure implements Verdict.
+// Failure implements FailureReporter.
 func (c Comparison) Failure() error {
 	if c.Equal {
 		return nil
@@ -149,7 +149,7 @@ type Check struct {
 	Detail  string `json:"detail"`
 }
 
-// Failure implements Verdict.
+// Failure implements FailureReporter.
 func (s Switchover) Failure() error {
 	var failed []string
 	for _, c := range s.Checks {

@@ -15,7 +15,7 @@
 // For example, of five voters one is down and one lags. Four work and a quorum is three, so the group survives one more failure. But
 // status does not say that another node can be stopped.
 //
-// The catalog uses Tally.Spare when it applies commands, so all versions must compute the same Spare from the same facts.
+// The catalog uses Tally.Margin when it applies commands, so all versions must compute the same Margin from the same facts.
 package voters
 
 import "flotilla/raft/wire"
@@ -41,17 +41,17 @@ func (f Facts) Works() bool { return !f.Removed && !f.Down && !f.Lost && !f.OutO
 type Tally struct {
 	// Working is the number of voters that work. In a joint configuration, it counts the new voters.
 	Working int
-	// Spare is how many more voters may fail, whichever they are. It is negative if the group has no quorum.
-	Spare int
-	// SureSpare is Spare without the voters that are uncertain.
-	SureSpare int
+	// Margin is how many more voters may fail, whichever they are. It is negative if the group has no quorum.
+	Margin int
+	// SureMargin is Margin without the voters that are uncertain.
+	SureMargin int
 }
 
 // HasQuorum reports whether enough voters work to elect a leader and commit.
-func (t Tally) HasQuorum() bool { return t.Spare >= 0 }
+func (t Tally) HasQuorum() bool { return t.Margin >= 0 }
 
 // SureOfQuorum is HasQuorum without the voters that are uncertain.
-func (t Tally) SureOfQuorum() bool { return t.SureSpare >= 0 }
+func (t Tally) SureOfQuorum() bool { return t.SureMargin >= 0 }
 
 // Count applies the rule to one set of voters. An empty set has no quorum.
 func Count(ids []wire.NodeID, about func(wire.NodeID) Facts) Tally {
@@ -65,7 +65,7 @@ func Count(ids []wire.NodeID, about func(wire.NodeID) Facts) Tally {
 		}
 	}
 	quorum := len(ids)/2 + 1
-	return Tally{Working: working, Spare: working - quorum, SureSpare: sure - quorum}
+	return Tally{Working: working, Margin: working - quorum, SureMargin: sure - quorum}
 }
 
 // CountMembers applies the rule to a membership, which may be a joint configuration.
@@ -73,7 +73,7 @@ func CountMembers(m *wire.Membership, about func(wire.NodeID) Facts) Tally {
 	t := Count(m.Voters, about)
 	if m.Joint() {
 		old := Count(m.Outgoing, about)
-		t.Spare, t.SureSpare = min(t.Spare, old.Spare), min(t.SureSpare, old.SureSpare)
+		t.Margin, t.SureMargin = min(t.Margin, old.Margin), min(t.SureMargin, old.SureMargin)
 	}
 	return t
 }

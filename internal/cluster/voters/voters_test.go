@@ -40,7 +40,7 @@ func TestTheRule(t *testing.T) {
 }
 
 // A brute-force model tries every set of further failures against Raft's own quorum size. Sets of nodes are bit masks.
-func TestSpareIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
+func TestMarginIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 	const sets = 1 << 7
 	has := func(set uint, id wire.NodeID) bool { return set>>(id-1)&1 == 1 }
 	list := func(set uint) (ids []wire.NodeID) {
@@ -67,8 +67,8 @@ func TestSpareIsOneLessThanTheFewestFailuresThatStopRaft(t *testing.T) {
 		}
 		m := wire.Membership{Voters: list(incoming), Outgoing: list(outgoing)}
 		got := CountMembers(&m, func(id wire.NodeID) Facts { return Facts{Down: has(down, id), Uncertain: has(uncertain, id)} })
-		if spare, sure := survives(down), survives(down|uncertain); max(got.Spare, -1) != spare || max(got.SureSpare, -1) != sure {
-			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d", m, list(down), list(uncertain), got, spare, sure)
+		if margin, sure := survives(down), survives(down|uncertain); max(got.Margin, -1) != margin || max(got.SureMargin, -1) != sure {
+			t.Fatalf("%+v with %v down and %v uncertain: %+v, want %d and %d", m, list(down), list(uncertain), got, margin, sure)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
 	}
-	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
+	return r.cfg.Files.ReadPiece(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
 }
 
 // recoverState gets a state for the replica of group id that its log continues, by the cheapest method that works. If none

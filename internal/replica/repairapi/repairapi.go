@@ -18,8 +18,8 @@ type FileRepairer interface {
 	Patch(Job) error
 	// Stitch builds a new file from what is intact here and at the peers.
 	Stitch(Job) error
-	// Testify answers a question of a peer's Patch or Stitch. since is as in Job.
-	Testify(g wire.GroupID, since wire.Index, question []byte) (answer []byte, err error)
+	// ReadPiece answers a question of a peer's Patch or Stitch. since is as in Job.
+	ReadPiece(g wire.GroupID, since wire.Index, question []byte) (answer []byte, err error)
 }
 
 // Job is one attempt to repair a replica.
@@ -29,7 +29,7 @@ type Job struct {
 	MinIndex wire.Index
 	// Since is the index at which the replica was added. A file that was set aside before is not its own.
 	Since wire.Index
-	// Peers call Testify at the other replicas.
+	// Peers call ReadPiece at the other replicas.
 	Peers []func(question []byte) (answer []byte, err error)
 	// Wait is called with the size of each piece. It may wait, and its error ends the attempt.
 	Wait func(bytes int) error

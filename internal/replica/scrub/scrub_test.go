@@ -135,8 +135,8 @@ func TestPassReadsTheDisk(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	s := newFixture(t, disk.Dir)
 	s.Pass(t.Context())
-	left := disk.Rot("an entry of group 1")
-	disk.Rot("a state")
+	left := disk.Corrupt("an entry of group 1")
+	disk.Corrupt("a state")
 	flipped := left() // some of them in the journal, which no start needs any more
 	s.Pass(t.Context())
 	s.Pass(t.Context())

@@ -53,7 +53,7 @@ func TestReadsAreThoseOfTheFile(t *testing.T) {
 func TestCorruptionBelowTheCacheIsSeenAndRewritten(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	f, content := written(t, disk.Dir)
-	left := disk.Rot(mark)
+	left := disk.Corrupt(mark)
 	got := make([]byte, len(content))
 	if _, err := NewUncachedReader(f, f.Name()).ReadAt(got, 0); err != nil || bytes.Equal(got, content) {
 		t.Fatalf("the read misses the corruption: %v", err)

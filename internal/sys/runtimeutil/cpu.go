@@ -48,10 +48,10 @@ func (p *CPU) Saturated() bool {
 // saturated requires half an idle processor, or a quarter of the only one. With less, work waits for a processor much of the time.
 func saturated(before, now reading, processors int) bool {
 	passed := now.at.Sub(before.at)
-	spare := passed * time.Duration(min(processors, 2)) / 4
+	minIdle := passed * time.Duration(min(processors, 2)) / 4
 	return now.throttled > before.throttled ||
-		passed*time.Duration(processors)-(now.own-before.own) < spare ||
-		now.idle >= 0 && now.idle-before.idle < spare
+		passed*time.Duration(processors)-(now.own-before.own) < minIdle ||
+		now.idle >= 0 && now.idle-before.idle < minIdle
 }
 
 func (p *CPU) read() reading {

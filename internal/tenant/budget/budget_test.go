@@ -92,11 +92,11 @@ func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
 
 func TestOptionalMemoryLeavesSpaceForSmallReservations(t *testing.T) {
 	a := New(512 * mib).Account()
-	for a.Reservation().TrySpare(Small) {
+	for a.Reservation().TryTakeOptional(Small) {
 	}
-	spare := a.Used()
-	if err := a.Reservation().TryTake(Small); err != nil || spare != a.MaxReservation() {
-		t.Errorf("after %d spare bytes, a small reservation gets %v", spare, err)
+	optional := a.Used()
+	if err := a.Reservation().TryTake(Small); err != nil || optional != a.MaxReservation() {
+		t.Errorf("after %d spare bytes, a small reservation gets %v", optional, err)
 	}
 }
 

@@ -64,8 +64,8 @@ func (h *Reservation) TryTake(n int64) error {
 	return h.refusal(n)
 }
 
-// TrySpare is TryTake for memory that the caller can do without. However small h is, it leaves the share of small reservations alone.
-func (h *Reservation) TrySpare(n int64) bool {
+// TryTakeOptional is TryTake for memory that the caller can do without. However small h is, it leaves the share of small reservations alone.
+func (h *Reservation) TryTakeOptional(n int64) bool {
 	a, b := h.account, h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()

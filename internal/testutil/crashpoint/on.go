@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-var deadly = follow()
+var crashAt = follow()
 
 // follow returns the point to crash at, which a goroutine keeps up to date for as long as the process lives.
 func follow() *atomic.Value {
@@ -30,11 +30,11 @@ func follow() *atomic.Value {
 
 // Here kills or stops the process if Variable, or the file of FileVariable, names p.
 func Here(p Point) {
-	if p == deadly.Load() {
+	if p == crashAt.Load() {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // nothing runs after it
 	}
-	if deadly.CompareAndSwap(p+Stop, Point("")) {
+	if crashAt.CompareAndSwap(p+Stop, Point("")) {
 		continued := make(chan os.Signal, 1)
 		signal.Notify(continued, syscall.SIGCONT)
 		defer signal.Stop(continued)

@@ -1,7 +1,7 @@
 package mutant
 
-// placingFaults are the faults of placement by zones, dead nodes and load.
-var placingFaults = []Mutant{
+// placementFaults are the faults of placement by zones, dead nodes and load.
+var placementFaults = []Mutant{
 	{
 		Name: "zones-ignored", Breaks: "voters of one zone cost nothing",
 		Killer: "catalog/placement TestNoZoneHasAMajority",

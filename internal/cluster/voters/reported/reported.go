@@ -50,12 +50,12 @@ func (r Running) Count(g *protocol.GroupStatus) voters.Tally {
 		return t
 	}
 	// The survey was too large to list replicas. It still says how many voters work, but any of them may be the one that fails.
-	t.SureSpare -= max(g.Short, 1)
+	t.SureMargin -= max(g.Short, 1)
 	if g.Short > 0 {
 		unnamed := max(t.Working-(cmp.Or(g.VotersDue, len(g.Voters))-g.Short), 0)
-		t.Working, t.Spare = t.Working-unnamed, t.Spare-unnamed
+		t.Working, t.Margin = t.Working-unnamed, t.Margin-unnamed
 	}
-	t.SureSpare = min(t.SureSpare, t.Spare)
+	t.SureMargin = min(t.SureMargin, t.Margin)
 	return t
 }
 

@@ -40,21 +40,21 @@ func NewDisk(t testing.TB) *Disk {
 	return d
 }
 
-// Rot flips a bit in each occurrence of text on the disk. The function that it returns counts the bits that are still flipped.
-func (d *Disk) Rot(text string) (left func() int) {
+// Corrupt flips a bit in each occurrence of text on the disk. The function that it returns counts the bits that are still flipped.
+func (d *Disk) Corrupt(text string) (left func() int) {
 	d.t.Helper()
-	rotten := []byte(text)
-	rotten[0] ^= 1
+	corrupted := []byte(text)
+	corrupted[0] ^= 1
 	image := d.read()
 	if !bytes.Contains(image, []byte(text)) {
 		d.t.Fatalf("%q is not on the disk", text)
 	}
 	for at := bytes.Index(image, []byte(text)); at >= 0; at = bytes.Index(image, []byte(text)) {
-		image[at] = rotten[0]
-		_, err := d.image.WriteAt(rotten[:1], int64(at))
+		image[at] = corrupted[0]
+		_, err := d.image.WriteAt(corrupted[:1], int64(at))
 		d.must(err)
 	}
-	return func() int { return bytes.Count(d.read(), rotten) }
+	return func() int { return bytes.Count(d.read(), corrupted) }
 }
 
 func (d *Disk) read() []byte {

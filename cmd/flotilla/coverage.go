@@ -14,7 +14,7 @@ import (
 // writes them every second too.
 var _ = time.AfterFunc(time.Second, keepCounters)
 
-// keepCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is made aside and moved over the first.
+// keepCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is written elsewhere and renamed to the first.
 // After an error, functions can only seem not to have been entered.
 func keepCounters() {
 	dir, name := os.Getenv("GOCOVERDIR"), ""

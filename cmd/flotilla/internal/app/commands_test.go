@@ -102,7 +102,7 @@ func TestEveryFlagOfServeHasASubject(t *testing.T) {
 		_, below, found := strings.Cut(help, "OPTIONS ("+subject+"):\n")
 		section, _, _ := strings.Cut(below, "\n\n")
 		if !found || !strings.Contains(section, "   --"+f.Names()[0]+" ") || !strings.Contains(page, `.I "`+subject+`"`) {
-			t.Errorf("--%s is not shown under a subject; it has %q in serveSubjects", f.Names()[0], subject)
+			t.Errorf("--%s is not shown under a subject; it has %q in flagCategories", f.Names()[0], subject)
 		}
 	}
 }

@@ -34,14 +34,14 @@ func printError(e *exit.Error, w io.Writer, asJSON bool) {
 // errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the
 // format of the log.
 func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
-	said := v.Said
+	setting := v.RawValue
 	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
-		said = run.Settings.Text // the configuration file counts too
+		setting = run.Settings.Text // the configuration file counts too
 	}
 	if v.HasFlag("log-level") && !v.HasFlag("output") { // serve and dev
-		return v.HasFlag("log-format") && said("log-format") == "json"
+		return v.HasFlag("log-format") && setting("log-format") == "json"
 	}
-	return shell.OutputMode(said("output"), sh) == "json"
+	return shell.OutputMode(setting("output"), sh) == "json"
 }
 
 // refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the JSON form say the same.

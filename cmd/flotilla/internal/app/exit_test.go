@@ -63,7 +63,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// The hint of `offline verify` is to start the node, so a start that has waited for its peers in vain must not point back there.
+// The hint of `offline verify` is to start the node, so a start that has timed out waiting for its peers must not point back there.
 func TestDamagedLogWithoutPeersPointsToThePeers(t *testing.T) {
 	e := exit.Classify(errors.Join(&logstore.CorruptionError{File: "x"}, context.DeadlineExceeded))
 	if e.Code != exit.Corrupt || !strings.Contains(e.Hint, "start the other nodes") {

@@ -47,8 +47,8 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s: %s", f.Part, f.Message)
 }
 
-// naming returns report for findings that lack the name of their keyspace.
-func naming(view *catalog.View, report func(Finding)) func(Finding) {
+// withKeyspaceNames returns report for findings that lack the name of their keyspace.
+func withKeyspaceNames(view *catalog.View, report func(Finding)) func(Finding) {
 	return func(f Finding) {
 		if f.Group != nil {
 			f.Keyspace = view.NameOf(*f.Group)
@@ -68,7 +68,7 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 	case err != nil:
 		return err
 	default:
-		cluster, report = view.Identity.ClusterID, naming(view, report)
+		cluster, report = view.Identity.ClusterID, withKeyspaceNames(view, report)
 	}
 	if err := verifyStarts(filepath.Join(dir, starts.FileName), report); err != nil {
 		return err

@@ -36,6 +36,7 @@ const shippingTimeout = 12 * time.Second
 // surveyTime allows for the age that the figures of a survey have when they arrive.
 const surveyTime = time.Second
 
+// Command returns "flotilla backup".
 func Command(sh *shell.Shell) *cli.Command {
 	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
@@ -55,14 +56,18 @@ func Command(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(backupConfigure),
 			},
 			{Name: "show", Usage: "show the settings", Flags: connect.Flags(), Action: sh.Action(backupShow)},
-			{Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(backupStop)},
+			{
+				Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: connect.Flags(shell.YesFlag()),
+				Action: sh.Action(backupStop),
+			},
 			{
 				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
 				Flags: sourceFlags(from), Action: sh.Action(backupList),
 			},
 			{
 				Name: "lives", Usage: "show the clusters that have a backup at a place, with each life that they have had",
-				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("on this machine"), cmdline.Text("from", "", from))...), Action: sh.Action(backupLives),
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("on this machine"), cmdline.Text("from", "",
+					from))...), Action: sh.Action(backupLives),
 			},
 			{
 				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",
@@ -102,7 +107,8 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
 		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
-			err = exit.New(exit.Refused, errors.New("the backup is encrypted, and would no longer be"), "give --encrypt-to again, or --unencrypted if you mean it")
+			err = exit.New(exit.Refused, errors.New("the backup is encrypted, and would no longer be"),
+				"give --encrypt-to again, or --unencrypted if you mean it")
 		}
 		_, before := os.Stat(b.To)
 		if err == nil {
@@ -121,7 +127,7 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// noteOnNewDirectory speaks of a backup's directory that this machine did not see before. It may be a slip, or a mount that is missing.
+// noteOnNewDirectory warns of a backup's directory that this machine did not see before. It may be a typo, or a mount that is missing.
 func noteOnNewDirectory(path string) string {
 	const check = "check that it is on the file system that you meant"
 	if _, err := os.Stat(path); err != nil {
@@ -196,8 +202,8 @@ func readOptionalName(s *cmdline.Settings) string {
 	return strings.Join(shell.ReadKeyspaceNames(s, len(s.Args)), "")
 }
 
-// running returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
-func running(c connect.Connection) map[wire.GroupID]protocol.KeyspaceStatus {
+// runningKeyspaces returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
+func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceStatus {
 	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
 	if c.Client == nil {
 		return byGroup
@@ -220,7 +226,7 @@ type listedSpan struct {
 func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
-		running := running(c)
+		runningKeyspaces := runningKeyspaces(c)
 		spans, err := r.List(c.BaseCtx, name)
 		if err != nil {
 			return err
@@ -231,14 +237,14 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
 			line, note := listedSpan{Span: span}, ""
-			switch k := running[span.Group]; {
+			switch k := runningKeyspaces[span.Group]; {
 			case span.Gap:
 				note = "a gap follows"
-			case span.Lost || k.Name == span.Name && lost(k, span.ToRevision) != nil:
+			case span.Lost || k.Name == span.Name && missingObjects(k, span.ToRevision) != nil:
 				line.Lost, note = true, "later objects were shipped, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
-			case span.Deleted || len(running) > 0 && k.Name == "":
+			case span.Deleted || len(runningKeyspaces) > 0 && k.Name == "":
 				note = "deleted"
 			case LagUnknown(k):
 				note = "no leader: later writes may be missing"
@@ -269,7 +275,7 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	if st, err := c.Status(c.BaseCtx); err != nil || st.ClusterID != cluster.String() {
 		return hashes
 	}
-	for _, k := range running(c) {
+	for _, k := range runningKeyspaces(c) {
 		if k.Backup == nil || name != "" && k.Name != name {
 			continue
 		}
@@ -285,12 +291,12 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 // It returns the keyspaces as it has seen them last.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
-		running, waits := running(c), false
-		for _, k := range running {
+		runningKeyspaces, waits := runningKeyspaces(c), false
+		for _, k := range runningKeyspaces {
 			waits = waits || (name == "" || k.Name == name) && willShip(k, at)
 		}
 		if !waits || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
-			return running
+			return runningKeyspaces
 		}
 	}
 }
@@ -303,7 +309,7 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	if k.Backup != nil {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
 	}
-	// Its leader may not have heard of the backup yet. But what a restore keeps for a day never reports one.
+	// Its leader may not have heard of the backup yet. But a keyspace that a restore has replaced never reports one.
 	return k.State == protocol.GroupOK && !strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)) && !restoringName.MatchString(k.Name)
 }
 
@@ -315,8 +321,8 @@ func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
 // verifiedSpan is the JSON form of a line of backup verify.
 type verifiedSpan struct {
 	backup.Verdict
-	Sound bool   `json:"sound"`
-	Error string `json:"error,omitzero"`
+	Intact bool   `json:"sound"`
+	Error  string `json:"error,omitzero"`
 }
 
 func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -326,39 +332,39 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	}
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
-		running, spans, reached := running(c), 0, map[wire.GroupID]int64{}
-		var faults []error
-		tell := func(v backup.Verdict) {
-			line := verifiedSpan{Verdict: v, Sound: v.Err == nil}
+		runningKeyspaces, spans, reached := runningKeyspaces(c), 0, map[wire.GroupID]int64{}
+		var failures []error
+		report := func(v backup.Verdict) {
+			line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
 			if spans++; v.Err != nil {
-				faults, line.Error = append(faults, v.Err), v.Err.Error()
+				failures, line.Error = append(failures, v.Err), v.Err.Error()
 			}
 			reached[v.Group] = v.ToRevision
-			_ = sh.Show(c.Mode, describeVerdict(v), line) // the exit code has the result
+			_ = sh.Show(c.Mode, describeVerification(v), line) // the exit code has the result
 		}
-		if err := verify(r, c.BaseCtx, name, live, tell); err != nil {
+		if err := verify(r, c.BaseCtx, name, live, report); err != nil {
 			return err
 		}
 		for id := range live {
-			if k := running[id]; lost(k, reached[id]) != nil {
-				tell(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]}, Err: lost(k, reached[id])})
+			if k := runningKeyspaces[id]; missingObjects(k, reached[id]) != nil {
+				report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]}, Err: missingObjects(k, reached[id])})
 			}
 		}
 		switch {
 		case spans == 0:
 			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
-		case len(faults) > 0 && errors.Is(faults[0], backup.ErrKey), len(faults) > 0 && !slices.ContainsFunc(faults, backup.IsUnsound):
-			return faults[0]
-		case len(faults) > 0:
-			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(faults), spans, faults[0]),
+		case len(failures) > 0 && errors.Is(failures[0], backup.ErrKey), len(failures) > 0 && !slices.ContainsFunc(failures, backup.IsUnsound):
+			return failures[0]
+		case len(failures) > 0:
+			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(failures), spans, failures[0]),
 				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire")
 		}
 		return nil
 	})
 }
 
-// lost returns an error if the cluster has shipped more of a keyspace than the backup has. The backup alone cannot show that.
-func lost(k protocol.KeyspaceStatus, reached int64) error {
+// missingObjects returns an error if the cluster has shipped more of a keyspace than the backup has. The backup alone cannot show that.
+func missingObjects(k protocol.KeyspaceStatus, reached int64) error {
 	if k.Backup == nil || k.Backup.Revision <= reached {
 		return nil
 	}
@@ -366,7 +372,7 @@ func lost(k protocol.KeyspaceStatus, reached int64) error {
 		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
 }
 
-func describeVerdict(v backup.Verdict) string {
+func describeVerification(v backup.Verdict) string {
 	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
 	switch {
 	case v.Name != "" && v.Bytes == 0:
@@ -400,14 +406,14 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if !at.IsZero() {
 			awaitShipping(c, "", at)
 		}
-		made, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) { p.Waits(fmt.Sprintf("%d of %d groups", done, all)) })
+		assembled, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) })
 		if p.End(); err != nil && !errors.Is(err, backup.ErrPartial) {
 			return exit.ClassifyFileError(err)
 		}
-		sh.PrintNotes(slices.Concat(made.Avoided, made.Lacking))
-		said := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
-			path, made.Keyspaces, made.Newest.Format(TimeLayout))
-		if shown := sh.DoneAs(c.Mode, said, made); err == nil {
+		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
+		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
+			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
+		if shown := sh.DoneAs(c.Mode, message, assembled); err == nil {
 			return shown
 		}
 		return exit.New(exit.Classify(classifyBackupError(err)).Code, err, path+" can be restored, and has all but what is named above")

@@ -15,7 +15,7 @@ import (
 	"flotilla/server/backup"
 )
 
-// ownLife returns the id of the life that the cluster ships to.
+// ownLife returns the id of the life that the cluster ships to. A life is one incarnation of a cluster, with its own folder in the backup.
 func ownLife(ctx context.Context, c connect.Connection) (string, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -28,8 +28,8 @@ func ownLife(ctx context.Context, c connect.Connection) (string, error) {
 	return cmp.Or(b.Life, st.ClusterID), nil
 }
 
-// shipsTo reports whether r reads the cluster's present life. The groups of any other have only their numbers in common with the cluster's.
-func shipsTo(c connect.Connection, r *backup.Reader, source backup.Source) bool {
+// isOwnBackup reports whether r reads the cluster's present life. The groups of any other have only their numbers in common with the cluster's.
+func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) bool {
 	if source.URL != "" || source.Cluster == "" && source.Life == "" {
 		return source.URL == ""
 	}
@@ -50,7 +50,8 @@ func offerOtherLives(ctx context.Context, r *backup.Reader, name string, err err
 		return err
 	}
 	return exit.New(exit.Precondition, err, fmt.Sprintf("only the life %s was read; choose another with --life %s; "+
-		"'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore", r.Life(), strings.Join(others, " or --life "), name))
+		"'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore",
+		r.Life(), strings.Join(others, " or --life "), name))
 }
 
 func backupLives(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

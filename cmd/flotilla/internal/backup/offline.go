@@ -17,10 +17,12 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// OfflineCommand returns "flotilla offline".
 func OfflineCommand(sh *shell.Shell) *cli.Command {
-	look := func(name, usage string, run func(sh *shell.Shell, mode, dir string) error) *cli.Command {
+	subcommand := func(name, usage string, run func(sh *shell.Shell, mode, dir string) error) *cli.Command {
 		return &cli.Command{
-			Name: name, Usage: usage, Flags: []cli.Flag{cmdline.Text("data", "./flotilla-data", "data `DIR` of a node that is stopped"), shell.OutputFlag()},
+			Name: name, Usage: usage, Flags: []cli.Flag{cmdline.Text("data", "./flotilla-data",
+				"data `DIR` of a node that is stopped"), shell.OutputFlag()},
 			Action: cmdline.Action(sh.Printing(func(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 				if err := checkDataDir(s.Text("data")); err != nil {
 					return err
@@ -32,8 +34,8 @@ func OfflineCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "offline", Usage: "look into the data directory of a stopped node; never writes to it",
 		Subcommands: []*cli.Command{
-			look("verify", "read every record of every file and list what is wrong", offlineVerify),
-			look("dump", "print what the catalog holds", offlineDump),
+			subcommand("verify", "read every record of every file and list what is wrong", offlineVerify),
+			subcommand("dump", "print what the catalog holds", offlineDump),
 			offlineSaveCommand(sh),
 		},
 	}
@@ -57,7 +59,8 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 		if bad == 1 {
 			what = "finding"
 		}
-		return exit.New(exit.Corrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+		return exit.New(exit.Corrupt, fmt.Errorf("%d %s in %s", bad, what, dir),
+			"start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
 	}
 	if unread > 0 {
 		err := fmt.Errorf("%d of the files in %s could not be read; no damage was found in the rest", unread, dir)

@@ -16,9 +16,9 @@ import (
 
 // salvageMachines makes the machines of an offline save, one at a time. That of a keyspace needs a scratch directory.
 type salvageMachines struct {
-	beside string // where the scratch directory is made
-	dir    string
-	store  *mvcc.Store
+	parentDir string // where the scratch directory is made
+	dir       string
+	store     *mvcc.Store
 }
 
 func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
@@ -27,7 +27,7 @@ func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.Sta
 	case "":
 		return kv.New(), nil
 	case mvccwire.Kind:
-		if m.dir, err = os.MkdirTemp(m.beside, "flotilla-scratch-"); err != nil {
+		if m.dir, err = os.MkdirTemp(m.parentDir, "flotilla-scratch-"); err != nil {
 			return nil, err
 		}
 		// A Store keeps a reserve for its node's log. Here that would refuse a save that fits.

@@ -40,7 +40,7 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
-	machines := &salvageMachines{beside: filepath.Dir(s.Args[0])}
+	machines := &salvageMachines{parentDir: filepath.Dir(s.Args[0])}
 	defer machines.discard()
 	cfg := salvage.Config{
 		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
@@ -48,7 +48,7 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		Version: sh.Version.Version, FreeSpace: fileutil.FreeSpace,
 	}
 	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
-		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
+		s.Invalid(s.Find("data"), "name the directories that are left: DIR[,DIR]")
 	}
 	if err := s.Err(); err != nil {
 		return err
@@ -132,7 +132,10 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		checksum = hex.EncodeToString(r.Sum[:])
 	}
 	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
-	t := shell.NewTable(shell.Columns(named, []string{"group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks"}, "keyspace")...)
+	t := shell.NewTable(shell.Columns(named, []string{
+		"group", "verdict", "index", "committed", "voters", "absent", "from", "written",
+		"lacks",
+	}, "keyspace")...)
 	for _, g := range r.Groups {
 		written := "-"
 		if !g.Written.IsZero() {

@@ -58,7 +58,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 		done, err := r.Purge(c.BaseCtx, ids)
 		if exit.HasCause[*backup.ObjectError](err) {
-			return exit.New(exit.Corrupt, err, "all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
+			return exit.New(exit.Corrupt, err,
+				"all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
 		} else if errors.Is(err, context.Canceled) {
 			return err
 		} else if err != nil {
@@ -71,7 +72,8 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		for _, life := range others {
 			sh.PrintNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
+		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
+			name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }
 
@@ -90,7 +92,7 @@ func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.G
 	return costs
 }
 
-// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has told them.
+// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has reported them.
 func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
 	const earlier = "--earlier takes only the deleted keyspaces of that name"
 	if len(left) > 0 {

@@ -30,6 +30,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// RestoreCommand returns "flotilla keyspace restore".
 func RestoreCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "restore", ArgsUsage: "NAME", Usage: "bring a keyspace back from the continuous backup or from a file, while all others go on",
@@ -86,8 +87,8 @@ type restoreResult struct {
 	Withheld  []string `json:"withheld,omitempty"`
 }
 
-// restoring is a keyspace restore under way.
-type restoring struct {
+// restorer is a keyspace restore under way.
+type restorer struct {
 	sh *shell.Shell
 	connect.Connection
 	name, as      string
@@ -101,13 +102,16 @@ type restoring struct {
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	x := restoring{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
-	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: shell.ReadQuota(s), Replace: s.Text("as") == "", Renumber: s.On("renumber")}
+	x := restorer{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
+	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{
+		Quota: shell.ReadQuota(s), Replace: s.Text("as") == "",
+		Renumber: s.On("renumber"),
+	}
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
 	}
 	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" { // what is left of --as "$NEW" if NEW is unset
-		s.Fault(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
+		s.Invalid(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
 	}
 	moment, source := readMoment(s), readSource(s)
 	info, err := os.Stat(source.URL)
@@ -127,7 +131,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		return classifyBackupError(x.fromBackup(r, moment, shipsTo(c, r, source)))
+		return classifyBackupError(x.fromBackup(r, moment, isOwnBackup(c, r, source)))
 	})
 }
 
@@ -147,13 +151,13 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 }
 
 // fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
-func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
+func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
 	p := x.sh.Progress()
 	defer p.End()
 	var live protocol.KeyspaceStatus
 	wanted := cmp.Or(m.Time, time.Now())
-	if p.Waits("the backup is read"); own {
-		for _, k := range running(x.Connection) {
+	if p.Waiting("the backup is read"); own {
+		for _, k := range runningKeyspaces(x.Connection) {
 			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
 				wanted = time.Time{} // it is shipped
 			}
@@ -175,7 +179,7 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		}
 	}
 	if state.Latest && state.Group == live.Group && m.Revision == 0 {
-		if err := lost(live, state.Revision); err != nil {
+		if err := missingObjects(live, state.Revision); err != nil {
 			return exit.New(exit.Corrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
 		}
 		x.sh.PrintNotes(survivorNotes(live, m, state.Revision))
@@ -184,11 +188,12 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		}
 	}
 	if state.Successor != 0 {
-		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d", x.name, state.Successor)})
+		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d",
+			x.name, state.Successor)})
 	}
-	// Only a leader can say that nothing is left to ship.
-	vouched := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
-	if state.Latest && m.Time.After(state.Complete) && !vouched {
+	// Only a leader can confirm that nothing is left to ship.
+	confirmed := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
+	if state.Latest && m.Time.After(state.Complete) && !confirmed {
 		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
 			x.name, state.Complete.Format(TimeLayout))})
 	}
@@ -205,8 +210,8 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(TimeLayout)))
 }
 
-// checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
-func (x *restoring) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
+// checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
+func (x *restorer) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
 	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
 		return exit.New(exit.Precondition, fmt.Errorf("the backup has no base of the keyspace that is called %s now, only of an earlier one", x.name),
 			"see why with 'flotilla status', or name an earlier moment with --at")
@@ -216,7 +221,7 @@ func (x *restoring) checkPredecessor(state *backup.State, live protocol.Keyspace
 }
 
 // fromFile restores from an archive, or from a snapshot of etcd.
-func (x *restoring) fromFile(path string) error {
+func (x *restorer) fromFile(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -249,7 +254,7 @@ func (x *restoring) fromFile(path string) error {
 }
 
 // send has the cluster restore what in has, after a person has agreed to what it replaces.
-func (x *restoring) send(in io.Reader, size int64, what string) (err error) {
+func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if x.options.State {
 		if x.head, in, err = peekHead(in); err != nil {
 			return err
@@ -280,9 +285,9 @@ func (x *restoring) send(in io.Reader, size int64, what string) (err error) {
 	x.sh.PrintNotes(made.Notes)
 	result := x.saved
 	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes
-	said := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, made.Revision)
+	message := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, made.Revision)
 	if x.as != x.name {
-		said = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
+		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
 	}
-	return x.sh.DoneAs(x.Mode, said, result)
+	return x.sh.DoneAs(x.Mode, message, result)
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // confirmReplace has a person agree that what takes the place of the live keyspace.
-func (x *restoring) confirmReplace(what string) error {
+func (x *restorer) confirmReplace(what string) error {
 	if x.yes {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
 		return nil
@@ -27,7 +27,7 @@ func (x *restoring) confirmReplace(what string) error {
 	if x.options.Renumber {
 		l.Costs = append(l.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
 	}
-	for _, k := range running(x.Connection) {
+	for _, k := range runningKeyspaces(x.Connection) {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
 			l.Costs = append(l.Costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+
 				"or they acknowledge writes that the restored keyspace lacks")
@@ -37,7 +37,7 @@ func (x *restoring) confirmReplace(what string) error {
 }
 
 // confirmNew says who gets into a restored keyspace that replaces none.
-func (x *restoring) confirmNew() error {
+func (x *restorer) confirmNew() error {
 	var rights []string
 	if !x.options.Replace {
 		rights = x.ReusedNames(x.sh, x.yes, x.as)
@@ -49,7 +49,7 @@ func (x *restoring) confirmNew() error {
 }
 
 // confirmAccess asks a person before the saved terms let anybody in again.
-func (x *restoring) confirmAccess(terms backup.Terms) error {
+func (x *restorer) confirmAccess(terms backup.Terms) error {
 	var who []string
 	for _, der := range terms.Access.Authorities {
 		who = append(who, fmt.Sprintf("the clients of the authority %.8x", der.Fingerprint()))

@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// SnapshotCommand returns "flotilla snapshot".
 func SnapshotCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save a whole cluster to a file, look into it, make a new cluster of it",
@@ -30,7 +31,8 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
 				Flags: []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.Printing(snapshotInspect)),
 			}, {
-				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
+				Name: "restore", ArgsUsage: "FILE",
+				Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
 				Flags: []cli.Flag{
 					cmdline.Text("data", "", "`DIR` to make; only its tls may be there already"),
 					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),

@@ -33,9 +33,10 @@ func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 // printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
 func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error {
 	m, c := sum.Manifest, sum.Catalog
-	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), shell.OrDash(m.Program))
+	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n",
+		path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), shell.OrDash(m.Program))
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
-	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Replication())
+	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), countMembers(c), c.Replication())
 	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", c.Level(), c.Level().Release())
 	groups := shell.NewTable(shell.Columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
 	for _, h := range sum.Groups {
@@ -49,8 +50,8 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, groups, nodes), summaryJSON(path, &sum))
 }
 
-// present counts the nodes that were not removed.
-func present(c *catalog.View) (n int) {
+// countMembers counts the nodes that were not removed.
+func countMembers(c *catalog.View) (n int) {
 	for _, x := range c.Topology.Nodes {
 		if x.State != catalog.NodeRemoved {
 			n++

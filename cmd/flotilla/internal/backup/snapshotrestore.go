@@ -38,7 +38,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	defer stop()
 	p := sh.Progress()
 	defer p.End()
-	cfg.Progress = func(done, total int64) { p.Moved("restored", done, total) }
+	cfg.Progress = func(done, total int64) { p.Transferred("restored", done, total) }
 	r, err := flotilla.Restore(ctx, cfg)
 	if err != nil && ctx.Err() != nil {
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was made")
@@ -66,13 +66,13 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 }
 
 func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
-	said := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
+	message := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	said += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
+	message += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
-		said += " --tls-dir " + escape.Word(cfg.TLSDir)
+		message += " --tls-dir " + escape.Word(cfg.TLSDir)
 	}
-	return sh.Show(mode, said, struct {
+	return sh.Show(mode, message, struct {
 		Data      string `json:"data"`
 		NodeID    uint64 `json:"node_id"`
 		Cluster   string `json:"cluster"`

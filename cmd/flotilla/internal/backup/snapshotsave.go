@@ -48,7 +48,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 		p := sh.Progress()
 		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
-		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) { tellSaving(p, &now) })
+		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) { reportSaving(p, &now) })
 		p.End()
 		if err != nil {
 			return errors.Join(classifySaveError(c, err), f.Abort())
@@ -69,15 +69,15 @@ func noteDash(sh *shell.Shell, path string) {
 	}
 }
 
-func tellSaving(p *progress.Progress, now *client.Saving) {
+func reportSaving(p *progress.Progress, now *client.Saving) {
 	what := fmt.Sprintf("group %s (%d of %d)", shell.GroupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
 	switch {
 	case now.Header.Index == 0:
-		p.Waits(what + ": the node that leads it writes its snapshot")
+		p.Waiting(what + ": the node that leads it writes its snapshot")
 	case now.Saved:
 		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(now.Header.BodyLength)), now.Header.Index))
 	default:
-		p.Moved(what, now.Done, now.Total)
+		p.Transferred(what, now.Done, now.Total)
 	}
 }
 
@@ -88,7 +88,7 @@ const partialMark = "+partial"
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
-	st, _ := c.Survey(ctx) // without one, the save tells what is wrong
+	st, _ := c.Survey(ctx) // without one, the save reports what is wrong
 	keyspaces := map[wire.GroupID]string{}
 	for _, k := range st.Keyspaces {
 		keyspaces[k.Group] = k.Name

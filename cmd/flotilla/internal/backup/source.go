@@ -26,7 +26,8 @@ func s3Flags(whose string) []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("s3-endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
 		cmdline.Text("s3-region", "", "the bucket's `REGION` (default: the server is asked)"),
-		cmdline.Text("credentials", "", "a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
+		cmdline.Text("credentials", "",
+			"a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
 	}
 }
 
@@ -109,7 +110,7 @@ func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn fu
 			return err
 		}
 		defer r.Close()
-		if opened = true; !shipsTo(c, r, source) {
+		if opened = true; !isOwnBackup(c, r, source) {
 			c.Client = nil
 		}
 		return classifyBackupError(fn(c, r))

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// Command returns "flotilla bench".
 func Command(sh *shell.Shell) *cli.Command {
 	kind := func(name, usage string, reads float64) *cli.Command {
 		return &cli.Command{

@@ -21,8 +21,8 @@ type statusError interface {
 	GRPCStatus() *status.Status
 }
 
-// explain gives the error that has ended a run its exit code and next step.
-func (b *loadRun) explain(err error) error {
+// classifyError gives the error that has ended a run its exit code and next step.
+func (b *loadRun) classifyError(err error) error {
 	refusal, refused := errors.AsType[statusError](err)
 	if refused {
 		err = errors.New(strings.Replace(err.Error(), refusal.Error(), etcdclient.ErrorMessage(refusal), 1))
@@ -58,8 +58,8 @@ func (b *loadRun) explain(err error) error {
 	return exit.New(exit.Precondition, err, "")
 }
 
-// verdict returns the error of a run that went through all its steps, and whose figures are not those of a healthy system.
-func (r *benchResult) verdict() error {
+// failure returns the error of a run that went through all its steps, and whose figures are not those of a healthy system.
+func (r *loadResult) failure() error {
 	switch {
 	case r.Errors > 0:
 		return exit.Named(exit.Unhealthy, "requests_failed", fmt.Errorf("%d requests or watches failed", r.Errors), "the result lists the causes")

@@ -21,23 +21,23 @@ func benchEtcdCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "etcd", ArgsUsage: "URLS...",
 		Usage: "load etcds below a prefix that is removed afterwards; each argument is one tenant, with commas between its members",
-		Flags: benchFlags(cmdline.Text("credentials", "",
+		Flags: loadFlags(cmdline.Text("credentials", "",
 			"`DIR[,DIR]` with ca.crt and client.crt, client.key or user, password; one for all etcds, or one for each")),
 		Action: sh.Action(benchEtcd),
 	}
 }
 
 func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	b, identities := newLoadRun(sh, readBenchPlan(s, sh, len(s.Args)), "etcd"), readIdentities(s)
+	b, identities := newLoadRun(sh, readLoadPlan(s, sh, len(s.Args)), "etcd"), readIdentities(s)
 	b.meter.tls = identities[0].TLS
 	for i, arg := range s.Args {
 		id := identities[i%len(identities)]
 		urls, err := source.ParseEndpoints([]string{arg}, id.WantsTLS)
 		if err != nil {
-			s.Refuse("argument %d: %s", i+1, forBench.Replace(err.Error()))
+			s.Refuse("argument %d: %s", i+1, rewordForBench.Replace(err.Error()))
 			continue
 		}
-		t := &benchTenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
+		t := &tenant{name: urls[0], metrics: map[*etcdclient.Endpoint]*meteredServer{}}
 		for _, url := range urls {
 			scheme, addr, _ := strings.Cut(url, "://")
 			e := &etcdclient.Endpoint{Addr: addr, Authority: cmp.Or(id.ServerName, addr), Options: dialOptions(id.User, id.Password)}
@@ -56,9 +56,9 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	if err := s.Err(); err != nil {
 		return err
 	}
-	return b.conduct(ctx, func(ctx context.Context) error {
-		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *benchTenant) error {
-			if err := b.reach(ctx, t, func(error) bool { return false }); err != nil || !b.findMetrics {
+	return b.execute(ctx, func(ctx context.Context) error {
+		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *tenant) error {
+			if err := b.checkEndpoints(ctx, t, func(error) bool { return false }); err != nil || !b.findMetrics {
 				return err
 			}
 			return b.countMembers(ctx, t)
@@ -71,7 +71,7 @@ func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	})
 }
 
-func (b *loadRun) countMembers(ctx context.Context, t *benchTenant) error {
+func (b *loadRun) countMembers(ctx context.Context, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	return t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
@@ -95,15 +95,15 @@ func (b *loadRun) addUnnamedMembers() {
 	}
 }
 
-// forBench takes out of a message of package source what holds only for "keyspace follow".
-var forBench = strings.NewReplacer("a source", "an etcd", "the source", "the etcd", ", because every node has to reach it over TCP", "",
+// rewordForBench takes out of a message of package source what holds only for "keyspace follow".
+var rewordForBench = strings.NewReplacer("a source", "an etcd", "the source", "the etcd", ", because every node has to reach it over TCP", "",
 	"the nodes reach", "this machine reaches", ": the directory must exist at every node", "")
 
 // readIdentities returns the content of each directory of --credentials, or one empty Identity.
 func readIdentities(s *cmdline.Settings) []source.Identity {
 	x, dirs := s.Find("credentials"), s.Paths("credentials")
 	if len(dirs) > 1 && len(dirs) != len(s.Args) {
-		s.Fault(x, "give one directory, or as many as there are arguments")
+		s.Invalid(x, "give one directory, or as many as there are arguments")
 	}
 	identities := make([]source.Identity, max(len(dirs), 1))
 	identities[0], _ = source.ReadIdentity("") // it reads no file
@@ -113,7 +113,7 @@ func readIdentities(s *cmdline.Settings) []source.Identity {
 			identities[i], err = source.ReadIdentity(dir)
 		}
 		if err != nil {
-			s.Fault(x, "%s", forBench.Replace(err.Error()))
+			s.Invalid(x, "%s", rewordForBench.Replace(err.Error()))
 		}
 	}
 	return identities

@@ -24,7 +24,7 @@ import (
 func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "keyspaces", ArgsUsage: "[NAME...]", Usage: "load temporary keyspaces, or the named ones below a prefix that is removed afterwards",
-		Flags: benchFlags(slices.Concat([]cli.Flag{
+		Flags: loadFlags(slices.Concat([]cli.Flag{
 			cmdline.Text("count", "1", "`N` temporary keyspaces, each a tenant"),
 			cmdline.Text("quota", "", "the most that a temporary keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)"),
 		}, etcdclient.EndpointFlags(), []cli.Flag{
@@ -42,7 +42,7 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			s.Refuse("--count and --quota are for temporary keyspaces: leave out either them or the names")
 		}
 	}
-	b := newLoadRun(sh, readBenchPlan(s, sh, count), "keyspace")
+	b := newLoadRun(sh, readLoadPlan(s, sh, count), "keyspace")
 	if b.temporary = len(names) == 0; b.temporary {
 		for i := range count {
 			names = append(names, "bench-"+b.run+"-"+strconv.Itoa(i+1))
@@ -55,9 +55,9 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if err := b.addKeyspaces(s, names); err != nil {
 		return err
 	}
-	return b.conduct(ctx, func(ctx context.Context) error {
+	return b.execute(ctx, func(ctx context.Context) error {
 		// A keyspace that is yet to be made is not found, which shows all the same that the port and the certificate are right.
-		err := b.reach(ctx, b.tenants[0], func(err error) bool { return b.temporary && status.Code(err) == codes.NotFound })
+		err := b.checkEndpoints(ctx, b.tenants[0], func(err error) bool { return b.temporary && status.Code(err) == codes.NotFound })
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return b.measure(ctx)
 		}
 		return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-			defer b.cleanUp(ctx, "deleting keyspaces", func(ctx context.Context, t *benchTenant) error { return b.deleteKeyspace(ctx, c, t) })
+			defer b.cleanUp(ctx, "deleting keyspaces", func(ctx context.Context, t *tenant) error { return b.deleteKeyspace(ctx, c, t) })
 			if err := b.createKeyspaces(ctx, c, quota); err != nil {
 				return err
 			}
@@ -89,7 +89,7 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 	if err != nil {
 		return err
 	}
-	// A node leads the certificate of a keyspace there under any name, so a "temporary" keyspace would be that tenant's.
+	// A keyspace's certificate is routed to that keyspace whatever name is dialled, so a "temporary" keyspace would be that tenant's.
 	if own := nodes.OnlyKeyspace; own != "" && !slices.Equal(names, []string{own}) {
 		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
 		return exit.Named(exit.Auth, "forbidden", err, "use an administrator's, or load that keyspace: flotilla bench keyspaces "+own)
@@ -98,7 +98,7 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 		b.meter.tls = pki.NewSource(nodes.Credentials).DialNode("http/1.1", wire.NoNode)
 	}
 	for _, name := range names {
-		b.tenants = append(b.tenants, &benchTenant{name: name, endpoints: nodes.Endpoints(name, dialOptions("", "")...)})
+		b.tenants = append(b.tenants, &tenant{name: name, endpoints: nodes.Endpoints(name, dialOptions("", "")...)})
 	}
 	return nil
 }
@@ -130,7 +130,7 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 }
 
 func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quota int64) error {
-	return b.forTenants(ctx, "creating keyspaces", func(ctx context.Context, t *benchTenant) error {
+	return b.forTenants(ctx, "creating keyspaces", func(ctx context.Context, t *tenant) error {
 		// A creation that a signal had cut short could take effect after the deletion.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 		defer cancel()
@@ -142,7 +142,7 @@ func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quo
 	})
 }
 
-func (b *loadRun) deleteKeyspace(ctx context.Context, c connect.Connection, t *benchTenant) error {
+func (b *loadRun) deleteKeyspace(ctx context.Context, c connect.Connection, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
 	defer cancel()
 	if err := c.DeleteKeyspace(ctx, t.name); !errors.Is(err, client.ErrNotFound) {

@@ -30,7 +30,7 @@ func readGroups(s *cmdline.Settings) []uint64 {
 	for _, part := range s.Items(x) {
 		id, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || id == 0 {
-			s.Fault(x, "%q is neither all nor a list of data group ids", x.Value)
+			s.Invalid(x, "%q is neither all nor a list of data group ids", x.Value)
 			return nil
 		}
 		ids = append(ids, id)
@@ -144,7 +144,7 @@ func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte,
 		}
 		cancel()
 		if err != nil && c.BaseCtx.Err() != nil {
-			return // cut short by a signal: no fault of the cluster
+			return // cut short by a signal: not a failure of the cluster
 		}
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			b.errors.Add(1)
@@ -168,7 +168,7 @@ func (b *kvBench) progress(ctx context.Context) {
 		case <-ticker.C:
 		}
 		now := b.ops.Load()
-		line.Works(fmt.Sprintf("%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load()))
+		line.Working(fmt.Sprintf("%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load()))
 		last = now
 	}
 }

@@ -37,7 +37,7 @@ func readMetricsURLs(s *cmdline.Settings) (urls []string) {
 		}
 		u, err := url.Parse(item)
 		if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
-			s.Fault(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1) // it may have a password
+			s.Invalid(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1) // it may have a password
 			continue
 		}
 		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/metrics")

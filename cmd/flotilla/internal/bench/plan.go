@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	// maxBenchRate is for all tenants together. One process could not keep to a denser schedule.
-	maxBenchRate = 1_000_000
-	// benchSpareFiles are left for the connections that probe, read metrics and manage keyspaces.
-	benchSpareFiles = 32 + 2*connect.MaxParallel
+	// maxRate is for all tenants together. One process could not keep to a denser schedule.
+	maxRate = 1_000_000
+	// reservedFiles are left for the connections that probe, read metrics and manage keyspaces.
+	reservedFiles = 32 + 2*connect.MaxParallel
 )
 
-var benchLoads = []string{"put", "get", "mixed", "update", "list", "rest", "kubernetes-idle", "kubernetes-busy"}
+var loadNames = []string{"put", "get", "mixed", "update", "list", "rest", "kubernetes-idle", "kubernetes-busy"}
 
-// benchFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both the same load.
-func benchFlags(own ...cli.Flag) []cli.Flag {
+// loadFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both the same load.
+func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
-		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(benchLoads, ", ")),
+		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(loadNames, ", ")),
 		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or that of a Kubernetes load)"),
 		cmdline.Text("clients", "64", "`N` requests under way: in all at full speed, and at most for each tenant at a rate"),
 		cmdline.Text("duration", "20s", "how long to measure, a `DURATION`"),
@@ -46,8 +46,8 @@ func benchFlags(own ...cli.Flag) []cli.Flag {
 	}, own, []cli.Flag{cmdline.Text("timeout", "10s", "how long to wait for each answer, a `DURATION`"), shell.OutputFlag(), cmdline.ConfigFlag()})
 }
 
-// benchPlan is what the common flags ask for.
-type benchPlan struct {
+// loadPlan is what the common flags ask for.
+type loadPlan struct {
 	workload.Config
 	// run is the random name of this run.
 	run, load        string
@@ -59,9 +59,9 @@ type benchPlan struct {
 	mode             string
 }
 
-func readBenchPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) benchPlan {
-	p := benchPlan{
-		run: strings.ToLower(rand.Text()[:8]), load: s.OneOf("load", benchLoads...), mode: shell.ReadOutput(s, sh), compact: s.On("compact"),
+func readLoadPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) loadPlan {
+	p := loadPlan{
+		run: strings.ToLower(rand.Text()[:8]), load: s.OneOf("load", loadNames...), mode: shell.ReadOutput(s, sh), compact: s.On("compact"),
 		duration: s.Duration("duration", time.Millisecond, 24*time.Hour), warmup: s.Duration("warmup", 0, time.Hour),
 		metrics: readMetricsURLs(s), findMetrics: !s.Given("metrics"),
 	}
@@ -77,7 +77,7 @@ func readBenchPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) benchPlan 
 	}
 	p.Mix.Connections = cmp.Or(p.Mix.Connections, 1)
 	if p.compact && !p.compacts() {
-		s.Fault(s.Find("compact"), "only a Kubernetes load without --rate compacts")
+		s.Invalid(s.Find("compact"), "only a Kubernetes load without --rate compacts")
 	}
 	if s.Err() == nil {
 		p.checkMachine(s, int64(tenants))
@@ -85,7 +85,7 @@ func readBenchPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) benchPlan 
 	return p
 }
 
-func (p *benchPlan) readMix(s *cmdline.Settings) {
+func (p *loadPlan) readMix(s *cmdline.Settings) {
 	m := workload.Mix{Keys: 1000, ValueBytes: int(s.Bytes("value-size", 0, 1<<20))}
 	switch p.load {
 	case "put":
@@ -106,7 +106,7 @@ func (p *benchPlan) readMix(s *cmdline.Settings) {
 		m, p.Paced = workload.KubernetesBusy(), true
 	}
 	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
-		s.Fault(s.Find("value-size"), "the load %s has its own sizes", p.load)
+		s.Invalid(s.Find("value-size"), "the load %s has its own sizes", p.load)
 	}
 	m.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), m.Keys)
 	m.Connections = cmp.Or(int(s.Number("connections", 1, 2048)), m.Connections)
@@ -118,7 +118,7 @@ func (p *benchPlan) readMix(s *cmdline.Settings) {
 	}
 }
 
-func (p *benchPlan) readRate(s *cmdline.Settings, tenants int) {
+func (p *loadPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
@@ -128,27 +128,27 @@ func (p *benchPlan) readRate(s *cmdline.Settings, tenants int) {
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
 	case p.load == "rest":
-		s.Fault(x, "the load rest sends no requests")
+		s.Invalid(x, "the load rest sends no requests")
 	case x.Value == "max":
 		p.Paced = false
 	case err != nil || !(rate >= 0.001):
-		s.Fault(x, "%q is neither max nor a number from 0.001; for no requests, use --load rest", x.Value)
-	case rate*float64(tenants) > maxBenchRate:
-		s.Fault(x, "it counts for each tenant, and all together may have %d; for full speed, use max", maxBenchRate)
+		s.Invalid(x, "%q is neither max nor a number from 0.001; for no requests, use --load rest", x.Value)
+	case rate*float64(tenants) > maxRate:
+		s.Invalid(x, "it counts for each tenant, and all together may have %d; for full speed, use max", maxRate)
 	default:
 		p.Mix, p.Paced = p.Mix.AtRate(rate), true
 	}
 }
 
-func (p *benchPlan) compacts() bool {
+func (p *loadPlan) compacts() bool {
 	return slices.ContainsFunc(p.Mix.Requests, func(r workload.Request) bool { return r.Kind == workload.Compact })
 }
 
 // checkMachine refuses a load that this process could not hold, because a crash would leave keys and keyspaces behind.
-func (p *benchPlan) checkMachine(s *cmdline.Settings, tenants int64) {
+func (p *loadPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32 // with the garbage that the collector allows
 	connections := tenants * int64(p.Mix.Connections)
-	if need, have := connections+benchSpareFiles, int64(runtimeutil.OpenFiles()); need > have {
+	if need, have := connections+reservedFiles, int64(runtimeutil.OpenFiles()); need > have {
 		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections", connections, need, have)
 	}
 	message := int64(p.Mix.ValueBytes)

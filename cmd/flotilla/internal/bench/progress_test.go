@@ -16,7 +16,7 @@ func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 	for name, show := range map[string]func(context.Context, *shell.Shell){
 		"kv": func(ctx context.Context, sh *shell.Shell) { (&kvBench{sh: sh}).progress(ctx) },
 		"keyspaces": func(_ context.Context, sh *shell.Shell) {
-			newLoadRun(sh, benchPlan{}, "keyspace").progress.Works("0 ops/s")
+			newLoadRun(sh, loadPlan{}, "keyspace").progress.Working("0 ops/s")
 		},
 	} {
 		var stderr strings.Builder

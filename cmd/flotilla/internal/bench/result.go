@@ -17,8 +17,8 @@ import (
 	"flotilla/internal/admin/workload"
 )
 
-// benchResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.
-type benchResult struct {
+// loadResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.
+type loadResult struct {
 	Load        string  `json:"load"`
 	Tenants     int     `json:"tenants"`
 	Clients     int     `json:"clients"`
@@ -67,7 +67,7 @@ type processUse struct {
 	PerOp  float64 `json:"cpu_us_per_op,omitzero"`
 }
 
-// The verdicts of a check.
+// The results of a check.
 const (
 	checkOK         = "ok"
 	checkWrong      = "wrong"
@@ -91,18 +91,18 @@ func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
 }
 
 // summarize makes the result of a measurement, for which this process has used own of the processors.
-func (b *loadRun) summarize(played workload.Result, own time.Duration) *benchResult {
-	seconds := max(played.Took, time.Microsecond).Seconds()
+func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadResult {
+	seconds := max(measured.Took, time.Microsecond).Seconds()
 	row := func(l workload.Latency) benchRow {
 		return benchRow{l.Count, toDecimals(float64(l.Count)/seconds, 2), ms(l.P50), ms(l.P99), ms(l.P999), ms(l.Max)}
 	}
-	r := &benchResult{
+	r := &loadResult{
 		Load: b.load, Tenants: len(b.tenants), Clients: b.Clients, Connections: b.Mix.Connections, Keys: b.Mix.Keys, ValueBytes: b.Mix.ValueBytes,
-		Watches: b.Mix.Watches, Seconds: toDecimals(seconds, 3), benchRow: row(played.All), Requests: map[string]benchRow{}, Events: row(played.Events),
-		Errors: played.Failed, Causes: played.Causes, Missed: played.Missed, Saturated: played.Saturated, Lateness: row(played.Lateness),
+		Watches: b.Mix.Watches, Seconds: toDecimals(seconds, 3), benchRow: row(measured.All), Requests: map[string]benchRow{}, Events: row(measured.Events),
+		Errors: measured.Failed, Causes: measured.Causes, Missed: measured.Missed, Saturated: measured.Saturated, Lateness: row(measured.Lateness),
 		OwnCores: toDecimals(own.Seconds()/seconds, 3),
 	}
-	for kind, l := range played.Kinds {
+	for kind, l := range measured.Kinds {
 		r.Requests[kind.String()] = row(l)
 	}
 	if b.Paced {
@@ -115,7 +115,7 @@ func (b *loadRun) summarize(played workload.Result, own time.Duration) *benchRes
 	return r
 }
 
-func (b *loadRun) addServers(r *benchResult, seconds float64) {
+func (b *loadRun) addServers(r *loadResult, seconds float64) {
 	use := func(busy, resident float64) *processUse {
 		u := &processUse{Cores: toDecimals(busy/seconds, 3), Memory: int64(resident)}
 		if r.Ops > 0 {
@@ -147,44 +147,44 @@ func (b *loadRun) addServers(r *benchResult, seconds float64) {
 func toDecimals(x float64, n int) float64 { return math.Round(x*math.Pow10(n)) / math.Pow10(n) }
 
 // text returns the result for people.
-func (b *loadRun) text(r *benchResult) string {
+func (b *loadRun) text(r *loadResult) string {
 	var lines []string
-	say := func(label, format string, args ...any) {
+	addLine := func(label, format string, args ...any) {
 		lines = append(lines, fmt.Sprintf("%-9s %s", label, escape.Line(fmt.Sprintf(format, args...))))
 	}
 	if b.Paced {
-		say("load", "%s for %.1fs, at %g requests a second in all", r.Load, r.Seconds, r.Offered)
+		addLine("load", "%s for %.1fs, at %g requests a second in all", r.Load, r.Seconds, r.Offered)
 	} else {
-		say("load", "%s for %.1fs, at full speed with %d at a time", r.Load, r.Seconds, r.Clients)
+		addLine("load", "%s for %.1fs, at full speed with %d at a time", r.Load, r.Seconds, r.Clients)
 	}
-	say(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d", r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
+	addLine(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d", r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
 	if t := r.table(); t.HasRows() {
 		lines = append(lines, "", t.String(), "")
 	}
-	say("errors", "%d", r.Errors)
+	addLine("errors", "%d", r.Errors)
 	for _, cause := range slices.Sorted(maps.Keys(r.Causes)) {
-		say("", "%d: %s", r.Causes[cause], cause)
+		addLine("", "%d: %s", r.Causes[cause], cause)
 	}
 	if r.Saturated {
-		say("saturated", "%.1f of %g requests a second were answered, and %d were never sent", r.Rate, r.Offered, r.Missed)
+		addLine("saturated", "%.1f of %g requests a second were answered, and %d were never sent", r.Rate, r.Offered, r.Missed)
 	}
 	if u := r.Total; u != nil {
-		say("servers", "%d, together %.3f cores and %s", len(r.Servers), u.Cores, progress.Size(u.Memory))
+		addLine("servers", "%d, together %.3f cores and %s", len(r.Servers), u.Cores, progress.Size(u.Memory))
 		if u.PerOp > 0 {
 			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of processor time per request", u.PerOp)
 		}
 	}
-	if say("bench", "%.3f cores", r.OwnCores); r.Lateness.Ops > 0 {
+	if addLine("bench", "%.3f cores", r.OwnCores); r.Lateness.Ops > 0 {
 		lines[len(lines)-1] += fmt.Sprintf("; its own lateness is in the latencies: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
 	}
-	say("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)
+	addLine("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)
 	for _, note := range r.Notes {
-		say("note", "%s", note)
+		addLine("note", "%s", note)
 	}
 	return strings.Join(lines, "\n")
 }
 
-func (r *benchResult) table() *shell.Table {
+func (r *loadResult) table() *shell.Table {
 	t := shell.NewTable("request", "ops", "ops/s", "p50", "p99", "p99.9", "max")
 	add := func(name string, row benchRow) {
 		cells := []any{name, row.Ops, fmt.Sprintf("%.1f", row.Rate), "-", "-", "-", "-"}

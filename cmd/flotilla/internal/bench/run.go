@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cleanUpTimeout is the least time for a request that removes what a run has made. A short --timeout must not leave it behind.
+// cleanUpTimeout is the minimum timeout of a request that removes what a run has made. A short --timeout must not leave it behind.
 const cleanUpTimeout = 30 * time.Second
 
 // loadRun is one run of "bench keyspaces" or "bench etcd".
@@ -31,24 +31,24 @@ const cleanUpTimeout = 30 * time.Second
 // It may run against tenants that hold somebody's data. So it writes only below a prefix that it has seen empty, within a part of
 // the free quota, and compacts only if it is told to. However it ends, it removes what it has made, or says what is left.
 type loadRun struct {
-	benchPlan
+	loadPlan
 	sh *shell.Shell
 	// noun is what a tenant is: a keyspace or an etcd.
 	noun      string
-	tenants   []*benchTenant
+	tenants   []*tenant
 	temporary bool
 	meter     serverMeter
 	progress  *progress.Progress
 
 	notes []string
 	// result is nil until something was measured.
-	result *benchResult
+	result *loadResult
 	// leftovers says what could not be removed.
 	leftovers *exit.Error
 }
 
-func newLoadRun(sh *shell.Shell, plan benchPlan, noun string) *loadRun {
-	b := &loadRun{benchPlan: plan, sh: sh, noun: noun, progress: sh.Progress()}
+func newLoadRun(sh *shell.Shell, plan loadPlan, noun string) *loadRun {
+	b := &loadRun{loadPlan: plan, sh: sh, noun: noun, progress: sh.Progress()}
 	for _, url := range plan.metrics {
 		b.meter.add(url)
 	}
@@ -59,8 +59,8 @@ func (b *loadRun) note(format string, args ...any) {
 	b.notes = append(b.notes, fmt.Sprintf(format, args...))
 }
 
-// conduct runs work until a signal, prints whatever was measured, and returns the error that decides the exit code.
-func (b *loadRun) conduct(ctx context.Context, work func(context.Context) error) error {
+// execute runs work until a signal, prints whatever was measured, and returns the error that decides the exit code.
+func (b *loadRun) execute(ctx context.Context, work func(context.Context) error) error {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up. Ctrl-C also ends a "| tee".
@@ -75,11 +75,11 @@ func (b *loadRun) conduct(ctx context.Context, work func(context.Context) error)
 	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) { // a signal must not hide a wrong answer
 		err = exit.OrInterrupted(ctx, ctx.Err())
 	} else {
-		err = b.explain(err)
+		err = b.classifyError(err)
 	}
 	if r := b.result; r != nil {
 		r.Notes = b.notes
-		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.verdict())
+		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.failure())
 	}
 	if b.leftovers == nil {
 		return err
@@ -95,7 +95,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	if !b.temporary {
 		defer b.cleanUp(ctx, "removing keys", b.removeKeys)
 	}
-	defer b.hangUp()
+	defer b.closeConnections()
 	b.meter.read(ctx) // a server that is out of reach costs its timeout now, and not after the warmup
 	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
 		return err
@@ -108,25 +108,25 @@ func (b *loadRun) measure(ctx context.Context) error {
 	for _, t := range b.tenants {
 		t.touched = true
 	}
-	b.showing(func() string {
+	b.withProgress(func() string {
 		stored, _, _ := load.Counts()
 		return fmt.Sprintf("storing keys: %d of %d", stored, int64(b.Mix.Keys)*int64(len(b.tenants)))
 	}, func() { err = load.Prepare(ctx) })
 	if err != nil {
 		return err
 	}
-	if warm, err := b.play(ctx, load, "warming up", b.warmup); err != nil {
+	if warm, err := b.runPhase(ctx, load, "warming up", b.warmup); err != nil {
 		return err
 	} else if warm.Failed > 0 {
 		b.note("errors during the warmup, which are not counted: %d", warm.Failed)
 	}
 	b.meter.read(ctx)
 	own := ownProcessorTime()
-	played, stopped := b.play(ctx, load, "measuring", b.duration)
+	measured, stopped := b.runPhase(ctx, load, "measuring", b.duration)
 	own = ownProcessorTime() - own
 	b.meter.read(context.WithoutCancel(ctx))
-	b.result = b.summarize(played, own)
-	b.showing(func() string { return "checking keys and events" }, func() { err = b.result.Check.run(ctx, load) })
+	b.result = b.summarize(measured, own)
+	b.withProgress(func() string { return "checking keys and events" }, func() { err = b.result.Check.run(ctx, load) })
 	return cmp.Or(err, stopped)
 }
 
@@ -160,9 +160,9 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	return workload.New(b.Config, tenants)
 }
 
-func (b *loadRun) play(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
+func (b *loadRun) runPhase(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
 	began := time.Now()
-	b.showing(func() string {
+	b.withProgress(func() string {
 		if ctx.Err() != nil {
 			return fmt.Sprintf("stopping: waiting up to %v for the requests under way", b.Timeout)
 		}
@@ -173,7 +173,7 @@ func (b *loadRun) play(ctx context.Context, load *workload.Load, step string, d 
 	return r, err
 }
 
-func (b *loadRun) hangUp() {
+func (b *loadRun) closeConnections() {
 	var closing sync.WaitGroup // each may wait for a server that hangs
 	for _, t := range b.tenants {
 		for _, conn := range t.conns {
@@ -184,7 +184,7 @@ func (b *loadRun) hangUp() {
 }
 
 // cleanUp removes what the run has made, also after a signal. A further signal ends it.
-func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *benchTenant) error) {
+func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *tenant) error) {
 	if ctx.Err() != nil {
 		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count as a further one.
 		_ = syncutil.Sleep(context.WithoutCancel(ctx), etcdclient.RetryBackoff)
@@ -193,18 +193,18 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	ctx, stop := shell.UntilSignal(context.WithoutCancel(ctx))
 	defer stop()
 	var failure atomic.Pointer[error]
-	var inARow atomic.Int64
-	_ = b.forTenants(ctx, step, func(ctx context.Context, t *benchTenant) error { // one failure does not stop the others
+	var consecutiveFailures atomic.Int64
+	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error { // one failure does not stop the others
 		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
-		if !t.touched || b.noun == "keyspace" && inARow.Load() >= connect.MaxParallel {
+		if !t.touched || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}
 		if err := remove(ctx, t); err != nil {
 			failure.CompareAndSwap(nil, &err)
-			inARow.Add(1)
+			consecutiveFailures.Add(1)
 		} else {
 			t.touched = false
-			inARow.Store(0)
+			consecutiveFailures.Store(0)
 		}
 		return nil
 	})
@@ -212,9 +212,9 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 }
 
 // forTenants runs do for several tenants at a time. After a failure it begins no more.
-func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.Context, *benchTenant) error) (err error) {
+func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.Context, *tenant) error) (err error) {
 	var done atomic.Int64
-	b.showing(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {
+	b.withProgress(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {
 		running, ctx := errgroup.WithContext(ctx)
 		running.SetLimit(connect.MaxParallel)
 		for _, t := range b.tenants {
@@ -231,13 +231,13 @@ func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.C
 	return err
 }
 
-// showing runs work, and meanwhile shows its state once a second.
-func (b *loadRun) showing(state func() string, work func()) {
+// withProgress runs work, and meanwhile shows its state once a second.
+func (b *loadRun) withProgress(state func() string, work func()) {
 	working, done := context.WithCancel(context.Background())
 	var shown sync.WaitGroup
 	shown.Go(func() {
 		for syncutil.Sleep(working, time.Second) == nil {
-			b.progress.Works(state())
+			b.progress.Working(state())
 		}
 		b.progress.End()
 	})

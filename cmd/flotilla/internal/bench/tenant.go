@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// benchTenant is a keyspace or an etcd under load.
-type benchTenant struct {
+// tenant is a keyspace or an etcd under load.
+type tenant struct {
 	name      string
 	endpoints []*etcdclient.Endpoint
 	// metrics has the members of an etcd whose metrics are read at their client URL.
@@ -38,8 +38,8 @@ type benchTenant struct {
 	touched bool
 }
 
-// reach reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
-func (b *loadRun) reach(ctx context.Context, t *benchTenant, expected func(error) bool) error {
+// checkEndpoints reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
+func (b *loadRun) checkEndpoints(ctx context.Context, t *tenant, expected func(error) bool) error {
 	for _, e := range t.endpoints {
 		err := e.WithConn(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
 		if err != nil && !expected(err) {
@@ -50,7 +50,7 @@ func (b *loadRun) reach(ctx context.Context, t *benchTenant, expected func(error
 }
 
 // probe makes a linearizable read of the run's prefix, which must be empty.
-func (b *loadRun) probe(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+func (b *loadRun) probe(ctx context.Context, t *tenant, conn *grpc.ClientConn) error {
 	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd(), CountOnly: true})
@@ -71,7 +71,7 @@ func (b *loadRun) probe(ctx context.Context, t *benchTenant, conn *grpc.ClientCo
 func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
 
 // connect opens the connections of t. Each tenant begins at another endpoint, so that all servers get their share.
-func (b *loadRun) connect(ctx context.Context, t *benchTenant) error {
+func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 	first := slices.Index(b.tenants, t)
 	for i := range b.Mix.Connections {
 		e := t.endpoints[(first+i)%len(t.endpoints)]
@@ -91,7 +91,7 @@ func (b *loadRun) connect(ctx context.Context, t *benchTenant) error {
 }
 
 // awaitTenant is probe, but gives a new keyspace the time to become known and to elect a leader.
-func (b *loadRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+func (b *loadRun) awaitTenant(ctx context.Context, t *tenant, conn *grpc.ClientConn) error {
 	timeout, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	for {
@@ -102,9 +102,9 @@ func (b *loadRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.Cl
 	}
 }
 
-// readFreeQuota takes the least of all endpoints. The members of an etcd differ in size and may differ in quota, and the first
+// readFreeQuota takes the minimum of all endpoints. The members of an etcd differ in size and may differ in quota, and the first
 // that is full stops the writes of all.
-func (b *loadRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
+func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 	var free []int64
 	for _, e := range t.endpoints {
 		var st *pb.StatusResponse
@@ -130,7 +130,7 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
 }
 
 // removeKeys deletes the run's prefix at the first endpoint that can.
-func (b *loadRun) removeKeys(ctx context.Context, t *benchTenant) error {
+func (b *loadRun) removeKeys(ctx context.Context, t *tenant) error {
 	var failures []error
 	for _, e := range t.endpoints {
 		err := e.WithConn(func(conn *grpc.ClientConn) (err error) {

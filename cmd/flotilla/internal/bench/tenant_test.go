@@ -28,7 +28,7 @@ func (*sizedMember) MemberList(context.Context, *pb.MemberListRequest) (*pb.Memb
 }
 
 func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
-	etcd := &benchTenant{}
+	etcd := &tenant{}
 	for _, size := range []int64{10, 90, 20} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -41,7 +41,7 @@ func TestBenchTakesNoMemberForTheWholeEtcd(t *testing.T) {
 		t.Cleanup(server.Stop)
 		etcd.endpoints = append(etcd.endpoints, &etcdclient.Endpoint{Addr: listener.Addr().String()})
 	}
-	b := &loadRun{tenants: []*benchTenant{etcd}}
+	b := &loadRun{tenants: []*tenant{etcd}}
 	b.Timeout = time.Minute
 	if err := b.readFreeQuota(t.Context(), etcd); err != nil || etcd.free != 10 {
 		t.Errorf("%d bytes are free, %v; the fullest member has 10", etcd.free, err)

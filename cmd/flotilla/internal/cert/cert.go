@@ -21,6 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// Command returns "flotilla cert".
 func Command(sh *shell.Shell) *cli.Command {
 	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
@@ -62,9 +63,9 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// loadAuthority loads the authority that --ca names and returns it with its cluster's name. Earlier faults in the settings are
+// loadCA loads the CA that --ca names and returns it with its cluster's name. Earlier errors in the settings are
 // reported first.
-func loadAuthority(s *cmdline.Settings) (*pki.Authority, string, error) {
+func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	dir, x := shell.ReadRequired(s, "ca"), s.Find("cluster")
 	if x.Value != "" {
 		shell.ReadClusterName(s)
@@ -74,18 +75,19 @@ func loadAuthority(s *cmdline.Settings) (*pki.Authority, string, error) {
 	}
 	ca, err := pki.LoadCA(dir)
 	if missing := (*pki.Error)(nil); errors.As(err, &missing) && missing.Fault == pki.FaultMissing {
-		return nil, "", exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: missing", missing.Path), "--ca is the directory that 'flotilla cert init' wrote: it holds ca.crt and ca.key")
+		return nil, "", exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: missing", missing.Path),
+			"--ca is the directory that 'flotilla cert init' wrote: it holds ca.crt and ca.key")
 	}
 	if err != nil {
 		return nil, "", err
 	}
 	switch own := ca.Cluster(); {
 	case own == "" && x.Value == "":
-		s.Fault(x, "the authority in %s does not say which cluster it is for: name it", dir)
+		s.Invalid(x, "the authority in %s does not say which cluster it is for: name it", dir)
 	case own == "":
 		return ca, x.Value, nil
 	case x.Value != "" && x.Value != own:
-		s.Fault(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.Value)
+		s.Invalid(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.Value)
 	}
 	return ca, ca.Cluster(), s.Err()
 }
@@ -102,7 +104,7 @@ func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return wrote(sh, mode, dir, grant{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
+	return printWritten(sh, mode, dir, grant{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
 }
 
 func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -121,37 +123,40 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		hosts = shell.ReadHosts(s, "host")
 	}
 	yes := s.On("yes")
-	life := s.Duration("validity", time.Minute, pki.CAValidity)
-	ca, cluster, err := loadAuthority(s)
+	ttl := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadCA(s)
 	if err != nil {
 		return err
 	}
-	b, err := ca.IssueNode(cluster, id, hosts, life)
+	b, err := ca.IssueNode(cluster, id, hosts, ttl)
 	if err == nil {
-		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: lostHosts(old, b), Yes: yes}, func() error { return writeBundle(s, b, dir) })
+		err = sh.ConfirmAndRun(ctx, shell.Loss{
+			Question: "Replace it?",
+			Rights:   lostHosts(old, b), Yes: yes,
+		}, func() error { return writeBundle(s, b, dir) })
 	}
 	if err != nil {
 		return err
 	}
-	return wrote(sh, mode, dir, grantOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+	return printWritten(sh, mode, dir, grantOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
 func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dir, mode, yes := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh), s.On("yes")
 	rights, changes := readClientRights(s)
-	life := s.Duration("validity", time.Minute, pki.CAValidity)
-	ca, cluster, err := loadAuthority(s)
+	ttl := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadCA(s)
 	if err != nil {
 		return err
 	}
-	b, err := ca.IssueClientWithRights(cluster, rights, life)
+	b, err := ca.IssueClientWithRights(cluster, rights, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error { return writeBundle(s, b, dir) })
 	}
 	if err != nil {
 		return err
 	}
-	return wrote(sh, mode, dir, grantOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+	return printWritten(sh, mode, dir, grantOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
 }
 
 func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
@@ -160,13 +165,14 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 	}
 	err := b.WriteNew(dir)
 	if exists, ok := errors.AsType[*pki.Error](err); ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
-		return exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: exists already", exists.Path), "choose an empty directory; to renew the certificate, add --force")
+		return exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: exists already", exists.Path),
+			"choose an empty directory; to renew the certificate, add --force")
 	}
 	return err
 }
 
-// wrote prints the files written to dir, and what their certificate allows.
-func wrote(sh *shell.Shell, mode, dir string, g grant, files ...string) error {
+// printWritten prints the files written to dir, and what their certificate allows.
+func printWritten(sh *shell.Shell, mode, dir string, g grant, files ...string) error {
 	return sh.DoneAs(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
 		Dir   string   `json:"dir"`
 		Files []string `json:"files"`
@@ -200,7 +206,7 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 		t.Row("serial", c.Serial)
 		if g.Role != "" {
 			t.Row("role", g.Role)
-			t.Row("keyspace", g.reach())
+			t.Row("keyspace", g.keyspaceText())
 		}
 		if c.UnsafeForProxy {
 			t.Row("warning", "behind etcd grpc-proxy, every caller has these rights: give a proxy a certificate of --role proxy")

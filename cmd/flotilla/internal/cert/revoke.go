@@ -34,7 +34,10 @@ func revokeCommands(sh *shell.Shell) []*cli.Command {
 			Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certRevoke),
 		},
 		{Name: "revoked", Usage: "list what is revoked and has not ended", Flags: connect.Flags(), Action: sh.Action(certRevoked)},
-		{Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "take revocations back", Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certUnrevoke)},
+		{
+			Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "take revocations back", Flags: connect.FlagsWithTimeoutHelp(each),
+			Action: sh.Action(certUnrevoke),
+		},
 	}
 }
 
@@ -74,22 +77,22 @@ func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
 	return all, nil
 }
 
-// revocationInFile returns that of the one certificate in a PEM file that is no authority's.
+// revocationInFile returns the revocation of the one certificate in a PEM file that is not a CA's.
 func revocationInFile(path string) (catalog.Revocation, error) {
 	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
 	if err != nil {
 		return catalog.Revocation{}, err
 	}
-	var holders []*x509.Certificate
+	var leaves []*x509.Certificate
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA {
-			holders = append(holders, c)
+			leaves = append(leaves, c)
 		}
 	}
-	if len(holders) != 1 {
-		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is no authority's, found %d", len(holders))
+	if len(leaves) != 1 {
+		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is no authority's, found %d", len(leaves))
 	}
-	return certauth.RevocationOf(holders[0]), nil
+	return certauth.RevocationOf(leaves[0]), nil
 }
 
 func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -144,15 +147,15 @@ func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []
 			return fmt.Errorf("%s: %w", r, err)
 		}
 		withdrawn = revoked
-		said := r.String() + " is revoked"
+		message := r.String() + " is revoked"
 		if !revoked {
-			said = r.String() + " is no longer revoked"
+			message = r.String() + " is no longer revoked"
 		}
 		g, known := grantIn(args[i])
 		if known {
-			said += "\n" + g.String()
+			message += "\n" + g.String()
 		}
-		_ = sh.DoneAs(c.Mode, said, struct { // it never fails
+		_ = sh.DoneAs(c.Mode, message, struct { // it never fails
 			Revoked bool   `json:"revoked"`
 			Which   string `json:"which"`
 			grant

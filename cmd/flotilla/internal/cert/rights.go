@@ -15,8 +15,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// replaced is the certificate that --force is about to replace.
-type replaced struct {
+// oldCertificate is the certificate that --force is about to replace.
+type oldCertificate struct {
 	pki.Info
 	name   pki.Name
 	rights pki.Rights
@@ -24,7 +24,7 @@ type replaced struct {
 
 // readReplaced returns the certificate in --out that --force replaces, or nil if there is none. It fails if there was one, but
 // its rights cannot be read.
-func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*replaced, error) {
+func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificate, error) {
 	missing := func(file string) bool {
 		_, err := os.Lstat(filepath.Join(s.Text("out"), file))
 		return errors.Is(err, fs.ErrNotExist)
@@ -33,16 +33,16 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*replaced, err
 		return nil, nil
 	}
 	path := filepath.Join(s.Text("out"), certFile)
-	infos, _ := pki.Inspect(path) // the remedy is the same for every fault
+	infos, _ := pki.Inspect(path) // the remedy is the same for every error
 	for _, info := range infos {
 		if name, rights, err := pki.ParseRights(info.Name); err == nil {
-			return &replaced{info, name, rights}, nil
+			return &oldCertificate{info, name, rights}, nil
 		}
 	}
 	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
 }
 
-// readRights reads what a client certificate may do. What no flag mentions stays as it is in was. An empty flag is a fault, so that
+// readRights reads what a client certificate may do. What no flag mentions stays as it is in was. An empty flag is an error, so that
 // a script's unset variable widens nothing.
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
@@ -52,7 +52,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
 	case (role == "all" || role == "metrics") && restricts:
-		s.Fault(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
+		s.Invalid(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
 	case role == "all":
 		return pki.AllRights()
 	case role == "metrics":
@@ -74,7 +74,7 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	if s.Given("keyspace") || ofKeyspace && rights.Keyspace == "" {
 		rights.Keyspace = shell.ReadRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
-			s.Fault(s.Find("keyspace"), "%v", err)
+			s.Invalid(s.Find("keyspace"), "%v", err)
 		}
 	}
 	return rights
@@ -94,8 +94,8 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
 		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
 		for _, flag := range []string{"role", "keyspace", "read-only"} {
-			if s.Elsewhere(flag) { // the variable may have been set for another command
-				s.Fault(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
+			if s.FromEnvOrFile(flag) { // the variable may have been set for another command
+				s.Invalid(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 }
 
 // lostHosts says which hosts of a node's old certificate the new one does not cover.
-func lostHosts(old *replaced, b *pki.Bundle) []string {
+func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 	if old == nil || old.name != b.Name { // another node's certificate is not replaced at all
 		return nil
 	}
@@ -134,8 +134,8 @@ func grantOf(name pki.Name, rights pki.Rights, end time.Time) grant {
 	return grant{rights.String(), rights.Keyspace, end.UTC()}
 }
 
-// reach returns the keyspace for people. The parentheses cannot be part of a keyspace's name.
-func (g grant) reach() string {
+// keyspaceText returns the keyspace for people. The parentheses cannot be part of a keyspace's name.
+func (g grant) keyspaceText() string {
 	switch {
 	case g.Keyspace != "":
 		return g.Keyspace
@@ -148,7 +148,7 @@ func (g grant) reach() string {
 }
 
 func (g grant) String() string {
-	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.reach(), g.NotAfter.Format(time.RFC3339))
+	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.keyspaceText(), g.NotAfter.Format(time.RFC3339))
 }
 
 // grantIn describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.

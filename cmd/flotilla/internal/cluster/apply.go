@@ -22,9 +22,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// maxListedChanges is the most that a finished run lists for people. More would push its warnings off the screen.
+// maxListedChanges is how many changes a finished run lists for people. More would push its warnings off the screen.
 const maxListedChanges = 100
 
+// ApplyCommand returns "flotilla apply".
 func ApplyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "apply", Usage: "create and change keyspaces and settings as a file declares them; what it omits stays as it is",
@@ -37,7 +38,8 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 
 func dumpCommand(sh *shell.Shell) *cli.Command {
 	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
-	flags[slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })] = cmdline.Text("output", "yaml", "`FORMAT` of the file: yaml or json")
+	flags[slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })] = cmdline.Text("output", "yaml",
+		"`FORMAT` of the file: yaml or json")
 	return &cli.Command{
 		Name: "dump", Usage: "print the settings and keyspaces, without their data, as a file for 'flotilla apply'",
 		Flags: flags, Action: sh.Action(clusterDump),
@@ -100,14 +102,14 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err := sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes); err != nil {
 			return err
 		}
-		if err := carryOut(c, sh, plan); err != nil {
+		if err := applyPlan(c, sh, plan); err != nil {
 			return err
 		}
 		return sh.Done(result.summary(), func() error { return sh.Show(c.Mode, result.String(), result) })
 	})
 }
 
-func carryOut(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
+func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
 	var made []declared.Change
 	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{Timeout: c.Timeout, Done: func(change declared.Change) { made = append(made, change) }})
 	if slices.ContainsFunc(made, declared.Change.TakesAccessAway) {
@@ -191,14 +193,14 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := omitFollowers(c, sh, &file); err != nil {
 			return err
 		}
-		var silent []string
+		var unreported []string
 		for _, k := range file.Keyspaces {
 			if k.Quota == "" {
-				silent = append(silent, k.Name)
+				unreported = append(unreported, k.Name)
 			}
 		}
-		if len(silent) > 0 {
-			sh.Warn([]string{"no replica has answered, so the file has no quota for " + survey.Names("keyspace", silent)})
+		if len(unreported) > 0 {
+			sh.Warn([]string{"no replica has answered, so the file has no quota for " + survey.Names("keyspace", unreported)})
 		}
 		if c.Mode == "json" {
 			return shell.PrintJSON(sh.Out, file)

@@ -16,8 +16,8 @@ import (
 	"flotilla/server/survey"
 )
 
-// stopVerdict is the JSON form of the answer of can-stop. Groups would have no majority, and Keyspaces are the names among them.
-type stopVerdict struct {
+// canStopResult is the JSON form of the answer of can-stop. Groups would have no majority, and Keyspaces are the names among them.
+type canStopResult struct {
 	Nodes     []wire.NodeID  `json:"nodes"`
 	CanStop   bool           `json:"can_stop"`
 	Groups    []wire.GroupID `json:"groups"`
@@ -41,11 +41,11 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		s.Refuse("name the nodes, or --zone")
 	}
 	return statusAction(sh, func(c connect.Connection, st client.Status) error {
-		ids, err := stopping(st, ids, zones...)
+		ids, err := nodesToStop(st, ids, zones...)
 		if err != nil {
 			return err
 		}
-		v := judgeStop(st, ids)
+		v := checkStop(st, ids)
 		if v.CanStop {
 			return sh.Show(c.Mode, fmt.Sprintf("no group loses its majority without %s", survey.Names("node", ids)), v)
 		}
@@ -53,17 +53,18 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			_ = shell.PrintJSON(sh.Out, v) // the exit code has the answer
 		}
 		return exit.Named(
-			exit.Refused, "unsafe", fmt.Errorf("without %s there is no majority in %s", survey.Names("node", ids), v.losers(st)),
+			exit.Refused, "unsafe", fmt.Errorf("without %s there is no majority in %s", survey.Names("node", ids), v.affectedNames(st)),
 			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
 		)
 	})(ctx, s)
 }
 
-// stopping returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
-func stopping(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
+// nodesToStop returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
+func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "see which there are: flotilla member list"
 	if st.Verdict == "" {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node), "ask a node that is upgraded")
+		return nil, exit.New(exit.Precondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node),
+			"ask a node that is upgraded")
 	}
 	for _, id := range ids {
 		at := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
@@ -89,14 +90,14 @@ func stopping(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.Node
 	return slices.Compact(ids), nil
 }
 
-// judgeStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
-func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
-	v := stopVerdict{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
-	stops, going := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, goingOn(st, ids)
+// checkStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
+func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
+	v := canStopResult{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
+	stops, remaining := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, remainingNodes(st, ids)
 	for _, g := range st.Groups {
-		now := slices.ContainsFunc(g.Voters, stops) && !going.Count(&g).SureOfQuorum()
-		soon := slices.ContainsFunc(g.WantedVoters, stops) && !going.CountWanted(&g).SureOfQuorum()
-		if (now || soon) && !survey.MajorityRemoved(&st, &g) { // such a group has no majority to lose, and no wait mends it
+		now := slices.ContainsFunc(g.Voters, stops) && !remaining.Count(&g).SureOfQuorum()
+		soon := slices.ContainsFunc(g.WantedVoters, stops) && !remaining.CountWanted(&g).SureOfQuorum()
+		if (now || soon) && !survey.MajorityRemoved(&st, &g) { // such a group has no majority to lose, and waiting does not repair it
 			v.Groups = append(v.Groups, g.ID)
 		}
 	}
@@ -109,27 +110,27 @@ func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 	return v
 }
 
-// goingOn returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
-func goingOn(st client.Status, ids []wire.NodeID) reported.Running {
-	going := reported.RunningIn(&st)
+// remainingNodes returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
+func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
+	remaining := reported.RunningIn(&st)
 	for _, id := range ids {
-		delete(going, id)
+		delete(remaining, id)
 	}
 	for _, f := range st.Findings {
 		if f.Code == "disk" || f.Code == "rebuilding" || f.Code == survey.NodeFailed {
-			going[f.Node] = false
+			remaining[f.Node] = false
 		}
 	}
 	for _, f := range st.Findings {
-		if a, b, down := survey.LinkOf(f); down && going[a] {
-			going[b] = false
+		if a, b, down := survey.LinkOf(f); down && remaining[a] {
+			remaining[b] = false
 		}
 	}
-	return going
+	return remaining
 }
 
-// losers names the keyspaces of v, and then its other groups.
-func (v stopVerdict) losers(st client.Status) string {
+// affectedNames names the keyspaces of v, and then its other groups.
+func (v canStopResult) affectedNames(st client.Status) string {
 	named := map[wire.GroupID]bool{}
 	for _, k := range st.Keyspaces {
 		named[k.Group] = true

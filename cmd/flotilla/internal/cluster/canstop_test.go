@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestOnlySoundVotersKeepAMajority(t *testing.T) {
+func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 	group := func(id wire.GroupID, third string) client.GroupStatus {
 		return client.GroupStatus{ID: id, Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}, Replicas: []protocol.ReplicaStatus{
 			{Node: 1, State: protocol.ReplicaOK}, {Node: 2, State: protocol.ReplicaOK}, {Node: 3, State: third}, {Node: 4, State: protocol.ReplicaOK},
@@ -25,10 +25,10 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 		},
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "team-a", Group: 2}, {Name: "team-b", Group: 3}},
 	}
-	if v := judgeStop(st, []wire.NodeID{1}); !slices.Equal(v.Groups, []wire.GroupID{1, 2, 4}) || v.losers(st) != "keyspace team-a and in groups 1, 4" {
-		t.Errorf("without node 1: %+v, %s", v, v.losers(st))
+	if v := checkStop(st, []wire.NodeID{1}); !slices.Equal(v.Groups, []wire.GroupID{1, 2, 4}) || v.affectedNames(st) != "keyspace team-a and in groups 1, 4" {
+		t.Errorf("without node 1: %+v, %s", v, v.affectedNames(st))
 	}
-	if v := judgeStop(st, []wire.NodeID{4}); !v.CanStop {
+	if v := checkStop(st, []wire.NodeID{4}); !v.CanStop {
 		t.Errorf("without a learner: %+v", v)
 	}
 
@@ -39,42 +39,42 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 		{Code: "link_down", Text: "no connection between nodes 2 and 3"}, // from version 0.2
 	} {
 		st.Findings = []protocol.Finding{f}
-		if judgeStop(st, []wire.NodeID{1}).CanStop || !judgeStop(st, []wire.NodeID{3}).CanStop {
+		if checkStop(st, []wire.NodeID{1}).CanStop || !checkStop(st, []wire.NodeID{3}).CanStop {
 			t.Errorf("with the finding %s, node 3 can stop and node 1 cannot", f.Code)
 		}
 	}
 	st.Findings, st.Groups[0].WantedVoters = nil, []wire.NodeID{2, 3, 4}
-	if judgeStop(st, []wire.NodeID{3, 4}).CanStop {
+	if checkStop(st, []wire.NodeID{3, 4}).CanStop {
 		t.Error("two of the three voters that the group moves to can stop")
 	}
 }
 
-// A pod that comes back has a new id. A yes for its old one would be a yes to stopping a node that nobody has asked about.
-func TestRemovedMajorityHoldsUpNoStop(t *testing.T) {
+// A pod that comes back has a new id. To allow stopping its old id would allow stopping a node that nobody has asked about.
+func TestRemovedMajorityBlocksNoStop(t *testing.T) {
 	for _, state := range []string{"down", "removed"} {
 		st := client.Status{
 			Nodes:  []client.NodeStatus{{ID: 1, State: "removed"}, {ID: 2, State: state}, {ID: 3, Reached: true}},
 			Groups: []client.GroupStatus{{ID: 1, Voters: []wire.NodeID{1, 2, 3}}},
 		}
-		if v := judgeStop(st, []wire.NodeID{3}); v.CanStop != (state == "removed") {
+		if v := checkStop(st, []wire.NodeID{3}); v.CanStop != (state == "removed") {
 			t.Errorf("node 2 is %s: %+v", state, v)
 		}
 	}
 }
 
-func TestRemovedNodeGetsNoYes(t *testing.T) {
+func TestCanStopRefusesARemovedNode(t *testing.T) {
 	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}}}
-	if ids, err := stopping(st, []wire.NodeID{4}); err == nil {
+	if ids, err := nodesToStop(st, []wire.NodeID{4}); err == nil {
 		t.Errorf("it goes on with %v", ids)
 	}
 }
 
 func TestZonesStopTogether(t *testing.T) {
 	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}}}
-	if ids, err := stopping(st, nil, "a", "c"); err != nil || shell.FormatList(ids) != "1 3" {
+	if ids, err := nodesToStop(st, nil, "a", "c"); err != nil || shell.FormatList(ids) != "1 3" {
 		t.Errorf("zones a and c have the nodes %v: %v", ids, err)
 	}
-	if _, err := stopping(st, nil, "a", "typo"); err == nil {
+	if _, err := nodesToStop(st, nil, "a", "typo"); err == nil {
 		t.Error("an unknown zone passes beside a known one")
 	}
 }

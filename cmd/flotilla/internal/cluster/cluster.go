@@ -21,6 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// Command returns "flotilla cluster".
 func Command(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster",
@@ -39,7 +40,8 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name: "upgrade", Usage: "show the upgrade level, each node's version and what waits; --finalize raises the level",
-				Flags:  connect.Flags(cmdline.Toggle("finalize", "turn on the features of the new version; no node can go back to an older one afterwards")),
+				Flags: connect.Flags(cmdline.Toggle("finalize",
+					"turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: sh.Action(clusterUpgrade),
 			},
 			dumpCommand(sh), recoverCommand(sh),
@@ -88,11 +90,11 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		said := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
+		message := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
 		if finalize {
-			return sh.DoneAs(c.Mode, said, u)
+			return sh.DoneAs(c.Mode, message, u)
 		}
-		return sh.Show(c.Mode, said+"\n\n"+upgradeDetails(u), u)
+		return sh.Show(c.Mode, message+"\n\n"+upgradeDetails(u), u)
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// DebugCommand returns "flotilla debug".
 func DebugCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "debug", Usage: "collect what a bug report needs",
@@ -43,7 +44,7 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	return connect.WithEndpoints(ctx, sh, s, func(_ context.Context, c connect.Connection, cfg client.Config) error {
 		write := func(w io.Writer) (collect.Manifest, error) {
 			p := sh.Progress()
-			p.Waits("the nodes record their profiles")
+			p.Waiting("the nodes record their profiles")
 			m, err := collect.Bundle(c.BaseCtx, w, collect.Options{
 				Endpoints: cfg.Endpoints, TLS: cfg.TLS, Timeout: c.Timeout, Profile: profile, Program: sh.Version.Version,
 			})
@@ -68,7 +69,7 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := f.Commit(); err != nil {
 			return err
 		}
-		said := fmt.Sprintf("saved %s to %s", shell.Plural(len(m.Files), "file"), path)
-		return sh.DoneAs(c.Mode, said, map[string]any{"file": path, "files": len(m.Files), "missing": m.Missing})
+		message := fmt.Sprintf("saved %s to %s", shell.Plural(len(m.Files), "file"), path)
+		return sh.DoneAs(c.Mode, message, map[string]any{"file": path, "files": len(m.Files), "missing": m.Missing})
 	})
 }

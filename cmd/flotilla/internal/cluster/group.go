@@ -21,6 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// GroupCommand returns "flotilla group".
 func GroupCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "group", Usage: "show and change the groups of the cluster",
@@ -32,7 +33,8 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 				})),
 			},
 			{
-				Name: "transfer", ArgsUsage: "GROUP NODE", Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
+				Name: "transfer", ArgsUsage: "GROUP NODE",
+				Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
 				Flags: connect.Flags(), Action: sh.Action(groupTransfer),
 			},
 			{
@@ -68,7 +70,8 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			return unknownGroup(c, group, err)
 		}
 		name := keyspaceOf(c, group)
-		return printGroup(ctx, c, sh, client.GroupStatus{ID: group, Leader: node, Keyspace: name}, fmt.Sprintf("node %d leads group %s", node, shell.GroupLabel(group, name)))
+		return printGroup(ctx, c, sh, client.GroupStatus{ID: group, Leader: node, Keyspace: name}, fmt.Sprintf("node %d leads group %s",
+			node, shell.GroupLabel(group, name)))
 	})
 }
 
@@ -85,10 +88,10 @@ func namedStatus(ctx context.Context, c connect.Connection) (client.Status, erro
 	return st, err
 }
 
-// nameTimeout bounds the search for a name that only adorns a message.
+// nameTimeout bounds the search for a name that only makes a message clearer.
 const nameTimeout = 3 * time.Second
 
-// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not tell.
+// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not answer.
 func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, nameTimeout))
 	defer cancel()
@@ -135,11 +138,11 @@ func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 	for _, part := range s.Items(x) {
 		n, err := strconv.ParseUint(part, 10, 64)
 		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
-			s.Fault(x, "%q is no node id", part)
+			s.Invalid(x, "%q is no node id", part)
 			continue
 		}
 		if slices.Contains(ids, wire.NodeID(n)) {
-			s.Fault(x, "node %d is listed twice", n)
+			s.Invalid(x, "node %d is listed twice", n)
 		}
 		ids = append(ids, wire.NodeID(n))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// KubernetesCommand returns "flotilla kubernetes".
 func KubernetesCommand(sh *shell.Shell) *cli.Command {
 	job := func(name, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
 		return &cli.Command{Name: name, Usage: usage, Action: cmdline.Action(run), Flags: append(flags,
@@ -37,7 +38,8 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 			job("prepare", "before pods change: remove the nodes of those that go, and give the others ids and certificates", sh.Bind(kubernetesPrepare),
 				cmdline.Text("replicas", "", "`N` pods that there are to be"),
 				cmdline.Text("issuer", "", "`NAME` of the issuer of cert-manager that makes the certificates (default: the jobs make them)"),
-				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io", "API `GROUP` of that issuer")),
+				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io",
+					"API `GROUP` of that issuer")),
 			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces", sh.Bind(kubernetesFinish),
 				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
 			job("renew", "renew all certificates of the release now",
@@ -65,10 +67,10 @@ func kubernetesFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 	})
 }
 
-// withRelease runs a job within the timeout. Faults of the settings found before it are reported first.
+// withRelease runs a job within the timeout. Earlier errors in the settings are reported first.
 func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job func(*helm.Release, context.Context) error) (err error) {
 	var level slog.Level
-	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has noted any fault
+	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has recorded any error
 	r := &helm.Release{
 		Name: shell.ReadRequired(s, "name"), Domain: shell.ReadRequired(s, "domain"), Cluster: shell.ReadClusterName(s),
 		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
@@ -80,7 +82,7 @@ func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job 
 	}
 	for _, name := range r.Keyspaces {
 		if err := (pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}).Validate(); err != nil {
-			s.Fault(s.Find("keyspaces"), "%v", err)
+			s.Invalid(s.Find("keyspaces"), "%v", err)
 		}
 	}
 	timeout := s.Duration("timeout", time.Second, 7*24*time.Hour)

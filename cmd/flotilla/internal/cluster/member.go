@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// MemberCommand returns "flotilla member".
 func MemberCommand(sh *shell.Shell) *cli.Command {
 	node := func(name, args, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
 		return &cli.Command{Name: name, ArgsUsage: args, Usage: usage, Flags: connect.Flags(flags...), Action: cmdline.Action(run)}
@@ -32,10 +33,14 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 			},
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
 				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
-			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.Bind(memberDrain),
-				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force", "although groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
+			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way",
+				sh.Bind(memberDrain),
+				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force",
+					"although groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.Bind(memberRemove),
-				cmdline.Toggle("unsafe-force", "at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost"), cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
+				cmdline.Toggle("unsafe-force",
+					"at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost"),
+				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				memberAddress(sh, (*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("can-stop", "[ID...]", "exit with 0 only if no group loses its quorum without these nodes", sh.Bind(memberCanStop),
@@ -45,8 +50,8 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. said formats them for people.
-func memberAddress(sh *shell.Shell, do func(*client.Client, context.Context, wire.NodeID, string) error, said string) func(context.Context, *cmdline.Settings) error {
+// memberAddress returns a command that calls do with its arguments ID and HOST:PORT. message formats them for people.
+func memberAddress(sh *shell.Shell, do func(*client.Client, context.Context, wire.NodeID, string) error, message string) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		id, addr := shell.ReadNodeID(s, 0), s.Args[1]
 		if err := cmdline.CheckAddress(addr); err != nil {
@@ -56,7 +61,7 @@ func memberAddress(sh *shell.Shell, do func(*client.Client, context.Context, wir
 			if err := do(c.Client, ctx, id, addr); err != nil {
 				return err
 			}
-			return printNode(ctx, c, sh, id, fmt.Sprintf(said, id, addr))
+			return printNode(ctx, c, sh, id, fmt.Sprintf(message, id, addr))
 		})
 	}
 }
@@ -70,7 +75,7 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			}
 			return printNode(ctx, c, sh, id, fmt.Sprintf("node %d takes replicas again", id))
 		}
-		said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
+		message := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
 		if !force {
 			if err := checkDrain(ctx, c, id); err != nil {
 				return err
@@ -79,22 +84,22 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		l := shell.Loss{Question: fmt.Sprintf("Drain node %d?", id), Yes: yes || force}
 		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
 		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DrainNode(ctx, id) })
-		ctx, cancel := c.OperationContext() // the time to think does not count
+		ctx, cancel := c.OperationContext() // the time at the prompt does not count
 		defer cancel()
 		if err == nil && wait {
-			said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
-			err = follow(ctx, c, sh, func(st client.Status) (string, bool) { return drained(st, id) })
+			message = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
+			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) { return drained(st, id) })
 		}
 		if err != nil {
 			return err
 		}
-		return printNode(ctx, c, sh, id, said)
+		return printNode(ctx, c, sh, id, message)
 	})
 }
 
 // drained describes the data replicas left on a node, and reports whether there are none.
 func drained(st client.Status, id wire.NodeID) (string, bool) {
-	if unheard(st, id) {
+	if unknownToNode(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
 	}
 	left, leads := 0, 0
@@ -102,7 +107,7 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 		if g.ID == wire.MetadataGroup {
 			continue
 		}
-		if holds(g, id) {
+		if hasReplicaOn(g, id) {
 			left++
 		}
 		if g.Leader == id {
@@ -116,21 +121,21 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	id, force, yes, wait := shell.ReadNodeID(s, 0), s.On("unsafe-force"), s.On("yes"), s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		l := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
-		remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
+		remove, message := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
 		if force {
-			if err := tellForcedRemoval(ctx, c, sh, id); err != nil {
+			if err := warnForcedRemoval(ctx, c, sh, id); err != nil {
 				return err
 			}
-			l.Question, remove, said = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
+			l.Question, remove, message = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
 		} else {
 			l.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
 		}
 		err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(ctx, id) })
-		ctx, cancel := c.OperationContext() // the time to think does not count
+		ctx, cancel := c.OperationContext() // the time at the prompt does not count
 		defer cancel()
 		if err == nil && wait {
-			said = fmt.Sprintf("node %d has left the cluster", id)
-			err = follow(ctx, c, sh, func(st client.Status) (string, bool) { return removed(st, id) })
+			message = fmt.Sprintf("node %d has left the cluster", id)
+			err = waitFor(ctx, c, sh, func(st client.Status) (string, bool) { return removed(st, id) })
 		}
 		if err != nil {
 			return err
@@ -138,13 +143,13 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if force || wait { // otherwise the node is still a member
 			defer c.WarnUnconfirmed(sh)
 		}
-		return printNode(ctx, c, sh, id, said)
+		return printNode(ctx, c, sh, id, message)
 	})
 }
 
 // removed describes the progress of a removal, and reports whether it is complete.
 func removed(st client.Status, id wire.NodeID) (string, bool) {
-	if unheard(st, id) {
+	if unknownToNode(st, id) {
 		return fmt.Sprintf("node %d has not heard of node %d yet", st.Node, id), false
 	}
 	for _, n := range st.Nodes {
@@ -155,13 +160,13 @@ func removed(st client.Status, id wire.NodeID) (string, bool) {
 	return fmt.Sprintf("node %d is removed", id), true
 }
 
-// unheard reports whether st comes from a node that has not yet heard that node id has joined. That id is missing proves this only
-// while the list has room: once it is full, removed nodes are dropped from it.
-func unheard(st client.Status, id wire.NodeID) bool {
+// unknownToNode reports whether st comes from a node that does not yet know that node id has joined. A missing id proves this only
+// while the list is not full: once it is, removed nodes are dropped from it.
+func unknownToNode(st client.Status, id wire.NodeID) bool {
 	return len(st.Nodes) < protocol.MaxNodes && !slices.ContainsFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 }
 
-func holds(g client.GroupStatus, id wire.NodeID) bool {
+func hasReplicaOn(g client.GroupStatus, id wire.NodeID) bool {
 	return slices.Contains(g.Voters, id) || slices.Contains(g.Learners, id)
 }
 

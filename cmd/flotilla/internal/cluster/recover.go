@@ -49,7 +49,7 @@ func readGone(s *cmdline.Settings) (gone ops.Gone) {
 	for _, item := range s.Items(x) {
 		id, err := strconv.ParseUint(item, 10, 64)
 		if err != nil || id == 0 || id > uint64(wire.MaxNodeID) {
-			s.Fault(x, "%.40q is not the id of a node", item)
+			s.Invalid(x, "%.40q is not the id of a node", item)
 		}
 		gone.Nodes = append(gone.Nodes, wire.NodeID(id))
 	}

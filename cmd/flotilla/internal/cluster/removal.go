@@ -13,13 +13,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tellForcedRemoval prints the consequences of a forced removal.
-func tellForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID) error {
+// warnForcedRemoval prints the consequences of a forced removal.
+func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID) error {
 	st, err := c.Survey(ctx)
 	if err != nil {
 		return err
 	}
-	for _, line := range losses(st, id) {
+	for _, line := range forcedRemovalLosses(st, id) {
 		fmt.Fprintln(sh.Err, line)
 	}
 	if st.Verdict == "" {
@@ -28,12 +28,12 @@ func tellForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shel
 	return nil
 }
 
-// losses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
-func losses(st client.Status, id wire.NodeID) (lines []string) {
+// forcedRemovalLosses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
+func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	left, nameOf := reported.RunningIn(&st), st.Names()
 	delete(left, id)
 	for _, g := range st.Groups {
-		if !holds(g, id) {
+		if !hasReplicaOn(g, id) {
 			continue
 		}
 		label, votes := shell.GroupLabel(g.ID, nameOf(g.ID)), slices.Contains(g.Voters, id)
@@ -84,7 +84,8 @@ func refuseShortage(st client.Status, id wire.NodeID) error {
 		return nil
 	}
 	return exit.Named(
-		exit.Refused, "unsafe", fmt.Errorf("draining node %d would leave %d of the groups with %d of %d replicas: nothing was changed", id, short, up, wanted),
+		exit.Refused, "unsafe", fmt.Errorf("draining node %d would leave %d of the groups with %d of %d replicas: nothing was changed",
+			id, short, up, wanted),
 		"let another node join or return first, or accept it with --force; a restart needs no drain",
 	)
 }

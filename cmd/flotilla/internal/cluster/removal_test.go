@@ -34,7 +34,7 @@ func TestForcedRemovalListsEachLoss(t *testing.T) {
 		2: {majority(0, 2), majority(2, 2)},
 		9: nil,
 	} {
-		if diff := cmp.Diff(want, losses(st, node)); diff != "" {
+		if diff := cmp.Diff(want, forcedRemovalLosses(st, node)); diff != "" {
 			t.Errorf("node %d: %s", node, diff)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// StatusCommand returns "flotilla status".
 func StatusCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show the cluster's health, nodes and groups", Flags: connect.Flags(),
@@ -53,9 +54,9 @@ func printStatus(sh *shell.Shell, st *client.Status) error {
 	head := fmt.Sprintf("cluster %s (%s), epoch %d, as node %d sees it", st.Cluster, st.ClusterID, st.Epoch, st.Node)
 	parts := slices.Concat([]string{head, nodeTable(sh, st.Nodes).String(), groupPart(sh, st)}, keyspaceParts(sh, st), transferParts(st))
 	if sh.Terminal {
-		parts[0] += "\n" + verdict(st)
+		parts[0] += "\n" + verdictText(st)
 	} else {
-		parts = append(parts, verdict(st))
+		parts = append(parts, verdictText(st))
 	}
 	_, err := fmt.Fprintln(sh.Out, strings.Join(parts, "\n\n"))
 	return err
@@ -76,13 +77,14 @@ func groupPart(sh *shell.Shell, st *client.Status) string {
 // groupsShown bounds the table of groups on a terminal, so that the verdict stays in sight.
 const groupsShown = 100
 
-func verdict(st *client.Status) string {
+func verdictText(st *client.Status) string {
 	if st.Verdict == "" {
 		return fmt.Sprintf("no verdict: node %d is too old to survey the cluster, or did not finish in time", st.Node)
 	}
 	n := st.Summary
 	var text strings.Builder
-	fmt.Fprintf(&text, "%s: %d of %d nodes up, %d of %d groups led, %d short of replicas", st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
+	fmt.Fprintf(&text, "%s: %d of %d nodes up, %d of %d groups led, %d short of replicas",
+		st.Verdict, n.NodesUp, n.Nodes, n.GroupsLed, n.Groups, n.GroupsShort)
 	for _, f := range st.Findings {
 		fmt.Fprintf(&text, "\n  %-8s %s", f.Level, f.Text)
 		if f.Next != "" {
@@ -125,7 +127,7 @@ func groupTable(sh *shell.Shell, self wire.NodeID, groups []client.GroupStatus) 
 			leader = g.Leader.String()
 		}
 		var term, commit, applied any = g.Term, g.Commit, g.Applied
-		if !holds(g, self) && g.Term == 0 {
+		if !hasReplicaOn(g, self) && g.Term == 0 {
 			term, commit, applied = "-", "-", "-"
 			if g.Leader == 0 && g.State != protocol.GroupLeaderless {
 				leader = "-"

@@ -14,7 +14,7 @@ import (
 
 // If the answering node has no replica of a group, the table shows a dash for what is unknown. If it has one, the table shows the
 // figures as they are, even zeros and no leader.
-func TestGroupTableTellsUnknownFromZero(t *testing.T) {
+func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 	var out bytes.Buffer
 	err := groupTable(&shell.Shell{}, 4, []client.GroupStatus{
 		{ID: 1, Voters: []wire.NodeID{1, 2, 3}},
@@ -71,7 +71,7 @@ func TestStatusTables(t *testing.T) {
 
 func TestKnownFindingsLinkToTheirEntries(t *testing.T) {
 	st := client.Status{Verdict: protocol.Degraded, Findings: []protocol.Finding{{Code: "of_a_newer_node"}, {Code: "disk", Node: 2}}}
-	if text := verdict(&st); !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
+	if text := verdictText(&st); !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
 		t.Errorf("the table has\n%s", text)
 	}
 	var out strings.Builder

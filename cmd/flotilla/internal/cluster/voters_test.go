@@ -32,10 +32,10 @@ func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
 		protocol.ReplicaUnknown:      "may lose its majority",
 	} {
 		st := surveyOfVoters("ok", "ok", third)
-		if got := losses(st, 1)[0]; !strings.Contains(got, want) {
+		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {
 			t.Errorf("the third voter is %s: %q, want %q", third, got, want)
 		}
-		if got := judgeStop(st, []wire.NodeID{1}).CanStop; got != (third == protocol.ReplicaOK) {
+		if got := checkStop(st, []wire.NodeID{1}).CanStop; got != (third == protocol.ReplicaOK) {
 			t.Errorf("the third voter is %s: can-stop says %v", third, got)
 		}
 	}
@@ -45,7 +45,7 @@ func TestForcedRemovalWarnsIfTheSurveyListsNoReplicas(t *testing.T) {
 	for short, want := range map[int]string{1: "may lose its majority", 2: "loses its majority"} {
 		st := surveyOfVoters("ok", "ok", "ok")
 		st.Groups[0].Replicas, st.Groups[0].State, st.Groups[0].Short = nil, protocol.GroupShort, short
-		if got := losses(st, 1)[0]; !strings.Contains(got, want) {
+		if got := forcedRemovalLosses(st, 1)[0]; !strings.Contains(got, want) {
 			t.Errorf("%d short: %q, want %q", short, got, want)
 		}
 	}
@@ -54,7 +54,7 @@ func TestForcedRemovalWarnsIfTheSurveyListsNoReplicas(t *testing.T) {
 func TestAQuarantinedVoterDoesNotCountAfterAMove(t *testing.T) {
 	st := surveyOfVoters("ok", "ok", protocol.ReplicaOutOfService, "ok", "ok")
 	st.Groups[0].WantedVoters = []wire.NodeID{1, 2, 3}
-	if judgeStop(st, []wire.NodeID{1}).CanStop || !judgeStop(st, []wire.NodeID{3}).CanStop {
+	if checkStop(st, []wire.NodeID{1}).CanStop || !checkStop(st, []wire.NodeID{3}).CanStop {
 		t.Error("of the three voters that remain, only the quarantined one can stop")
 	}
 }

@@ -16,12 +16,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// followInterval is how often --wait polls the status.
-const followInterval = 200 * time.Millisecond
+// waitPollInterval is how often --wait polls the status.
+const waitPollInterval = 200 * time.Millisecond
 
-// follow polls the status until look reports done or ctx ends, and prints look's line whenever it changes. Lines go to stderr,
+// waitFor polls the status until check reports done or ctx ends, and prints check's line whenever it changes. Lines go to stderr,
 // because stdout has the result.
-func follow(ctx context.Context, c connect.Connection, sh *shell.Shell, look func(client.Status) (said string, done bool)) error {
+func waitFor(ctx context.Context, c connect.Connection, sh *shell.Shell, check func(client.Status) (message string, done bool)) error {
 	defer shell.SurviveBrokenPipes()()
 	last := ""
 	for {
@@ -29,15 +29,15 @@ func follow(ctx context.Context, c connect.Connection, sh *shell.Shell, look fun
 		if err != nil {
 			return unfinished(last, err)
 		}
-		said, done := look(st)
-		if said != last {
-			last = said
-			fmt.Fprintln(sh.Err, said)
+		message, done := check(st)
+		if message != last {
+			last = message
+			fmt.Fprintln(sh.Err, message)
 		}
 		if done {
 			return nil
 		}
-		if err := syncutil.Sleep(ctx, followInterval); err != nil {
+		if err := syncutil.Sleep(ctx, waitPollInterval); err != nil {
 			return unfinished(last, err)
 		}
 	}
@@ -49,24 +49,25 @@ func unfinished(last string, err error) error {
 	if last != "" {
 		err = fmt.Errorf("%s: %w", last, err)
 	}
-	return exit.Named(exit.Unknown, "under_way", fmt.Errorf("agreed on, but not seen to end: %w", err), "it goes on by itself: look again, or wait longer with --timeout")
+	return exit.Named(exit.Unknown, "under_way", fmt.Errorf("agreed on, but not seen to end: %w", err),
+		"it goes on by itself: look again, or wait longer with --timeout")
 }
 
-// printNode prints the node as JSON like member list, or else the line said.
-func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID, said string) error {
-	return print(ctx, c, sh, said, func(st client.Status) any {
+// printNode prints the node as JSON like member list, or else message.
+func printNode(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID, message string) error {
+	return print(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
 		if i < 0 {
-			return client.NodeStatus{ID: id} // the node that answered now has not heard of it yet
+			return client.NodeStatus{ID: id} // the node that answered now does not know it yet
 		}
 		return st.Nodes[i]
 	})
 }
 
-// printGroup prints the group as JSON like group list, or else the line said. known has its id, its name if it is a keyspace, and
+// printGroup prints the group as JSON like group list, or else message. known has its id, its name if it is a keyspace, and
 // any leader that was just confirmed: a node without a replica would not know it.
-func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, known client.GroupStatus, said string) error {
-	return print(ctx, c, sh, said, func(st client.Status) any {
+func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, known client.GroupStatus, message string) error {
+	return print(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == known.ID })
 		if i < 0 {
 			return known
@@ -76,11 +77,11 @@ func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, know
 	})
 }
 
-func print(ctx context.Context, c connect.Connection, sh *shell.Shell, said string, pick func(client.Status) any) error {
+func print(ctx context.Context, c connect.Connection, sh *shell.Shell, message string, pick func(client.Status) any) error {
 	if c.Mode != "json" {
-		return sh.DoneAs(c.Mode, said, nil)
+		return sh.DoneAs(c.Mode, message, nil)
 	}
-	return sh.Done(said, func() error {
+	return sh.Done(message, func() error {
 		st, err := c.Status(ctx) // without a status, pick still gives the id
 		return errors.Join(err, shell.PrintJSON(sh.Out, pick(st)))
 	})

@@ -20,10 +20,10 @@ func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
 
 func TestStaleStatusDoesNotEndAWait(t *testing.T) {
 	old := client.Status{Node: 1, Nodes: []client.NodeStatus{{ID: 1, State: "up"}}}
-	if said, done := removed(old, 4); done {
-		t.Error(said)
+	if message, done := removed(old, 4); done {
+		t.Error(message)
 	}
-	if said, done := drained(old, 4); done {
-		t.Error(said)
+	if message, done := drained(old, 4); done {
+		t.Error(message)
 	}
 }

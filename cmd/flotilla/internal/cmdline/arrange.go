@@ -53,8 +53,8 @@ func (v Invocation) HasFlag(name string) bool {
 	return v.cmd != nil && flagNamed(v.cmd.Flags, name) != nil
 }
 
-// Said returns a flag's value from the command line or the environment. It works even if the command line is invalid.
-func (v Invocation) Said(name string) string {
+// RawValue returns a flag's value from the command line or the environment. It works even if the command line is invalid.
+func (v Invocation) RawValue(name string) string {
 	value := os.Getenv(EnvName(name))
 	for i, arg := range v.given {
 		if arg == "--" {

@@ -135,7 +135,7 @@ func pathKind(placeholder string) []string {
 }
 
 // flagText is the help of a flag, taken apart.
-type flagText struct{ placeholder, usage, preset string }
+type flagText struct{ placeholder, usage, defaultValue string }
 
 func describeFlag(f cli.Flag) flagText {
 	doc := f.(cli.DocGenerationFlag)

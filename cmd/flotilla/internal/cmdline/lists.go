@@ -58,13 +58,13 @@ func (s *Settings) mustBeList(name string, ofPaths bool) {
 	}
 }
 
-// Items returns the items of a list, which commas or white space separate. Separators alone are a fault: they are
+// Items returns the items of a list, which commas or white space separate. Separators alone are an error: they are
 // what is left of "$A,$B" if both are unset.
 func (s *Settings) Items(x Setting) []string {
 	s.mustBeList(x.Name, false)
 	list := SplitList(x.Value)
 	if len(list) == 0 && x.Value != "" {
-		s.Fault(x, "%q is an empty list", x.Value)
+		s.Invalid(x, "%q is an empty list", x.Value)
 	}
 	return list
 }

@@ -34,8 +34,8 @@ func manPage(app *cli.App, frame string) string {
 			}
 			for _, f := range group.flags {
 				t := describeFlag(f)
-				if t.preset != "" {
-					t.usage += " (default: " + t.preset + ")"
+				if t.defaultValue != "" {
+					t.usage += " (default: " + t.defaultValue + ")"
 				}
 				names := "--" + strings.Join(f.Names(), ", -")
 				fmt.Fprintf(&b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n", roff(names), roff(t.placeholder), roff(t.usage))

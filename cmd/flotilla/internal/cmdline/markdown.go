@@ -48,7 +48,7 @@ func MarkdownFlags(c *cli.Command, common []cli.Flag) string {
 				continue
 			}
 			syntax := strings.ReplaceAll(strings.TrimSpace("--"+strings.Join(f.Names(), ", -")+" "+t.placeholder), "|", `\|`)
-			fmt.Fprintf(&b, "%s| `%s` | %s | %s |\n", head, syntax, t.preset, markdownEscaper.Replace(t.usage))
+			fmt.Fprintf(&b, "%s| `%s` | %s | %s |\n", head, syntax, t.defaultValue, markdownEscaper.Replace(t.usage))
 			head = ""
 		}
 	}

@@ -37,7 +37,7 @@ type Setting struct {
 	overridden []string // values on the command line that lost against a later one
 }
 
-// Settings are the resolved flags and arguments of one command. The typed readers collect faults, so that
+// Settings are the resolved flags and arguments of one command. The typed readers collect errors, so that
 // one run reports all of them: read everything, then ask Err.
 type Settings struct {
 	// Command is the command's path, like "kv put".
@@ -47,7 +47,7 @@ type Settings struct {
 	// All has a setting for each flag of the command, in the order in which they are declared.
 	All []Setting
 
-	faults  []error
+	errs    []error
 	context *cli.Context // to resolve again
 }
 
@@ -155,7 +155,7 @@ func checkArgs(command, usage string, args []string) error {
 	return nil
 }
 
-// Reload resolves the settings anew, which reads the configuration file again.
+// Reload resolves the settings a second time, which reads the configuration file again.
 func (s *Settings) Reload() (*Settings, error) { return resolve(s.context) }
 
 // Find returns the setting of a flag. It panics if the command has no such flag.
@@ -167,9 +167,9 @@ func (s *Settings) Find(name string) Setting {
 	return s.All[i]
 }
 
-// Refuse notes a fault that is not that of one flag, such as a wrong argument.
+// Refuse records an error that belongs to no single flag, such as a wrong argument.
 func (s *Settings) Refuse(format string, args ...any) {
-	s.faults = append(s.faults, fmt.Errorf(format, args...))
+	s.errs = append(s.errs, fmt.Errorf(format, args...))
 }
 
 // Warn writes a line to stderr about a setting that is used all the same.
@@ -186,9 +186,9 @@ func (s *Settings) Warnings() []string {
 	return warnings
 }
 
-// Fault notes that x is wrong. The message begins with where x came from.
-func (s *Settings) Fault(x Setting, format string, args ...any) {
-	s.faults = append(s.faults, fmt.Errorf("%s: %s", x.Where, fmt.Sprintf(format, args...)))
+// Invalid records that x is wrong. The message begins with where x came from.
+func (s *Settings) Invalid(x Setting, format string, args ...any) {
+	s.errs = append(s.errs, fmt.Errorf("%s: %s", x.Where, fmt.Sprintf(format, args...)))
 }
 
 // Given reports whether name was set by a flag, the environment or the file.
@@ -200,8 +200,8 @@ func (s *Settings) Repeated(name string) bool {
 	return len(typed[name]) > 1
 }
 
-// Elsewhere reports whether the command has the setting name and took it from the environment or the file.
-func (s *Settings) Elsewhere(name string) bool {
+// FromEnvOrFile reports whether the command has the setting name and took it from the environment or the file.
+func (s *Settings) FromEnvOrFile(name string) bool {
 	return slices.ContainsFunc(s.All, func(x Setting) bool {
 		return x.Name == name && (x.Origin == FromEnv || x.Origin == FromFile)
 	})
@@ -215,29 +215,29 @@ func (s *Settings) On(name string) bool {
 	x := s.Find(name)
 	v, ok := textutil.ParseBool(x.Value)
 	if !ok {
-		s.Fault(x, "%q is neither true nor false", x.Value)
+		s.Invalid(x, "%q is neither true nor false", x.Value)
 	}
 	if v && slices.Contains(dangerous, name) && s.Inherited(x) {
-		s.Fault(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it", name)
+		s.Invalid(x, "--%s is dangerous and is not taken from the environment: unset it there, and give the flag if you mean it", name)
 		return false
 	}
 	return v
 }
 
-// Preset returns the default of a flag.
-func (s *Settings) Preset(name string) string {
-	return describeFlag(flagNamed(s.context.Command.Flags, name)).preset
+// Default returns the default of a flag.
+func (s *Settings) Default(name string) string {
+	return describeFlag(flagNamed(s.context.Command.Flags, name)).defaultValue
 }
 
 // Number returns a whole number within [lo, hi]. A blank value is the default, or else 0.
 func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 	x := s.Find(name)
-	if x.Value = cmp.Or(x.Value, s.Preset(name)); x.Value == "" {
+	if x.Value = cmp.Or(x.Value, s.Default(name)); x.Value == "" {
 		return 0
 	}
 	v, err := strconv.ParseUint(strings.TrimSpace(x.Value), 10, 64)
 	if err != nil || v < lo || v > hi {
-		s.Fault(x, "%q is not a whole number from %d to %d", x.Value, lo, hi)
+		s.Invalid(x, "%q is not a whole number from %d to %d", x.Value, lo, hi)
 	}
 	return v
 }
@@ -247,7 +247,7 @@ func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
 	v, ok := textutil.ParseDuration(x.Value)
 	if !ok || v < lo || v > hi {
-		s.Fault(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
+		s.Invalid(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
 	}
 	return v
 }
@@ -256,24 +256,24 @@ func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 func (s *Settings) OneOf(name string, words ...string) string {
 	x := s.Find(name)
 	if !slices.Contains(words, x.Value) {
-		s.Fault(x, "%q is not one of %s", x.Value, strings.Join(words, ", "))
+		s.Invalid(x, "%q is not one of %s", x.Value, strings.Join(words, ", "))
 	}
 	return x.Value
 }
 
-// Err returns every fault found so far, joined, as a usage error.
+// Err returns every error found so far, joined, as a usage error.
 func (s *Settings) Err() error {
-	if len(s.faults) == 0 {
+	if len(s.errs) == 0 {
 		return nil
 	}
-	return &UsageError{errors.Join(s.faults...), "see: flotilla " + s.Command + " --help"}
+	return &UsageError{errors.Join(s.errs...), "see: flotilla " + s.Command + " --help"}
 }
 
 // Argument reads an argument as a number from lo to hi.
 func (s *Settings) Argument(at int, what string, lo, hi uint64) uint64 {
 	n, err := strconv.ParseUint(s.Args[at], 10, 64)
 	if err != nil || n < lo || n > hi {
-		s.faults = append(s.faults, fmt.Errorf("%q is no %s: want a number from %d", s.Args[at], what, lo))
+		s.errs = append(s.errs, fmt.Errorf("%q is no %s: want a number from %d", s.Args[at], what, lo))
 	}
 	return n
 }

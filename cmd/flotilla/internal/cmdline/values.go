@@ -15,7 +15,7 @@ func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 	x := s.Find(name)
 	v, ok := textutil.ParseSize(strings.TrimSuffix(x.Value, "/s"))
 	if !ok || v < lo || v > hi {
-		s.Fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi))
+		s.Invalid(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi))
 		return lo
 	}
 	return v
@@ -25,7 +25,7 @@ func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 func (s *Settings) Address(name string) string {
 	x := s.Find(name)
 	if err := CheckAddress(x.Value); err != nil && x.Value != "" {
-		s.Fault(x, "%v", err)
+		s.Invalid(x, "%v", err)
 	}
 	return x.Value
 }
@@ -36,7 +36,7 @@ func (s *Settings) Addresses(name string) []string {
 	list := s.Items(x)
 	for _, a := range list {
 		if err := CheckAddress(a); err != nil {
-			s.Fault(x, "%v", err)
+			s.Invalid(x, "%v", err)
 		}
 	}
 	return list

@@ -40,7 +40,7 @@ type archive struct {
 	zip      *gzip.Writer
 	tar      *tar.Writer
 	manifest Manifest
-	err      error // the first of writing
+	err      error // the first error of writing
 }
 
 func newArchive(w io.Writer, program string) *archive {
@@ -48,7 +48,7 @@ func newArchive(w io.Writer, program string) *archive {
 	return &archive{zip: zip, tar: tar.NewWriter(zip), manifest: Manifest{Time: time.Now().UTC().Truncate(time.Second), Program: program, Missing: []Gap{}}}
 }
 
-// Name returns that of the folder in an archive of this time.
+// Name returns the name of the folder in an archive of this time.
 func Name(at time.Time) string { return "flotilla-debug-" + at.UTC().Format("20060102T150405Z") }
 
 func (a *archive) lacks(what string, why error) {

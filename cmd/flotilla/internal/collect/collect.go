@@ -1,4 +1,4 @@
-// Package collect is the command's side of `flotilla debug bundle`. Package bundle is that of the nodes.
+// Package collect is the command's side of `flotilla debug bundle`. Package bundle is the nodes' side.
 //
 //	collect.go  finds the nodes and asks them
 //	archive.go  writes the answers and the manifest
@@ -24,7 +24,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxFiles bounds those of one node.
+// maxFiles bounds the number of files of one node.
 const maxFiles = 32
 
 // fileName keeps the names that a node gives inside its folder.

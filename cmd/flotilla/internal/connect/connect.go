@@ -31,11 +31,11 @@ func FlagsWithTimeoutHelp(timeout string, more ...cli.Flag) []cli.Flag {
 }
 
 // FlagsWithTimeout is FlagsWithTimeoutHelp with a different default too.
-func FlagsWithTimeout(preset, timeout string, more ...cli.Flag) []cli.Flag {
+func FlagsWithTimeout(defaultValue, timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
 		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
-		cmdline.Text("timeout", preset, timeout),
+		cmdline.Text("timeout", defaultValue, timeout),
 		shell.OutputFlag(), cmdline.ConfigFlag(),
 	)
 }
@@ -66,7 +66,7 @@ func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(c.BaseCtx, c.Timeout, protocol.NoAnswer(c.Timeout))
 }
 
-// WithEndpoints runs fn within the timeout, with a connection that has no client yet. Faults of the settings found before it are
+// WithEndpoints runs fn within the timeout, with a connection that has no client yet. Earlier errors in the settings are
 // reported first. SIGINT and SIGTERM end the context.
 func WithEndpoints(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, Connection, client.Config) error) error {
 	c := Connection{Mode: shell.ReadOutput(s, sh), Timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
@@ -91,6 +91,7 @@ func WithEndpoints(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn
 	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls}))
 }
 
+// ErrNoCluster says that neither the flags nor a running dev name a cluster.
 var ErrNoCluster = cmdline.Usagef("give --endpoints h:p and --tls-dir DIR, or run this where flotilla dev runs")("no cluster to talk to")
 
 // findCluster takes missing endpoints and a missing TLS directory from a dev running in the working directory.
@@ -126,7 +127,7 @@ const (
 // ForcedDeletionHelp describes --unsafe-force of the commands that delete.
 const ForcedDeletionHelp = "also if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
 
-// ConfirmAndRun is shell.ConfirmAndRun for an operation on the cluster, which gets the whole timeout however long the person has thought.
+// ConfirmAndRun is Shell.ConfirmAndRun for an operation on the cluster, which gets the whole timeout however long the prompt has taken.
 func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context.Context) error) error {
 	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
 		ctx, cancel := c.OperationContext()
@@ -135,6 +136,7 @@ func (c Connection) ConfirmAndRun(sh *shell.Shell, l shell.Loss, do func(context
 	})
 }
 
+// UnconfirmedHint is the next step if some nodes have not confirmed a change.
 const UnconfirmedHint = "a node that runs and is cut off may still let the clients in: stop it, or reconnect it and run `flotilla cluster confirm`"
 
 // WarnUnconfirmed follows a change that takes access away, and names the nodes that may not know of it. The change holds either way,

@@ -18,7 +18,7 @@ import (
 // CostTimeout bounds the time that a command spends on finding out what it gives up.
 const CostTimeout = 5 * time.Second
 
-// UnknownCost is the cost of a command that could not be measured. That does not stop the command, which may be what mends the cluster.
+// UnknownCost is the cost of a command that could not be measured. That does not stop the command, which may be what repairs the cluster.
 func UnknownCost(err error) []string {
 	return []string{"could not find out how much this gives up: " + err.Error()}
 }
@@ -72,7 +72,7 @@ func (c Connection) ContentCosts(verb string, names ...string) []string {
 	defer cancel()
 	return c.Costs(ctx, func(st *client.Status) (costs []string) {
 		var keys, bytes int64
-		var measured, silent []string
+		var measured, unreported []string
 		for _, k := range st.Keyspaces {
 			if slices.Contains(names, k.Name) {
 				costs = append(costs, linkCosts(k)...)
@@ -82,15 +82,15 @@ func (c Connection) ContentCosts(verb string, names ...string) []string {
 			case k.Measured:
 				keys, bytes, measured = keys+k.Keys, bytes+k.SizeBytes, append(measured, k.Name)
 			default:
-				silent = append(silent, k.Name)
+				unreported = append(unreported, k.Name)
 			}
 		}
 		if bytes > 0 {
 			costs = append(costs, fmt.Sprintf("this %s %s, %s with their history, in %s",
 				verb, shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
 		}
-		if len(silent) > 0 {
-			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported", verb, survey.Names("keyspace", silent)))
+		if len(unreported) > 0 {
+			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported", verb, survey.Names("keyspace", unreported)))
 		}
 		return costs
 	})
@@ -102,7 +102,8 @@ func linkCosts(k protocol.KeyspaceStatus) []string {
 	case k.Link == nil:
 		return nil
 	case k.Link.State == linkwire.Switched.String():
-		return []string{fmt.Sprintf("keyspace %s has switched: its source lacks the writes after revision %d, and its fence is not lifted", k.Name, k.Link.FinalRevision)}
+		return []string{fmt.Sprintf("keyspace %s has switched: its source lacks the writes after revision %d, and its fence is not lifted",
+			k.Name, k.Link.FinalRevision)}
 	case k.Link.State == linkwire.Switching.String():
 		return []string{fmt.Sprintf("keyspace %s is switching: its source may stay fenced until you run 'etcdctl alarm disarm' there", k.Name)}
 	}

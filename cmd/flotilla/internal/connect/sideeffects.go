@@ -7,13 +7,13 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// This file finds out how a command changes who may do what in a keyspace. The sentences go into loss.rights.
+// This file finds out how a command changes who may do what in a keyspace. The sentences go into Loss.Rights.
 
 // Effect describes what a command does to the rights in one keyspace. It returns "" if there is nothing to say.
 type Effect func(name string, now ops.Entry) string
 
 // Effects returns the sentences of an effect on these keyspaces. If the cluster does not answer, as one before version 0.4 does
-// not, the effect gets an Entry in which nothing is known. The command goes on, and reports a fault of the cluster itself.
+// not, the effect gets an Entry in which nothing is known. The command goes on, and reports a failure of the cluster itself.
 func (c Connection) Effects(describe Effect, names ...string) (sentences []string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()

@@ -40,12 +40,14 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name: "del", ArgsUsage: "KEY", Usage: "delete KEY",
-				Flags:  etcdclient.Flags(once, prefix, cmdline.Toggle("yes", "do not ask before a prefix is deleted; an empty one needs it where there is no terminal to ask on")),
+				Flags: etcdclient.Flags(once, prefix, cmdline.Toggle("yes",
+					"do not ask before a prefix is deleted; an empty one needs it where there is no terminal to ask on")),
 				Action: sh.Action(etcdDel),
 			},
 			{
 				Name: "watch", ArgsUsage: "KEY", Usage: "print each change of KEY, until Ctrl-C",
-				Flags:  etcdclient.Flags(etcdclient.StreamTimeoutHelp, prefix, cmdline.Text("rev", "", "begin with the changes of revision `N` (default: the next one)")),
+				Flags: etcdclient.Flags(etcdclient.StreamTimeoutHelp, prefix, cmdline.Text("rev", "",
+					"begin with the changes of revision `N` (default: the next one)")),
 				Action: sh.Action(etcdWatch),
 			},
 			leaseCommand(sh),
@@ -94,7 +96,7 @@ func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keys := readKeyRange(s)
 	request := &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, Revision: readRevision(s), Limit: etcdPageKeys}
 	if keys.End != nil && s.Text("output") == "raw" {
-		s.Fault(s.Find("output"), "raw is for one key, not for --prefix")
+		s.Invalid(s.Find("output"), "raw is for one key, not for --prefix")
 	}
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		if keys.End != nil {
@@ -166,11 +168,11 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return k.NoSuchKey(keys.Key)
 		}
 		key, revision := []byte(s.Args[0]), r.GetHeader().GetRevision()
-		said := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
+		message := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
 		if keys.End != nil {
-			said = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
+			message = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
 		}
-		return sh.DoneAs(k.Mode, said, struct {
+		return sh.DoneAs(k.Mode, message, struct {
 			keyJSON
 			Count    int64 `json:"count"`
 			Revision int64 `json:"revision"`

@@ -75,11 +75,11 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 }
 
 func (w *watcher) print(e *mvccpb.Event) error {
-	kind, said := "put", fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
+	kind, message := "put", fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
 	if e.Type == mvccpb.DELETE {
-		kind, said = "delete", fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
+		kind, message = "delete", fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
 	}
-	return w.sh.Show(w.keyspace.Mode, said, struct {
+	return w.sh.Show(w.keyspace.Mode, message, struct {
 		Type string `json:"type"`
 		pairJSON
 	}{kind, pairAsJSON(e.Kv)})

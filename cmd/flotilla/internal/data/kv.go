@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// KVCommand returns "flotilla kv".
 func KVCommand(sh *shell.Shell) *cli.Command {
 	expect := cmdline.Text("expect-revision", "",
 		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
@@ -34,7 +35,8 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: connect.Flags(expect), Action: sh.Action(kvDel)},
 			{
 				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
-				Flags: connect.FlagsWithTimeoutHelp("how long to try for each page of keys, a `DURATION`", cmdline.Text("limit", "0", "`N` keys at most; 0: all"), consistency), Action: sh.Action(kvScan),
+				Flags: connect.FlagsWithTimeoutHelp("how long to try for each page of keys, a `DURATION`", cmdline.Text("limit", "0",
+					"`N` keys at most; 0: all"), consistency), Action: sh.Action(kvScan),
 			},
 		},
 	}

@@ -123,8 +123,8 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 		if !IsTransient(err) {
 			return classifyError(err)
 		}
-		if distrust := n.certErr.Load(); distrust != nil {
-			reasons[k.cursor] = certificateError{*distrust}
+		if certErr := n.certErr.Load(); certErr != nil {
+			reasons[k.cursor] = certificateError{*certErr}
 		} else if ctx.Err() == nil || reasons[k.cursor] == nil { // a try that the timeout cut short says less than the one before
 			reasons[k.cursor] = err
 		}
@@ -134,7 +134,7 @@ func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) erro
 			if allCertificatesRejected(reasons) {
 				break
 			}
-			_ = syncutil.Sleep(ctx, RetryBackoff) // the loop looks at ctx
+			_ = syncutil.Sleep(ctx, RetryBackoff) // the loop checks ctx
 		}
 	}
 	return k.unavailableError(reasons)

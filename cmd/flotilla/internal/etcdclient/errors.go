@@ -51,32 +51,32 @@ func classifyError(err error) error {
 	if _, fromNode := status.FromError(err); !fromNode {
 		return err
 	}
-	fault := func(code int, name, hint string) error {
+	named := func(code int, name, hint string) error {
 		return exit.Named(code, name, errors.New(ErrorMessage(err)), hint)
 	}
 	switch code := status.Code(err); {
 	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
-		return fault(exit.Precondition, "no_lease", "it has ended, or belongs to another keyspace; for a new one: flotilla etcd lease grant TTL")
+		return named(exit.Precondition, "no_lease", "it has ended, or belongs to another keyspace; for a new one: flotilla etcd lease grant TTL")
 	case errors.Is(err, rpctypes.ErrGRPCCompacted):
-		return fault(exit.Precondition, "compacted", "choose a later --rev")
+		return named(exit.Precondition, "compacted", "choose a later --rev")
 	case errors.Is(err, rpctypes.ErrGRPCFutureRev):
-		return fault(exit.Precondition, "future_revision", "choose an earlier --rev")
+		return named(exit.Precondition, "future_revision", "choose an earlier --rev")
 	case errors.Is(err, rpctypes.ErrGRPCNoSpace):
-		return fault(exit.Unhealthy, "no_space", "raise the quota with flotilla keyspace quota, or look at: flotilla status")
+		return named(exit.Unhealthy, "no_space", "raise the quota with flotilla keyspace quota, or look at: flotilla status")
 	case errors.Is(err, rpctypes.ErrGRPCUserEmpty):
-		return fault(exit.Auth, "forbidden", "this keyspace wants a certificate or a password; for passwords use etcdctl --user")
+		return named(exit.Auth, "forbidden", "this keyspace wants a certificate or a password; for passwords use etcdctl --user")
 	case code == codes.PermissionDenied, code == codes.Unauthenticated:
-		return fault(exit.Auth, "forbidden", "check the certificate: flotilla cert inspect FILE")
+		return named(exit.Auth, "forbidden", "check the certificate: flotilla cert inspect FILE")
 	case code == codes.NotFound:
-		return fault(exit.Precondition, "no_keyspace", "")
+		return named(exit.Precondition, "no_keyspace", "")
 	case code == codes.InvalidArgument, code == codes.OutOfRange:
-		return fault(exit.Usage, "bad_request", "")
+		return named(exit.Usage, "bad_request", "")
 	case code == codes.ResourceExhausted:
-		return fault(exit.Unavailable, "overloaded", "")
+		return named(exit.Unavailable, "overloaded", "")
 	case code == codes.DataLoss:
-		return fault(exit.Corrupt, "", "look at: flotilla status")
+		return named(exit.Corrupt, "", "look at: flotilla status")
 	}
-	return fault(exit.Internal, "", "is this the etcd port of a node (--etcd-listen)?")
+	return named(exit.Internal, "", "is this the etcd port of a node (--etcd-listen)?")
 }
 
 // certificateError is why this client has refused the certificate of a node.
@@ -103,6 +103,7 @@ func (k *Client) unavailableError(reasons []error) error {
 	)
 }
 
+// NoSuchKey returns the error for a key that the keyspace does not have.
 func (k *Client) NoSuchKey(key []byte) error {
 	return exit.Named(
 		exit.Precondition, "not_found", fmt.Errorf("keyspace %s has no key %q", k.Name, key),

@@ -49,12 +49,12 @@ func EndpointFlags() []cli.Flag {
 	}
 }
 
-// WithKeyspace runs fn with a client of the keyspace that the settings name. Faults of the settings found before it are reported
+// WithKeyspace runs fn with a client of the keyspace that the settings name. Earlier errors in the settings are reported
 // first. SIGINT and SIGTERM end the context.
 func WithKeyspace(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(context.Context, *Client) error) error {
 	k := &Client{Name: s.Text("keyspace"), Mode: shell.ReadOutput(s, sh), timeout: s.Duration("timeout", time.Millisecond, time.Hour)}
 	if err := catalog.CheckKeyspaceName(k.Name); err != nil && s.Given("keyspace") {
-		s.Fault(s.Find("keyspace"), "%v", err)
+		s.Invalid(s.Find("keyspace"), "%v", err)
 	}
 	nodes, err := ReadNodes(s)
 	switch dir, caFile := s.Text("tls-dir"), s.Text("etcd-ca"); {

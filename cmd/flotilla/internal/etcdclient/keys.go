@@ -2,7 +2,7 @@ package etcdclient
 
 import "bytes"
 
-// KeyRange is one key or, if end is set, the keys from key up to but without end.
+// KeyRange is one key or, if End is set, the keys from Key up to but without End.
 type KeyRange struct{ Key, End []byte }
 
 // PrefixRange returns the keys that begin with prefix. For etcd, a zero byte is both the first key and the end of all keys.

@@ -27,7 +27,7 @@ import (
 // label. The name is never looked up, because the node is dialled by its address.
 const keyspaceDomain = ".keyspace.invalid"
 
-// maxCABundleBytes leaves room for the bundle of a system's public authorities.
+// maxCABundleBytes is large enough for the bundle of a system's public CAs.
 const maxCABundleBytes = 4 << 20
 
 // Nodes are the etcd ports of a cluster's nodes, and the certificates with which they are reached.
@@ -78,7 +78,7 @@ func readPorts(s *cmdline.Settings) (nodes []port) {
 		addr, plain := strings.CutPrefix(strings.TrimSuffix(item, "/"), "http://")
 		addr, secure := strings.CutPrefix(addr, "https://")
 		if err := cmdline.CheckAddress(addr); err != nil {
-			s.Fault(x, "%v", err)
+			s.Invalid(x, "%v", err)
 		}
 		nodes = append(nodes, port{addr: addr, plain: plain || !secure && s.Text("tls-dir") == "" && shell.IsLoopback(addr)})
 	}
@@ -122,7 +122,7 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	if n.Credentials, err = pki.LoadClient(dir, ""); err != nil {
 		return err
 	}
-	// A node leads the certificate of a keyspace there under any name, so it would not refuse another --keyspace.
+	// A node routes a keyspace's certificate to that keyspace whatever name is dialled, so it would not refuse another --keyspace.
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
 			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)
@@ -144,7 +144,7 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 }
 
 // tlsConfig accepts a node of the client's own cluster, as the native protocol does. With --etcd-ca it also accepts a certificate
-// of that authority for the host that is dialled.
+// of that CA for the host that is dialled.
 func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
 	conf := pki.NewSource(n.Credentials).DialNode("h2", wire.NoNode)
 	verifyNode := conf.VerifyConnection

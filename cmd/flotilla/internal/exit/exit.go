@@ -167,7 +167,7 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 		text = fmt.Errorf("%s: %w", e.Path, &bare)
 	}
 	theirs := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
-	if !theirs && errors.As(err, &run) && run.Settings.Elsewhere("tls-dir") {
+	if !theirs && errors.As(err, &run) && run.Settings.FromEnvOrFile("tls-dir") {
 		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
 	}
 	return Named(Auth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next()))
@@ -184,6 +184,7 @@ func OrInterrupted(ctx context.Context, err error) error {
 	return err
 }
 
+// InterruptedHint returns the next step if a signal has interrupted a write, and else "".
 func InterruptedHint(err error) string {
 	if e := Classify(err); e.Code == Unknown {
 		return "a write was under way: " + e.Hint
@@ -191,6 +192,7 @@ func InterruptedHint(err error) string {
 	return ""
 }
 
+// ClassifyFileError gives an error of reading or writing a backup file its exit code and next step. Other errors pass unchanged.
 func ClassifyFileError(err error) error {
 	switch {
 	case HasCause[*client.Error](err):

@@ -26,7 +26,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// accessCommands are the subcommands of keyspace that say who may come in.
+// accessCommands are the subcommands of keyspace that control access.
 func accessCommands(sh *shell.Shell) []*cli.Command {
 	setOpen := func(open bool) cli.ActionFunc {
 		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return keyspaceSetOpen(ctx, sh, s, open) })
@@ -48,7 +48,10 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
 			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(true),
 		},
-		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in", Flags: connect.Flags(shell.YesFlag()), Action: setOpen(false)},
+		{
+			Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in",
+			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(false),
+		},
 		{
 			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which CAs it trusts",
 			Flags: connect.Flags(), Action: sh.Action(keyspaceAccess),
@@ -61,8 +64,8 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-// authorityResult is the JSON form of an authority.
-type authorityResult struct {
+// caResult is the JSON form of a CA.
+type caResult struct {
 	Fingerprint string    `json:"fingerprint"`
 	Subject     string    `json:"subject"`
 	Expires     time.Time `json:"expires"`
@@ -73,18 +76,18 @@ func fingerprintOf(c *x509.Certificate) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func authorityResults(certs []*x509.Certificate) ([]authorityResult, *shell.Table) {
-	results, t := []authorityResult{}, shell.NewTable("fingerprint", "expires", "subject")
+func caResults(certs []*x509.Certificate) ([]caResult, *shell.Table) {
+	results, t := []caResult{}, shell.NewTable("fingerprint", "expires", "subject")
 	for _, c := range certs {
-		r := authorityResult{fingerprintOf(c), c.Subject.String(), c.NotAfter.UTC()}
+		r := caResult{fingerprintOf(c), c.Subject.String(), c.NotAfter.UTC()}
 		results = append(results, r)
 		t.Row(r.Fingerprint[:16], r.Expires.Format(time.DateOnly), r.Subject)
 	}
 	return results, t
 }
 
-// readAuthorities returns the authorities in a file, and warns of the certificates that it leaves out.
-func readAuthorities(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
+// readCAs returns the CAs in a file, and warns of the certificates that it leaves out.
+func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 	in := sh.In
 	if path != "-" {
 		f, err := os.Open(path)
@@ -98,25 +101,25 @@ func readAuthorities(sh *shell.Shell, path string) ([]*x509.Certificate, error) 
 	if err != nil {
 		return nil, err
 	}
-	authorities, skipped, err := pki.ParseAuthorities(file)
+	cas, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
 		return nil, cmdline.Usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
 	}
 	for _, why := range skipped {
 		fmt.Fprintln(sh.Err, "flotilla: left out:", escape.Line(why.Error()))
 	}
-	return authorities, nil
+	return cas, nil
 }
 
 func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := shell.ReadKeyspaceNames(s, 1)[0]
 	var all []*x509.Certificate
 	for _, path := range s.Args[1:] {
-		authorities, err := readAuthorities(sh, path)
+		cas, err := readCAs(sh, path)
 		if err != nil {
 			return err
 		}
-		all = append(all, slices.DeleteFunc(authorities, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
+		all = append(all, slices.DeleteFunc(cas, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
 	}
 	move, dryRun, yes := s.On("move-clients"), s.On("dry-run"), s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -138,15 +141,15 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return trust(ctx, c, name, all, move) }); err != nil {
 			return err
 		}
-		return doneWithAuthorities(sh, c.Mode, name, "trusted", all)
+		return doneWithCAs(sh, c.Mode, name, "trusted", all)
 	})
 }
 
-func trust(ctx context.Context, c connect.Connection, name string, authorities []*x509.Certificate, move bool) error {
-	if err := c.TrustAuthorities(ctx, name, authorities...); err != nil || !move {
+func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.Certificate, move bool) error {
+	if err := c.TrustAuthorities(ctx, name, cas...); err != nil || !move {
 		return err
 	}
-	for _, ca := range authorities {
+	for _, ca := range cas {
 		if _, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw}); err != nil {
 			return err
 		}
@@ -170,25 +173,27 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-func doneWithAuthorities(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
-	results, t := authorityResults(certs)
-	said := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
-	return sh.Done(said, func() error { return sh.Show(mode, said+"\n"+t.String(), map[string]any{"name": name, state: results}) })
+func doneWithCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
+	results, t := caResults(certs)
+	message := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
+	return sh.Done(message, func() error {
+		return sh.Show(mode, message+"\n"+t.String(), map[string]any{"name": name, state: results})
+	})
 }
 
 // fingerprintLike matches a fingerprint or its beginning, once it is in lower case and without the colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// namedAuthorities returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
+// namedCAs returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
 // look as if access had been taken away.
-func namedAuthorities(sh *shell.Shell, which string, trusted []*x509.Certificate) ([]*x509.Certificate, error) {
+func namedCAs(sh *shell.Shell, which string, trusted []*x509.Certificate) ([]*x509.Certificate, error) {
 	prefix := strings.ToLower(strings.ReplaceAll(which, ":", ""))
 	named := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
 	if which == "all" {
 		return trusted, nil
 	}
 	if _, err := os.Stat(which); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
-		inFile, err := readAuthorities(sh, which)
+		inFile, err := readCAs(sh, which)
 		if err != nil {
 			return nil, err
 		}
@@ -200,7 +205,8 @@ func namedAuthorities(sh *shell.Shell, which string, trusted []*x509.Certificate
 	}
 	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool { return !named(c) })
 	if len(found) == 0 {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no authority like %s", which), "see which it trusts: flotilla keyspace access NAME")
+		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no authority like %s", which),
+			"see which it trusts: flotilla keyspace access NAME")
 	}
 	return found, nil
 }
@@ -215,7 +221,7 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
 		for _, which := range s.Args[1:] {
-			named, err := namedAuthorities(sh, which, access.Authorities)
+			named, err := namedCAs(sh, which, access.Authorities)
 			if err != nil {
 				return err
 			}
@@ -232,7 +238,7 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			return err
 		}
 		defer c.WarnUnconfirmed(sh)
-		return doneWithAuthorities(sh, c.Mode, name, "distrusted", gone)
+		return doneWithCAs(sh, c.Mode, name, "distrusted", gone)
 	})
 }
 
@@ -267,16 +273,16 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		results, t := authorityResults(access.Authorities)
-		said := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
+		results, t := caResults(access.Authorities)
+		message := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
 		result := map[string]any{"name": name, "open": access.Open, "trusted": results}
 		if access.Suspended {
-			said, result["suspended"] = said+"; it is suspended", true
+			message, result["suspended"] = message+"; it is suspended", true
 		}
 		if t.HasRows() {
-			said += "\n" + t.String()
+			message += "\n" + t.String()
 		}
-		return sh.Show(c.Mode, said, result)
+		return sh.Show(c.Mode, message, result)
 	})
 }
 
@@ -294,7 +300,10 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 		})
 	}
 	return []*cli.Command{
-		{Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(), Action: set(true, "suspended")},
+		{
+			Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(),
+			Action: set(true, "suspended"),
+		},
 		{Name: "resume", ArgsUsage: "NAME...", Usage: "undo suspend; leases get their full time", Flags: connect.Flags(), Action: set(false, "resumed")},
 	}
 }

@@ -31,15 +31,15 @@ func clientSection(r *diagnose.Report) string {
 	for _, c := range r.Clients {
 		t.Row(userText(c.Identity), shortSerial(c.Serial), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
 			c.Gets, c.Lists, c.Writes, c.Failed, progress.Size(c.SentBytes), shell.OrDash(c.Agent))
-		most := ""
+		topRead := ""
 		if len(c.Reads) > 0 {
 			read := c.Reads[0]
-			most = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
+			topRead = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
 		}
 		if c.Connects >= manyConnects {
-			most = strings.TrimPrefix(fmt.Sprintf("%s; %d new connections", most, c.Connects), "; ")
+			topRead = strings.TrimPrefix(fmt.Sprintf("%s; %d new connections", topRead, c.Connects), "; ")
 		}
-		details = append(details, most)
+		details = append(details, topRead)
 	}
 	if o := r.Others; o.Requests() > 0 {
 		t.Row("(all others)", "-", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")

@@ -22,7 +22,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 		p := sh.Progress()
-		p.Waits("the cluster copies it")
+		p.Waiting("the cluster copies it")
 		made, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
 		if p.End(); err != nil {
 			return err
@@ -43,7 +43,8 @@ func effectOfCopy(name string, now ops.Entry) string {
 func copyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "copy", ArgsUsage: "NAME NEW", Usage: "make a twin of a keyspace, with its history, leases, users and quota",
-		Flags:  connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "", "with the keys as they were at revision `N`")),
+		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "",
+			"with the keys as they were at revision `N`")),
 		Action: sh.Action(keyspaceCopy),
 	}
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// linkPoll is how often a command that waits for a link asks for its progress.
-const linkPoll = time.Second
+// linkPollInterval is how often a command that waits for a link asks for its progress.
+const linkPollInterval = time.Second
 
 // linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of their use.
 func linkCommands(sh *shell.Shell) []*cli.Command {
@@ -42,7 +42,8 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 		},
 		{
 			Name: "compare", ArgsUsage: "NAME", Usage: "check that a keyspace has the keys, leases and users of its source",
-			Flags:  connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("hash", "also compare the history by HashKV, which stalls the writes at one member of etcd")),
+			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("hash",
+				"also compare the history by HashKV, which stalls the writes at one member of etcd")),
 			Action: sh.Action(keyspaceCompare),
 		},
 		switchCommand(sh),
@@ -54,10 +55,10 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 	from, credentials, forward := s.Items(s.Find("from")), s.Text("credentials"), s.On("forward")
 	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") { // here, so that a password in a URL is not sent
-		s.Fault(s.Find("from"), "%v", err)
+		s.Invalid(s.Find("from"), "%v", err)
 	}
 	if credentials != "" && !path.IsAbs(credentials) {
-		s.Fault(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command", credentials)
+		s.Invalid(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command", credentials)
 	}
 	return func(now ops.Source) ops.Source {
 		if s.Given("from") {
@@ -85,7 +86,8 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
 				"this command creates the keyspace: choose another name, or delete that keyspace first")
 		case len(q.Source.Endpoints) == 0:
-			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]", name)("there is no keyspace %s yet, and --from is missing", name)
+			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
+				name)("there is no keyspace %s yet, and --from is missing", name)
 		}
 		var made ops.Followed
 		l := shell.Loss{Question: "Go on?", Rights: append(c.ReusedNames(sh, yes, name), effectsOfForwarding(name, was, q.Source)...), Yes: yes}
@@ -120,11 +122,11 @@ func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
 
 func followedText(q ops.FollowRequest, made ops.Followed) string {
 	from := strings.Join(q.Source.Endpoints, ",")
-	said := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, made.Revision)
+	message := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, made.Revision)
 	if q.Source.Forward {
-		return said + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
+		return message + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
 	}
-	return said + "\nit is read-only; check it with: flotilla keyspace compare " + q.Keyspace
+	return message + "\nit is read-only; check it with: flotilla keyspace compare " + q.Keyspace
 }
 
 func keyspaceCompare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -150,12 +152,12 @@ func comparisonText(name string, r ops.Comparison) string {
 	if !r.Equal {
 		return fmt.Sprintf("keyspace %s differs from its source: %s", name, escape.Line(r.Difference.Detail))
 	}
-	said := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
+	message := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
 		shell.Plural(r.Keys, "key"), progress.Size(r.Bytes), shell.Plural(r.Leases, "lease"), shell.Plural(r.Users, "user"), shell.Plural(r.Roles, "role"))
 	if r.Hashed {
-		said += fmt.Sprint(", and the history with hash ", r.Hash)
+		message += fmt.Sprint(", and the history with hash ", r.Hash)
 	}
-	return said
+	return message
 }
 
 // callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
@@ -181,16 +183,16 @@ func callLink[Request, Reply any](sh *shell.Shell, c connect.Connection, op ops.
 func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Progress, name, work string) {
 	defer p.End()
 	began, copied := time.Now(), int64(0)
-	for syncutil.Sleep(ctx, linkPoll) == nil {
+	for syncutil.Sleep(ctx, linkPollInterval) == nil {
 		l, _ := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
 		switch {
 		case ctx.Err() != nil:
 		case l.CopiedBytes > copied:
-			p.Moved("copied", l.CopiedBytes, 0)
+			p.Transferred("copied", l.CopiedBytes, 0)
 		case l.ComparedKeys > 0:
-			p.Works("compared: " + shell.Plural(l.ComparedKeys, "key"))
+			p.Working("compared: " + shell.Plural(l.ComparedKeys, "key"))
 		default:
-			p.Works(fmt.Sprintf("%s (%v)", work, time.Since(began).Round(time.Second)))
+			p.Working(fmt.Sprintf("%s (%v)", work, time.Since(began).Round(time.Second)))
 		}
 		copied = l.CopiedBytes
 	}

@@ -69,7 +69,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		got := &shell.Meter{Progress: sh.Progress(), Verb: "received"}
 		export := func(w io.Writer) (int64, error) {
 			defer got.Progress.End()
-			got.Progress.Waits("a node writes the file")
+			got.Progress.Waiting("a node writes the file")
 			if !stale {
 				revision, err := c.ExportKeyspace(c.BaseCtx, name, io.MultiWriter(w, got))
 				if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
@@ -98,7 +98,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err := f.Commit(); err != nil {
 			return err
 		}
-		said := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
-		return sh.DoneAs(c.Mode, said, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
+		message := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
+		return sh.DoneAs(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
 	})
 }

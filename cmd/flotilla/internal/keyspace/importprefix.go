@@ -17,9 +17,9 @@ func readImportPrefix(s *cmdline.Settings) string {
 	switch x := s.Find("prefix"); {
 	case !s.Given("prefix"):
 	case s.Inherited(x):
-		s.Fault(x, "--prefix leaves keys out, so it is taken only from the command line")
+		s.Invalid(x, "--prefix leaves keys out, so it is taken only from the command line")
 	case x.Value == "":
-		s.Fault(x, "it is empty; leave it out to import all keys")
+		s.Invalid(x, "it is empty; leave it out to import all keys")
 	default:
 		return x.Value
 	}
@@ -35,7 +35,7 @@ func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader,
 	}
 	defer os.Remove(filtered.Name())
 	defer filtered.Close()
-	sent.Progress.Waits("the keys of the prefix are read")
+	sent.Progress.Waiting("the keys of the prefix are read")
 	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
 	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
 		return made, cmdline.Usagef("nothing was imported")("%v", err)

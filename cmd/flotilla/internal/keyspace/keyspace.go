@@ -25,6 +25,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// Command returns "flotilla keyspace".
 func Command(sh *shell.Shell) *cli.Command {
 	const each = "how long to try for each keyspace, a `DURATION`"
 	quota := cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
@@ -41,7 +42,8 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
-				Flags: connect.FlagsWithTimeoutHelp(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
+				Flags: connect.FlagsWithTimeoutHelp(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+					cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
 					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
 				Action: sh.Action(keyspaceDelete),
 			},
@@ -95,9 +97,9 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 		failures  []error
 		withdrawn bool
 	)
-	running, going := errgroup.WithContext(c.BaseCtx)
+	running, groupCtx := errgroup.WithContext(c.BaseCtx)
 	running.SetLimit(connect.MaxParallel)
-	for ; len(names) > 0 && going.Err() == nil; names = names[1:] {
+	for ; len(names) > 0 && groupCtx.Err() == nil; names = names[1:] {
 		result := result{Name: names[0]}
 		running.Go(func() error {
 			ctx, cancel := c.OperationContext()
@@ -191,7 +193,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?", Costs: c.ContentCosts("deletes", names...), Strict: true, Yes: yes}
+		l := shell.Loss{Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?", Costs: c.ContentCosts("deletes",
+			names...), Strict: true, Yes: yes}
 		if yes && c.Mode == "json" { // scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
 			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool { return strings.HasPrefix(cost, "this deletes ") })
 		}
@@ -221,7 +224,10 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 // Table lists keyspaces. What no replica has reported is a dash.
 func Table(keyspaces []protocol.KeyspaceStatus) *shell.Table {
 	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
-	t := shell.NewTable(shell.Columns(access, []string{"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm"}, "access", "trusts")...)
+	t := shell.NewTable(shell.Columns(access, []string{
+		"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s",
+		"watches", "alarm",
+	}, "access", "trusts")...)
 	for _, k := range keyspaces {
 		cells := []any{k.Name, k.Group, shell.OrDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
 		if k.Measured {

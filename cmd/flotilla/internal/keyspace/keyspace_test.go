@@ -10,7 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 )
 
-func TestEachRefusalIsSaidOnce(t *testing.T) {
+func TestEachRefusalIsPrintedOnce(t *testing.T) {
 	var failures []error
 	for pair := range strings.FieldsSeq("a:down b:taken e:taken d:down c:taken f:full") {
 		name, message, _ := strings.Cut(pair, ":")

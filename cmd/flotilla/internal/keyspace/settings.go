@@ -19,7 +19,8 @@ func settingCommands(sh *shell.Shell) []*cli.Command {
 			Flags: connect.Flags(), Action: sh.Action(keyspaceGet),
 		},
 		{
-			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change compaction, replication, leader-zones, read-replicas or audit-writes of a keyspace",
+			Name: "set", ArgsUsage: "NAME SETTING VALUE",
+			Usage: "change compaction, replication, leader-zones, read-replicas or audit-writes of a keyspace",
 			Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(keyspaceSet),
 		},
 	}
@@ -43,7 +44,7 @@ func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, value) }); err != nil {
 			return err
 		}
-		said := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, connect.SettingHint(name))
-		return sh.DoneAs(c.Mode, said, map[string]string{"name": keyspace, name: value})
+		message := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, connect.SettingHint(name))
+		return sh.DoneAs(c.Mode, message, map[string]string{"name": keyspace, name: value})
 	})
 }

@@ -49,9 +49,9 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			if done.NoSpace {
 				defer sh.Warn([]string{"the alarm NOSPACE is still raised: delete keys and compact again, or raise the quota with `flotilla keyspace quota`"})
 			}
-			said := fmt.Sprintf("keyspace %s is compacted at revision %d: %s freed, %s of %s used",
+			message := fmt.Sprintf("keyspace %s is compacted at revision %d: %s freed, %s of %s used",
 				q.Keyspace, done.Compacted, progress.Size(done.FreedBytes), progress.Size(done.SizeBytes), progress.Size(done.QuotaBytes))
-			return sh.Show(c.Mode, said, struct {
+			return sh.Show(c.Mode, message, struct {
 				Name string `json:"name"`
 				ops.Compaction
 			}{q.Keyspace, done})
@@ -123,7 +123,8 @@ func (s shownSpace) addFacts(t *shell.Table) {
 func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
 	var lines []string
 	if s.CompactCommand != "" {
-		lines = append(lines, fmt.Sprintf("A compaction would free %s (%s of the size):", progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
+		lines = append(lines, fmt.Sprintf("A compaction would free %s (%s of the size):",
+			progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
 			"  "+s.CompactCommand)
 	}
 	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {

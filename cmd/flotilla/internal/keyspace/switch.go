@@ -49,7 +49,7 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 		q.QuietMS = uint32(s.Duration("quiet-period", 100*time.Millisecond, 24*time.Hour).Milliseconds())
 	}
 	if q.Bump != 0 && !q.SourceLost {
-		s.Fault(s.Find("bump-revision"), "it needs --source-lost, because a planned switch keeps the revision")
+		s.Invalid(s.Find("bump-revision"), "it needs --source-lost, because a planned switch keeps the revision")
 	}
 	return q
 }
@@ -117,19 +117,19 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 		_ = sh.Show(mode, checks.String(), r) // the refusal matters more
 		return exit.Named(exit.Refused, "switch_refused", failure, "do what the failed checks say, then run it again")
 	}
-	said := fmt.Sprintf("keyspace %s is ready to switch", r.Name)
+	message := fmt.Sprintf("keyspace %s is ready to switch", r.Name)
 	if r.Switched {
-		said = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
+		message = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
 	}
 	if r.PauseUS > 0 {
-		said += "; writes paused for " + meanTime(r.PauseUS, 1)
+		message += "; writes paused for " + meanTime(r.PauseUS, 1)
 	}
-	return sh.Done(said, func() error {
+	return sh.Done(message, func() error {
 		defer sh.PrintNotes(r.Notes)
 		if checks.HasRows() {
-			return sh.Show(mode, checks.String()+"\n\n"+said, r)
+			return sh.Show(mode, checks.String()+"\n\n"+message, r)
 		}
-		return sh.Show(mode, said, r)
+		return sh.Show(mode, message, r)
 	})
 }
 

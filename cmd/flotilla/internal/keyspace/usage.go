@@ -34,7 +34,8 @@ func usageCommands(sh *shell.Shell) []*cli.Command {
 		{
 			Name: "top", Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
 			Flags: connect.Flags(
-				cmdline.Text("sort", "load", "the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
+				cmdline.Text("sort", "load",
+					"the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
 				cmdline.Text("limit", "20", "show `N` keyspaces"),
 				cmdline.Toggle("once", "print once, also on a terminal"),
 			),
@@ -122,8 +123,9 @@ func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			case !live:
 				return shell.PrintRows(sh, c.Mode, top, topTable(top))
 			}
-			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s", len(top), len(all), order, protocol.LoadSeconds, topTable(top))
-			if err != nil { // an outage is when somebody watches, so the command goes on
+			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s",
+				len(top), len(all), order, protocol.LoadSeconds, topTable(top))
+			if err != nil { // people watch this during an outage, so the command keeps trying
 				text = "no answer, trying again: " + escape.Line(err.Error())
 			}
 			const clearScreen = "\x1b[H\x1b[2J"

@@ -1,4 +1,4 @@
-// Package logpipe keeps a process at work while nobody reads its output.
+// Package logpipe keeps a process running while nobody reads its output.
 //
 // A write to a full pipe, a paused terminal or a hung disk blocks, and with it every goroutine that logs. A Writer queues such lines
 // up to a limit, and then drops and counts them.
@@ -35,7 +35,7 @@ type Writer struct {
 	// drained is closed when the goroutine ends, and is nil while there is none. since is when it began its present line.
 	drained chan struct{}
 	since   time.Time
-	// slow says that a Write has waited in vain. None waits then, until a line has been written quickly.
+	// slow says that a Write has timed out. None waits then, until a line has been written quickly.
 	slow bool
 }
 
@@ -120,7 +120,7 @@ func (w *Writer) Flush() {
 	wait(drained, flushTimeout)
 }
 
-// wait reports whether drained is nil, or is closed within patience.
+// wait reports whether drained is nil, or is closed within timeout.
 func wait(drained <-chan struct{}, timeout time.Duration) bool {
 	if drained == nil {
 		return true

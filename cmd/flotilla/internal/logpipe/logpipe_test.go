@@ -19,7 +19,7 @@ func TestLineIsWrittenBeforeWriteReturns(t *testing.T) {
 	})
 }
 
-func TestUnreadPipeHoldsNobodyUp(t *testing.T) {
+func TestUnreadPipeBlocksNoWriter(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const lines, size = 3000, 1024
 		r, pipe := io.Pipe()

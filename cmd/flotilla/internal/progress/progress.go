@@ -3,7 +3,7 @@
 //
 //	p := progress.New(os.Stderr, onTerminal)
 //	defer p.End()
-//	p.Moved("group 3", done, total)
+//	p.Transferred("group 3", done, total)
 //	p.Step("group 3 is saved")
 package progress
 
@@ -26,7 +26,7 @@ type Progress struct {
 	live bool // w is a terminal, where a line can change
 	now  func() time.Time
 
-	told time.Time
+	lastPrinted time.Time
 	// The rate is measured for the current item, what. It began at the time since, when from bytes were done.
 	what  string
 	since time.Time
@@ -36,11 +36,11 @@ type Progress struct {
 
 // New returns a Progress that writes to w and ignores write errors. live says that w is a terminal.
 func New(w io.Writer, live bool) *Progress {
-	return &Progress{w: w, live: live, now: time.Now, told: time.Now()}
+	return &Progress{w: w, live: live, now: time.Now, lastPrinted: time.Now()}
 }
 
-// Moved reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
-func (p *Progress) Moved(what string, done, total int64) {
+// Transferred reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
+func (p *Progress) Transferred(what string, done, total int64) {
 	now, interval := p.now(), linesInterval
 	if what != p.what {
 		p.what, p.since, p.from = what, now, done
@@ -48,25 +48,25 @@ func (p *Progress) Moved(what string, done, total int64) {
 	if p.live {
 		interval = liveInterval
 	}
-	if now.Sub(p.told) < interval {
+	if now.Sub(p.lastPrinted) < interval {
 		return
 	}
-	p.told = now
-	p.say(what + ": " + pace(done, total, " of about ", done-p.from, now.Sub(p.since)))
+	p.lastPrinted = now
+	p.print(what + ": " + pace(done, total, " of about ", done-p.from, now.Sub(p.since)))
 }
 
-// Waits shows what the transfer is waiting for, on a terminal only.
-func (p *Progress) Waits(text string) {
+// Waiting shows what the transfer is waiting for, on a terminal only.
+func (p *Progress) Waiting(text string) {
 	if p.live {
-		p.say(text)
+		p.print(text)
 	}
 }
 
-// Works shows the state of work that is no transfer. Unlike Waits, it also prints a line now and then where there is no terminal.
-func (p *Progress) Works(text string) {
-	if now := p.now(); p.live || now.Sub(p.told) >= linesInterval {
-		p.told = now
-		p.say(text)
+// Working shows the state of work that is no transfer. Unlike Waiting, it also prints a line now and then where there is no terminal.
+func (p *Progress) Working(text string) {
+	if now := p.now(); p.live || now.Sub(p.lastPrinted) >= linesInterval {
+		p.lastPrinted = now
+		p.print(text)
 	}
 }
 
@@ -74,7 +74,7 @@ func (p *Progress) Works(text string) {
 func (p *Progress) Step(text string) {
 	p.End()
 	fmt.Fprintln(p.w, text)
-	p.told = p.now()
+	p.lastPrinted = p.now()
 }
 
 // End clears the line on a terminal.
@@ -85,8 +85,8 @@ func (p *Progress) End() {
 	}
 }
 
-// say writes text, which replaces the previous line on a terminal.
-func (p *Progress) say(text string) {
+// print writes text, which replaces the previous line on a terminal.
+func (p *Progress) print(text string) {
 	if !p.live {
 		fmt.Fprintln(p.w, text)
 		return

@@ -58,7 +58,7 @@ func TestProgress(t *testing.T) {
 		p.now = func() time.Time { return now }
 		for i := range int64(100) {
 			now = now.Add(100 * time.Millisecond)
-			p.Moved("group 1", i<<20, 100<<20)
+			p.Transferred("group 1", i<<20, 100<<20)
 		}
 		p.Step("group 1 is done")
 		p.End()

@@ -17,7 +17,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A node whose log has no reader gets ready and stops in good order.
+// A node whose log has no reader becomes ready and stops cleanly.
 func TestNodeOutlivesItsLogReader(t *testing.T) {
 	base := testenv.PortBlock(t)
 	reader, log, errPipe := os.Pipe()

@@ -102,7 +102,7 @@ func cmdHTTP(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// cmdNotify is "notify SOCKET FILE": listens like systemd and writes what it is told to the file.
+// cmdNotify is "notify SOCKET FILE": listens like systemd and writes what it receives to the file.
 func cmdNotify(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: notify socket file")

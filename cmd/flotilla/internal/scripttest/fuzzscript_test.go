@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestFuzzScript: scripts/fuzz.sh fails with everything that go said when a target fails, and never tries it again. A number of
+// TestFuzzScript: scripts/fuzz.sh fails with all of go's output when a target fails, and never tries it again. A number of
 // inputs comes on top of the seeds.
 func TestFuzzScript(t *testing.T) {
 	const (
@@ -18,7 +18,7 @@ func TestFuzzScript(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		fuzztime string
-		said     string // by a run that fails
+		output   string // by a run that fails
 		runs     string // the -fuzztime of each
 	}{
 		"passes":         {"1s", "", "1s"},
@@ -30,7 +30,7 @@ func TestFuzzScript(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			write(t, filepath.Join(dir, "said"), c.said, 0o600)
+			write(t, filepath.Join(dir, "said"), c.output, 0o600)
 			write(t, filepath.Join(dir, "calls"), "", 0o600)
 			// As go it links a copy of itself. As that copy it prints the case's text, and fails if there is any.
 			write(t, filepath.Join(dir, "go"), `#!/bin/sh
@@ -47,8 +47,8 @@ echo "fuzz: elapsed: 0s, gathering baseline coverage: 0/7 completed"
 			cmd := exec.Command("../../../../scripts/fuzz.sh", "raft/logstore/boltfile")
 			cmd.Env = append(cmd.Environ(), "FUZZTIME="+c.fuzztime, "RUNS="+dir, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 			out, err := cmd.CombinedOutput()
-			if (err == nil) != (c.said == "") || !strings.Contains(string(out), c.said) || strings.Contains(string(out), "once too often") {
-				t.Errorf("%v, after go said %q:\n%s", err, c.said, out)
+			if (err == nil) != (c.output == "") || !strings.Contains(string(out), c.output) || strings.Contains(string(out), "once too often") {
+				t.Errorf("%v, after go said %q:\n%s", err, c.output, out)
 			}
 			calls, err := os.ReadFile(filepath.Join(dir, "calls"))
 			if got := strings.Join(strings.Fields(string(calls)), " "); err != nil || got != c.runs {

@@ -11,18 +11,18 @@ import (
 	"flotilla/internal/util/ticks"
 )
 
-// certificateLook is the pause between two looks at the files of a node's certificates.
-const certificateLook = 5 * time.Second
+// certificatePollInterval is the time between two checks of the files of a node's certificates.
+const certificatePollInterval = 5 * time.Second
 
-// watchFiles returns a channel that receives when the files have changed and have then stayed the same for one look, so that a key and its
+// watchFiles returns a channel that receives when the files have changed and have then stayed the same for one interval, so that a key and its
 // certificate are taken together. It compares contents, because a kubelet swaps a link above the files, and other tools keep their times.
 func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
-	changed, taken := make(chan struct{}, 1), sumOfFiles(paths)
+	changed, loaded := make(chan struct{}, 1), sumOfFiles(paths)
 	go func() {
-		for last := taken; ticks.Sleep(ctx, interval) == nil; {
+		for last := loaded; ticks.Sleep(ctx, interval) == nil; {
 			now := sumOfFiles(paths)
-			if now == last && now != taken {
-				taken = now
+			if now == last && now != loaded {
+				loaded = now
 				syncutil.Notify(changed)
 			}
 			last = now

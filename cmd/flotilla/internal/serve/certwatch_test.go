@@ -37,7 +37,7 @@ func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
 		}
 		publish("second")
 		if noticed(1500*time.Millisecond) || !noticed(time.Second) || noticed(time.Minute) {
-			t.Error("a change must be noticed once, at the second look after it")
+			t.Error("a change must be noticed once, at the second poll after it")
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// ConfigCommand returns "flotilla config".
 func ConfigCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "config", Usage: "show how settings are resolved",

@@ -26,12 +26,13 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The HTTP port of dev's node i is this far above its UDP port.
+// DevHTTPOffset is how far the HTTP port of a node of dev is above its UDP port.
 const DevHTTPOffset = 80
 
 // maxDevNodes keeps UDP and HTTP ports apart.
 const maxDevNodes = 9
 
+// DevCommand returns "flotilla dev".
 func DevCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "dev", Usage: "a whole cluster in this process, on loopback, with certificates of its own",
@@ -94,7 +95,7 @@ type devCluster struct {
 }
 
 func (d *devCluster) run(ctx context.Context) (err error) {
-	outliveReaders()
+	ignoreSIGPIPE()
 	captureLibraries(d.log)
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
@@ -131,18 +132,18 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		file.HTTP = append(file.HTTP, n.HTTPAddr)
 	}
 	holder, err := file.Write()
-	unfound := ""
+	notFoundReason := ""
 	switch {
 	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // as in the root directory of the image
-		unfound = "this directory cannot be written, so commands do not find this dev by themselves:"
+		notFoundReason = "this directory cannot be written, so commands do not find this dev by themselves:"
 	case err != nil:
 		return err
 	case holder != 0:
-		unfound = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder)
+		notFoundReason = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder)
 	default:
 		defer func() { err = errors.Join(err, connect.RemoveDevFile()) }()
 	}
-	d.welcome(unfound)
+	d.welcome(notFoundReason)
 	return d.live(signals)
 }
 
@@ -167,9 +168,9 @@ func (d *devCluster) start(ctx context.Context) (err error) {
 
 const devClusterName = "dev"
 
-// writeClientCertificate writes a client's certificate, and returns the authority that signed it.
+// writeClientCertificate writes a client's certificate, and returns the CA that signed it.
 func (d *devCluster) writeClientCertificate() (*pki.Authority, error) {
-	ca, err := d.authority()
+	ca, err := d.loadOrCreateCA()
 	if err != nil {
 		return nil, err
 	}
@@ -183,8 +184,8 @@ func (d *devCluster) writeClientCertificate() (*pki.Authority, error) {
 	return ca, err
 }
 
-// authority loads the certificate authority from the data directory, or creates one.
-func (d *devCluster) authority() (*pki.Authority, error) {
+// loadOrCreateCA loads the CA from the data directory, or creates one.
+func (d *devCluster) loadOrCreateCA() (*pki.Authority, error) {
 	dir := filepath.Join(d.dir, "ca")
 	if _, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err == nil {
 		return pki.LoadCA(dir)

@@ -60,17 +60,17 @@ func devControlCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node of the dev in this directory as a crash would; its data stays",
-			Flags: flags(), Action: cmdline.Action(askDev(sh, devNodeKilled)),
+			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeKilled)),
 		},
 		{
 			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node of the dev in this directory again, and wait until it is ready",
-			Flags: flags(), Action: cmdline.Action(askDev(sh, devNodeReady)),
+			Flags: flags(), Action: cmdline.Action(devControlAction(sh, devNodeReady)),
 		},
 	}
 }
 
-// askDev returns the command that asks for a node to be in the state want. Asking twice does no harm.
-func askDev(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
+// devControlAction returns the command that asks for a node to be in the state want. Asking twice does no harm.
+func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		id, mode := int(s.Argument(0, "node", 1, maxDevNodes)), shell.ReadOutput(s, sh)
 		timeout := s.Duration("timeout", time.Millisecond, time.Hour)
@@ -100,23 +100,23 @@ func askDev(sh *shell.Shell, want string) func(context.Context, *cmdline.Setting
 		case reply.Exit != exit.OK:
 			return exit.New(reply.Exit, errors.New(reply.Error), reply.Hint)
 		}
-		said := fmt.Sprintf("node %d is %s", id, reply.State)
+		text := fmt.Sprintf("node %d is %s", id, reply.State)
 		if reply.State == devNodeWaiting {
-			said += " for a majority"
+			text += " for a majority"
 		}
-		return sh.DoneAs(mode, said, struct {
+		return sh.DoneAs(mode, text, struct {
 			Node  int    `json:"node"`
 			State string `json:"state"`
 		}{id, reply.State})
 	}
 }
 
-// devControl is the port at which a dev hears those commands.
+// devControl is the port at which a dev receives those commands.
 type devControl struct {
 	listener net.Listener
 	secret   string
-	// orders carries work to devCluster.live, whose goroutine owns the nodes.
-	orders  chan func()
+	// tasks carries work to devCluster.live, whose goroutine owns the nodes.
+	tasks   chan func()
 	running sync.WaitGroup
 }
 
@@ -126,7 +126,7 @@ func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error
 	if err != nil {
 		return nil, err
 	}
-	c := &devControl{listener: l, secret: rand.Text(), orders: make(chan func())}
+	c := &devControl{listener: l, secret: rand.Text(), tasks: make(chan func())}
 	d.control = c
 	ctx, cancel := context.WithCancel(ctx)
 	c.running.Go(func() {
@@ -154,7 +154,7 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 		subtle.ConstantTimeCompare([]byte(request.Secret), []byte(d.control.secret)) != 1 {
 		return
 	}
-	state, err := d.obey(ctx, request)
+	state, err := d.handleRequest(ctx, request)
 	reply := devReply{State: state}
 	if err != nil {
 		e := exit.Classify(err)
@@ -163,12 +163,12 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 	_ = json.NewEncoder(conn).Encode(reply) // the command may have given up
 }
 
-// obey has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.live,
+// handleRequest has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.live,
 // because that may need the restart of another.
-func (d *devCluster) obey(ctx context.Context, r devRequest) (state string, err error) {
+func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, err error) {
 	var started *node.Node
 	done := make(chan struct{})
-	order := func() {
+	task := func() {
 		defer close(done)
 		if r.Want == devNodeKilled {
 			state, err = devNodeKilled, d.kill(r.Node)
@@ -177,7 +177,7 @@ func (d *devCluster) obey(ctx context.Context, r devRequest) (state string, err 
 		}
 	}
 	select {
-	case d.control.orders <- order:
+	case d.control.tasks <- task:
 		<-done
 	case <-ctx.Done():
 		return "", ctx.Err()

@@ -45,7 +45,8 @@ func (d *devCluster) refuseForeign() error {
 		return exit.Named(exit.Refused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --"+flag)
 	}
 	if d.dir != "" {
-		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
+		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1",
+			"catalog.db")) && !madeByDev(d.dir) {
 			return refuse("data", d.dir, "a node or an authority")
 		}
 	}
@@ -108,13 +109,13 @@ func (d *devCluster) adoptEarlierRun(s *cmdline.Settings) error {
 		return nil // not made by dev: opening it will report the problem
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	born := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
+	founders := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
 	contradicted := false
 	for _, x := range []struct {
 		flag string
 		now  *int
 		made int
-	}{{"nodes", &d.size, born}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
+	}{{"nodes", &d.size, founders}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
 		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
 		*x.now = x.made
 	}

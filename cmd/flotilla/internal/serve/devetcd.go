@@ -30,7 +30,7 @@ type devEtcd struct {
 	// create creates that keyspace, once. It is set when ready is closed.
 	create func()
 	ready  chan struct{}
-	// bound has the address of each node that has listened. A node that is restarted must listen where its clients look.
+	// bound has the address of each node that has listened. A node that is restarted must listen at the same address.
 	bound map[int]string
 }
 

@@ -27,7 +27,7 @@ func callName(arg0 string) string {
 
 // welcome prints commands to try. unfound says why commands will not find this dev by its file, or is empty. If they will not, or
 // if the environment names a cluster, they include flags to reach this one.
-func (d *devCluster) welcome(unfound string) {
+func (d *devCluster) welcome(notFoundReason string) {
 	call, http := callName(os.Args[0]), d.nodes[0].HTTPAddr
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
@@ -37,15 +37,15 @@ func (d *devCluster) welcome(unfound string) {
 			where, suffix = name+" may lead to another cluster; for this one:", flags
 		}
 	}
-	if unfound != "" {
-		where, suffix = unfound, flags
+	if notFoundReason != "" {
+		where, suffix = notFoundReason, flags
 	}
 	etcdSuffix := ""
 	if suffix != "" {
 		etcdSuffix = etcdFlags
 	}
 	crash := "" // dev kill finds a dev only by the file
-	if unfound == "" {
+	if notFoundReason == "" {
 		crash = fmt.Sprintf("  crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1\n", call)
 	}
 	title := "flotilla dev"
@@ -83,8 +83,8 @@ func (d *devCluster) live(signals <-chan os.Signal) error {
 		case <-signals:
 			fmt.Fprintln(d.sh.Out, "stopping")
 			return nil
-		case order := <-d.control.orders:
-			order()
+		case task := <-d.control.tasks:
+			task()
 		case <-ticker.C:
 			if d.sh.Terminal {
 				d.screen.draw(escape.Bypass(d.sh.Out), d.summary(&d.screen))

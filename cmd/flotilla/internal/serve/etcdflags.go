@@ -85,42 +85,42 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 			Calls:           count("etcd-max-calls"), Bytes: int(s.Bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
 		},
 	}}
-	readEtcdWaysIn(s, addr, &o)
+	readEtcdSecurity(s, addr, &o)
 	if addr != "" {
 		o.addr = addr
 	}
 	switch x := s.Find("etcd-advertise"); {
 	case o.advertise == "":
 	case addr == "":
-		s.Fault(x, "nothing is served there without --etcd-listen")
+		s.Invalid(x, "nothing is served there without --etcd-listen")
 	case shell.DialableHost(o.advertise) == "":
-		s.Fault(x, "nobody can dial %s", o.advertise)
+		s.Invalid(x, "nobody can dial %s", o.advertise)
 	}
 	return o
 }
 
-// readEtcdWaysIn reads the flags that say what clients must show, and what they are shown.
-func readEtcdWaysIn(s *cmdline.Settings, addr string, o *etcdOptions) {
+// readEtcdSecurity reads the flags that say what clients must show, and what they are shown.
+func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c, asksTLS := &o.config, s.On("etcd-tls")
 	o.certFile, o.keyFile, c.CertificateDir = s.Text("etcd-cert"), s.Text("etcd-key"), s.Text("etcd-cert-dir")
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
 	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
-		s.Fault(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
+		s.Invalid(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
 	case o.certFile != "" && o.keyFile == "":
-		s.Fault(s.Find("etcd-cert"), "it needs --etcd-key")
+		s.Invalid(s.Find("etcd-cert"), "it needs --etcd-key")
 	case o.certFile == "" && o.keyFile != "":
-		s.Fault(s.Find("etcd-key"), "it needs --etcd-cert")
+		s.Invalid(s.Find("etcd-key"), "it needs --etcd-cert")
 	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
-		s.Fault(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
+		s.Invalid(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
 	case addr != "":
 	case c.UnsafePlain:
-		s.Fault(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
+		s.Invalid(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
 	case c.Passwords:
-		s.Fault(s.Find("etcd-passwords"), "nothing is served without --etcd-listen")
+		s.Invalid(s.Find("etcd-passwords"), "nothing is served without --etcd-listen")
 	case o.certFile != "":
-		s.Fault(s.Find("etcd-cert"), "nothing is served without --etcd-listen")
+		s.Invalid(s.Find("etcd-cert"), "nothing is served without --etcd-listen")
 	}
 }
 
@@ -136,7 +136,7 @@ func readRetention(s *cmdline.Settings) keyspaces.Retention {
 	return keyspaces.Retention{Age: s.Duration(name, 0, maxHours*time.Hour)}
 }
 
-// url returns what clients are told of a node that listens on bound.
+// url returns the client URL of a node that listens on bound.
 func (o etcdOptions) url(bound string, node flotilla.Config) string {
 	machine, _ := os.Hostname()
 	host := cmp.Or(shell.DialableHost(bound), shell.DialableHost(node.Advertise), shell.DialableHost(node.InitialCluster[node.NodeID]), shell.DialableHost(node.Listen), machine)

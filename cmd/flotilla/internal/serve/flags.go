@@ -26,8 +26,8 @@ import (
 // defaultHTTP is where serve listens for HTTP and where health asks.
 const defaultHTTP = "127.0.0.1:7480"
 
-// serveSubjects groups the flags of serve in its help and in the manual.
-var serveSubjects = map[string][]string{
+// flagCategories groups the flags of serve in its help and in the manual.
+var flagCategories = map[string][]string{
 	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "leave-closed", "config"},
 	"HTTP":                     {"http", "http-tls", "http-token-file", "debug"},
 	"the first start":          {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
@@ -35,8 +35,11 @@ var serveSubjects = map[string][]string{
 	"snapshots and disks":      {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
 	"the log on stderr":        {"log-level", "log-format", "etcd-slow-request-threshold", "etcd-log-no-keys"},
 	"access and the audit log": {"cut-off-after", "audit-log", "audit-log-size", "audit-log-files"},
-	"the etcd port":            {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-cert-dir", "etcd-unsafe-plaintext", "etcd-advertise"},
-	"limits of the etcd port":  {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
+	"the etcd port": {
+		"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-cert-dir",
+		"etcd-unsafe-plaintext", "etcd-advertise",
+	},
+	"limits of the etcd port": {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
 	"limits of each keyspace": {
 		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",
 		"etcd-keyspace-watches", "etcd-keyspace-bytes",
@@ -46,7 +49,7 @@ var serveSubjects = map[string][]string{
 
 // Flags are the flags of serve; config print shows the same.
 func Flags() []cli.Flag {
-	return cmdline.GroupFlags(serveSubjects, append([]cli.Flag{
+	return cmdline.GroupFlags(flagCategories, append([]cli.Flag{
 		cmdline.Text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
 		cmdline.Text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
 		cmdline.Text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
@@ -120,7 +123,7 @@ type httpOptions struct {
 	debug     bool
 }
 
-// readOptions parses and checks s; faults stay in s.
+// readOptions parses and checks s; errors are collected in s.
 func readOptions(s *cmdline.Settings) options {
 	o := options{
 		node: flotilla.Config{
@@ -136,14 +139,14 @@ func readOptions(s *cmdline.Settings) options {
 	shell.ReadClusterName(s)
 	if x := s.Find("zone"); x.Value != "" {
 		if err := catalog.CheckZone(x.Value); err != nil {
-			s.Fault(x, "%v", err)
+			s.Invalid(x, "%v", err)
 		}
 		o.node.Zone = x.Value
 	}
 	o.etcd = readEtcdOptions(s)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
-	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...))) // OneOf has noted any fault
+	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...))) // OneOf has recorded any error
 	o.http = httpOptions{
 		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
 	}
@@ -166,7 +169,7 @@ func readOptions(s *cmdline.Settings) options {
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
 	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
-		s.Fault(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
+		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
 	}
 	return o
 }
@@ -180,7 +183,7 @@ func readAccessOptions(s *cmdline.Settings, o *options) {
 	}
 	// A shorter time would shut clients out during an ordinary election.
 	if o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1); o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
-		s.Fault(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
+		s.Invalid(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
 	}
 }
 
@@ -197,15 +200,15 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 	c.Join = s.Addresses("join")
 	if x := s.Find("bootstrap"); c.Bootstrap && len(c.InitialCluster) > 0 {
-		s.Fault(x, "give --initial-cluster or --bootstrap, not both")
+		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")
 	}
 	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
-		s.Fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
+		s.Invalid(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
 	}
 	if x := s.Find("join-token-file"); x.Value != "" {
 		token, err := readJoinToken(x.Value)
 		if err != nil {
-			s.Fault(x, "%v", err)
+			s.Invalid(x, "%v", err)
 		}
 		c.JoinToken = token
 	}
@@ -214,20 +217,20 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 // refuseWildcard refuses to bootstrap a node without an address that others can dial.
 func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 	if _, _, err := net.SplitHostPort(c.Listen); err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
-		s.Fault(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
+		s.Invalid(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
 	}
 }
 
 // refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
 func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
 	if h.addr == "" { // it would listen everywhere, on a random port
-		s.Fault(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.Preset("http"))
+		s.Invalid(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.Default("http"))
 		return
 	}
 	if shell.IsLoopback(h.addr) || h.tls || h.tokenFile != "" {
 		return
 	}
-	s.Fault(s.Find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
+	s.Invalid(s.Find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
 }
 
 func readLeaveClosed(s *cmdline.Settings) []string {
@@ -235,7 +238,7 @@ func readLeaveClosed(s *cmdline.Settings) []string {
 	names := cmdline.SplitList(x.Value)
 	for _, name := range names {
 		if err := catalog.CheckKeyspaceName(name); err != nil {
-			s.Fault(x, "%v", err)
+			s.Invalid(x, "%v", err)
 		}
 	}
 	return names

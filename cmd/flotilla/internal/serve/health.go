@@ -29,6 +29,7 @@ import (
 // maxHealthBytes bounds the answer, which has a line for each check.
 const maxHealthBytes = 64 << 10
 
+// HealthCommand returns "flotilla health".
 func HealthCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "health", Usage: "ask one node whether it is ready: exit code 0 if so, 5 if not, 3 without an answer",
@@ -74,7 +75,7 @@ type nodeHealth struct {
 }
 
 func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	mode, q := shell.ReadOutput(s, sh), healthQuestion{
+	mode, q := shell.ReadOutput(s, sh), healthQuery{
 		live: s.On("live"), whole: s.On("whole") || s.On("before-stop"), beforeStop: s.On("before-stop"),
 		timeout: s.Duration("timeout", time.Millisecond, time.Hour), wait: s.Duration("wait", 0, 24*time.Hour),
 	}
@@ -99,34 +100,34 @@ func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 }
 
 const (
-	// healthPause lies between two questions of --wait.
-	healthPause = time.Second
+	// healthPollInterval is the time between two queries of --wait.
+	healthPollInterval = time.Second
 	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are stopped together, as by an uninstall, the
 	// others get their yes in that time, and do not wait for this one to come back.
 	stopLinger = 3 * time.Second
-	// stopStrikes is how many times in a row --before-stop must find its node out of action before it gives up.
-	stopStrikes = 10
+	// maxStopFailures is how many times in a row --before-stop must find its node down before it gives up.
+	maxStopFailures = 10
 )
 
 var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether the cluster is whole")
 
-// outOfAction reports whether the node has given no answer, or fails a check without which it is of use to no group.
-func (h nodeHealth) outOfAction() bool {
+// isDown reports whether the node has given no answer, or fails a check without which it is of use to no group.
+func (h nodeHealth) isDown() bool {
 	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
 		check, _, _ := strings.Cut(line, ":")
 		return slices.Contains([]string{"[-] alive", "[-] leaders", "[-] disk"}, check)
 	})
 }
 
-// healthQuestion is what the flags of the health command ask.
-type healthQuestion struct {
+// healthQuery is what the flags of the health command ask.
+type healthQuery struct {
 	live, whole, beforeStop bool
 	timeout, wait           time.Duration
 }
 
 // await asks until the answer is yes or q.wait has passed, and returns the last answer.
-func (q healthQuestion) await(ctx context.Context, ask func(context.Context, healthQuestion) (nodeHealth, error)) (nodeHealth, error) {
-	for end, strikes := time.Now().Add(q.wait), 0; ; {
+func (q healthQuery) await(ctx context.Context, ask func(context.Context, healthQuery) (nodeHealth, error)) (nodeHealth, error) {
+	for end, failures := time.Now().Add(q.wait), 0; ; {
 		h, err := ask(ctx, q)
 		if h.Healthy {
 			if q.beforeStop {
@@ -134,14 +135,14 @@ func (q healthQuestion) await(ctx context.Context, ask func(context.Context, hea
 			}
 			return h, nil
 		}
-		if q.beforeStop { // the restart may be what mends this node
-			if own, err := ask(ctx, healthQuestion{timeout: q.timeout}); !own.outOfAction() {
-				strikes = 0
-			} else if strikes++; strikes == stopStrikes {
+		if q.beforeStop { // the restart may be what repairs this node
+			if own, err := ask(ctx, healthQuery{timeout: q.timeout}); !own.isDown() {
+				failures = 0
+			} else if failures++; failures == maxStopFailures {
 				return own, err
 			}
 		}
-		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPause) != nil {
+		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPollInterval) != nil {
 			return h, err
 		}
 	}
@@ -195,8 +196,8 @@ func anyCredentials(dir string) (*pki.Credentials, error) {
 	return nil, &pki.Error{Fault: pki.FaultName, Path: path}
 }
 
-// ask returns the node's verdict on itself. An error means that there is none.
-func (p *healthProbe) ask(ctx context.Context, q healthQuestion) (nodeHealth, error) {
+// ask returns the node's report on its health. An error means that there is none.
+func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error) {
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
 	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// minMemory leaves a keyspace room for one request of the largest size.
+	// minMemory is enough for a keyspace to take one request of the largest size.
 	minMemory = 128 << 20
 	// heapPercent of a node's memory is for Go. The rest is for the program's code, the kernel's buffers, and the time that the
 	// collector needs to catch up.
@@ -38,7 +38,7 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	x := s.Find("memory")
 	bytes, ok := textutil.ParseSize(x.Value)
 	if !ok || bytes < minMemory {
-		s.Fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, textutil.FormatSize(minMemory))
+		s.Invalid(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, textutil.FormatSize(minMemory))
 	}
 	return nodeMemory{bytes, "--memory"}
 }
@@ -56,32 +56,32 @@ func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
 	return func() { debug.SetMemoryLimit(before) }
 }
 
-// The process is at rest after restLooks looks in a row that each found less than restBytes newly allocated.
+// The process is idle after idlePolls polls in a row that each found less than idleBytes newly allocated.
 const (
-	memoryLook = time.Second
-	restLooks  = 2
-	restBytes  = 1 << 20
+	heapPollInterval = time.Second
+	idlePolls        = 2
+	idleBytes        = 1 << 20
 	// minGarbage is the least allocation that is worth a collection.
 	minGarbage = 16 << 20
-	// againLooks is the number of looks after which memory is returned a second time. By then resting groups have dropped their
+	// secondReleasePolls is the number of polls after which memory is returned a second time. By then idle groups have dropped their
 	// recent writes. That frees memory but allocates too little to cause a return by itself.
-	againLooks = 100
+	secondReleasePolls = 100
 )
 
-// tendHeap gives the heap room while the process is busy, and gives unused memory to the system whenever it comes to rest, until ctx
+// manageHeap lets the heap grow while the process is busy, and returns unused memory to the system whenever it is idle, until ctx
 // ends. By itself the runtime keeps twice the live heap. The library does not do this, because the heap belongs to its caller.
-func (m nodeMemory) tendHeap(ctx context.Context) {
-	percent, chosen := usualPercent, os.Getenv("GOGC") != ""
+func (m nodeMemory) manageHeap(ctx context.Context) {
+	percent, chosen := defaultPercent, os.Getenv("GOGC") != ""
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
-	var watch restWatch
-	for ticks.Sleep(ctx, memoryLook) == nil {
+	var idle idleDetector
+	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
 		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
-		if next := m.gcPercent(allocated-watch.looked, live); next != percent && !chosen {
+		if next := m.gcPercent(allocated-idle.lastAllocated, live); next != percent && !chosen {
 			percent = next
 			debug.SetGCPercent(percent)
 		}
-		if watch.due(allocated, live) {
+		if idle.due(allocated, live) {
 			runtime.GC() // a sync.Pool keeps its contents through one collection
 			debug.FreeOSMemory()
 		}
@@ -89,49 +89,49 @@ func (m nodeMemory) tendHeap(ctx context.Context) {
 }
 
 const (
-	// usualPercent is Go's default for GOGC. maxPercent bounds the garbage if the live heap leaps between two looks.
-	usualPercent = 100
-	maxPercent   = 400
-	// A busy process may have maxGarbage between two collections, or a garbagePart of its memory if that is less.
-	maxGarbage  = 128 << 20
-	garbagePart = 16
-	// looksPerCollection is the target interval between collections. A process that collects less often keeps usualPercent.
-	looksPerCollection = 3
+	// defaultPercent is Go's default for GOGC. maxPercent bounds the garbage if the live heap jumps between two polls.
+	defaultPercent = 100
+	maxPercent     = 400
+	// A busy process may have maxGarbage between two collections, or its memory / garbageDivisor if that is less.
+	maxGarbage     = 128 << 20
+	garbageDivisor = 16
+	// pollsPerCollection is the target interval between collections. A process that collects less often keeps defaultPercent.
+	pollsPerCollection = 3
 )
 
-// gcPercent returns GOGC for a process that has allocated so many bytes since the last look. A node's data is in files, so its live
-// heap is small, and under load the runtime would collect many times a second. This aims at one collection in looksPerCollection.
+// gcPercent returns GOGC for a process that has allocated so many bytes since the last poll. A node's data is in files, so its live
+// heap is small, and under load the runtime would collect many times a second. This aims at one collection in pollsPerCollection.
 // Go's memory limit holds regardless. The steps are coarse, because each change stops all goroutines.
 func (m nodeMemory) gcPercent(allocated, live uint64) int {
-	garbage := min(looksPerCollection*allocated, maxGarbage, uint64(m.bytes/garbagePart))
-	return int(min(max(garbage/max(live, 1), 1)*usualPercent, maxPercent))
+	garbage := min(pollsPerCollection*allocated, maxGarbage, uint64(m.bytes/garbageDivisor))
+	return int(min(max(garbage/max(live, 1), 1)*defaultPercent, maxPercent))
 }
 
-// restWatch decides when to return memory.
-type restWatch struct {
-	looked, returned uint64 // bytes ever allocated, as of the last look and the last return
-	quiet            int    // looks in a row
-	looks, again     int    // all looks so far, and the one from which the second return is due, or 0
+// idleDetector decides when to return memory.
+type idleDetector struct {
+	lastAllocated, lastReleased uint64 // bytes ever allocated, as of the last poll and the last return
+	quiet                       int    // polls in a row
+	polls, nextRelease          int    // all polls so far, and the one from which the second return is due, or 0
 }
 
-// due takes one look at the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
+// due takes one sample of the heap, and reports whether memory should be returned now. A collection costs in proportion to the live
 // heap, so it is worth it only once half the size of that heap has been allocated since the last one.
-func (w *restWatch) due(allocated, live uint64) bool {
-	if w.quiet++; allocated-w.looked >= restBytes {
+func (w *idleDetector) due(allocated, live uint64) bool {
+	if w.quiet++; allocated-w.lastAllocated >= idleBytes {
 		w.quiet = 0
 	}
-	w.looked = allocated
-	w.looks++
+	w.lastAllocated = allocated
+	w.polls++
 	switch {
-	case w.quiet < restLooks:
+	case w.quiet < idlePolls:
 		return false
-	case allocated-w.returned >= max(minGarbage, live/2):
-		w.again = w.looks + againLooks
-	case w.again != 0 && w.looks >= w.again:
-		w.again = 0
+	case allocated-w.lastReleased >= max(minGarbage, live/2):
+		w.nextRelease = w.polls + secondReleasePolls
+	case w.nextRelease != 0 && w.polls >= w.nextRelease:
+		w.nextRelease = 0
 	default:
 		return false
 	}
-	w.returned = allocated
+	w.lastReleased = allocated
 	return true
 }

@@ -62,17 +62,17 @@ func readyLine(n *node.Node) string {
 		n.Host.NodeID(), n.Host.View().Identity.ClusterName, n.Host.Epoch(), n.Host.Addr(), n.HTTPAddr)
 }
 
-const failedTimeout = 10 * time.Second
+const failedCloseTimeout = 10 * time.Second
 
-// stopNode closes the node within the drain time; a second signal ends the process at once. If the node has failed, whatever ails it
-// may hang its closing too. So stopNode returns after failedTimeout more, and the supervisor can start a new process.
+// stopNode closes the node within the drain time; a second signal ends the process at once. If the node has failed, the cause
+// may hang its closing too. So stopNode returns after failedCloseTimeout more, and the supervisor can start a new process.
 func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()
 	done := make(chan error, 1)
 	var overdue <-chan time.Time
 	if n.Host.Err() != nil {
-		overdue = time.After(drain + failedTimeout)
+		overdue = time.After(drain + failedCloseTimeout)
 	}
 	go func() { done <- n.Close(ctx) }()
 	for {

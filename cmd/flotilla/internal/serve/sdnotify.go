@@ -79,7 +79,7 @@ func (d *systemd) send(state string) {
 	}
 	conn, err := net.Dial("unixgram", path)
 	if err == nil {
-		_ = conn.SetWriteDeadline(time.Now().Add(time.Second)) // a manager that does not read must not hold the node up
+		_ = conn.SetWriteDeadline(time.Now().Add(time.Second)) // a manager that does not read must not block the node
 		_, err = conn.Write([]byte(state))
 		err = errors.Join(err, conn.Close())
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// Command returns "flotilla serve".
 func Command(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "serve", Usage: "run one node of a cluster",
@@ -30,9 +31,9 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A peer notices a dead node within an election timeout, and dials it within redialPause. maxFoundingWait bounds the wait for that.
+// A peer notices a dead node within an election timeout, and dials it within redialBackoff. maxFoundingWait bounds the wait for that.
 const (
-	redialPause     = 1500 * time.Millisecond
+	redialBackoff   = 1500 * time.Millisecond
 	maxFoundingWait = 10 * time.Second
 )
 
@@ -43,7 +44,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	if err := s.Err(); err != nil {
 		return err
 	}
-	outliveReaders()
+	ignoreSIGPIPE()
 	timerslack.Widen()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
@@ -59,12 +60,12 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer o.memory.limitHeap(log)()
-	go o.memory.tendHeap(ctx)
+	go o.memory.manageHeap(ctx)
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()
-	o.node.FoundingWait = min(o.node.ElectionTimeout+redialPause, maxFoundingWait)
-	renewed := watchFiles(ctx, certificateLook, certificateFiles(s, o.node.TLSDir)...)
+	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxFoundingWait)
+	renewed := watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...)
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {
 		return err
@@ -109,9 +110,9 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	}
 }
 
-// outliveReaders keeps the process running when the reader of its stdout or stderr goes away, as when journald restarts. By default
+// ignoreSIGPIPE keeps the process running when the reader of its stdout or stderr goes away, as when journald restarts. By default
 // Go ends the process at the next write, even if the parent ignores SIGPIPE. Commands that only print keep that default.
-func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
+func ignoreSIGPIPE() { signal.Ignore(syscall.SIGPIPE) }
 
 // startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
 func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node.Node, error) {
@@ -140,7 +141,7 @@ func renew(n *node.Node) (retry <-chan time.Time) {
 	return nil
 }
 
-// reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
+// reload is what SIGHUP does: certificates are read again, and the log level from environment and file.
 func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.Logger) error {
 	certErr := n.ReloadCertificates()
 	fresh, err := s.Reload() // the file may have changed

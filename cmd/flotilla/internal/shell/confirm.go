@@ -34,7 +34,7 @@ func YesFlag() cli.Flag {
 }
 
 // ConfirmAndRun runs do, which causes the loss l. A person is told the costs and asked first. Otherwise the costs are printed as warnings
-// afterwards, so that a script finds only the error on stderr if do fails. ctx is as for confirm.
+// afterwards, so that a script finds only the error on stderr if do fails. ctx is as for Confirm.
 func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
 	asks := !l.Yes && (l.Strict || sh.Interactive && len(l.Costs)+len(l.Rights) > 0)
 	if asks {
@@ -53,7 +53,8 @@ func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) err
 	return err
 }
 
-// ConfirmLoss tells a person the costs of l and puts its question. A command whose result says what it gave up needs only this step of ConfirmAndRun.
+// ConfirmLoss prints the costs of l for a person and asks its question. A command whose result says what it gave up needs only this step of
+// ConfirmAndRun.
 func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
 	if sh.Interactive {
 		sh.Warn(l.Costs)
@@ -67,6 +68,7 @@ func (sh *Shell) ConfirmRights(ctx context.Context, question string, rights []st
 	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error { return nil })
 }
 
+// Warn prints each warning on stderr.
 func (sh *Shell) Warn(warnings []string) {
 	for _, warning := range warnings {
 		fmt.Fprintln(sh.Err, "flotilla: warning:", escape.Line(warning))
@@ -77,7 +79,7 @@ func (sh *Shell) Warn(warnings []string) {
 const maxAnswer = 256
 
 // Confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a signal ends, so that --timeout does not
-// limit the time to think.
+// limit the time to answer.
 func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	if !sh.Interactive {
 		return exit.New(exit.Refused, errors.New("not confirmed, and no terminal to ask on: nothing was changed"), "if you mean it, add --yes")

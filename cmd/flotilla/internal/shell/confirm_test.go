@@ -14,9 +14,9 @@ import (
 // TestConfirm: a person is asked and has to say yes; a script, which cannot be asked, is refused.
 func TestConfirm(t *testing.T) {
 	for _, c := range []struct {
-		attended bool
-		answer   string
-		goesOn   bool
+		interactive bool
+		answer      string
+		confirmed   bool
 	}{
 		{true, "y\n", true},
 		{true, "YES\n", true},
@@ -29,14 +29,14 @@ func TestConfirm(t *testing.T) {
 		{false, "y\n", false},
 		{false, "", false},
 	} {
-		var said bytes.Buffer
-		sh := &Shell{In: strings.NewReader(c.answer), Err: &said, Interactive: c.attended}
+		var stderr bytes.Buffer
+		sh := &Shell{In: strings.NewReader(c.answer), Err: &stderr, Interactive: c.interactive}
 		err := sh.Confirm(t.Context(), "really?")
-		if (err == nil) != c.goesOn || err != nil && exit.Classify(err).Code != exit.Refused {
-			t.Errorf("%q (attended %v): %v", c.answer, c.attended, err)
+		if (err == nil) != c.confirmed || err != nil && exit.Classify(err).Code != exit.Refused {
+			t.Errorf("%q (attended %v): %v", c.answer, c.interactive, err)
 		}
-		if strings.Contains(said.String(), "really?") != c.attended {
-			t.Errorf("attended %v, said %q", c.attended, said.String())
+		if strings.Contains(stderr.String(), "really?") != c.interactive {
+			t.Errorf("attended %v, said %q", c.interactive, stderr.String())
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestConfirmInterrupted(t *testing.T) {
 	}
 }
 
-func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
+func TestConfirmAndRunAsksPeopleAndWarnsScripts(t *testing.T) {
 	const warning, question = "flotilla: warning: much\n", "really? [y/N] "
 	costs := []string{"much"}
 	for _, c := range []struct {
@@ -61,7 +61,7 @@ func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
 		loss        Loss
 		failure     error
 		runs        bool
-		said        string
+		stderr      string
 	}{
 		{"a person agrees", "y", Loss{Costs: costs}, nil, true, warning + question},
 		{"a person declines", "n", Loss{Costs: costs}, nil, false, warning + question},
@@ -73,12 +73,12 @@ func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
 		{"a script hears of rights beforehand", "", Loss{Rights: costs}, io.EOF, true, warning},
 		{"a script that needs --yes", "", Loss{Costs: costs, Strict: true}, nil, false, ""},
 	} {
-		var said bytes.Buffer
-		sh, ran := &Shell{In: strings.NewReader(c.answer), Err: &said, Interactive: c.answer != ""}, false
+		var stderr bytes.Buffer
+		sh, ran := &Shell{In: strings.NewReader(c.answer), Err: &stderr, Interactive: c.answer != ""}, false
 		c.loss.Question = "really?"
 		err := sh.ConfirmAndRun(t.Context(), c.loss, func() error { ran = true; return c.failure })
-		if ran != c.runs || said.String() != c.said || (err == nil) != (c.runs && c.failure == nil) {
-			t.Errorf("%s: ran %t, said %q: %v", c.why, ran, &said, err)
+		if ran != c.runs || stderr.String() != c.stderr || (err == nil) != (c.runs && c.failure == nil) {
+			t.Errorf("%s: ran %t, said %q: %v", c.why, ran, &stderr, err)
 		}
 	}
 }

@@ -7,19 +7,19 @@ import (
 	"syscall"
 )
 
-// Done prints the result of a change that has been made; said is the change in one line. If show fails, that is a warning and the
+// Done prints the result of a change that has been made; message is the change in one line. If show fails, that is a warning and the
 // command still succeeds: any other exit code would tell a script that the change was not made.
-func (sh *Shell) Done(said string, show func() error) error {
+func (sh *Shell) Done(message string, show func() error) error {
 	defer SurviveBrokenPipes()()
 	if err := show(); err != nil {
-		fmt.Fprintf(sh.Err, "flotilla: done (%s), but the result could not be printed in full: %v\n", said, err)
+		fmt.Fprintf(sh.Err, "flotilla: done (%s), but the result could not be printed in full: %v\n", message, err)
 	}
 	return nil
 }
 
-// DoneAs is done with result as the JSON form and said as the form for people.
-func (sh *Shell) DoneAs(mode, said string, result any) error {
-	return sh.Done(said, func() error { return sh.Show(mode, said, result) })
+// DoneAs is Done with result as the JSON form and message as the form for people.
+func (sh *Shell) DoneAs(mode, message string, result any) error {
+	return sh.Done(message, func() error { return sh.Show(mode, message, result) })
 }
 
 // SurviveBrokenPipes makes a write to a closed stdout or stderr an error instead of the end of the process, until stop is called.

@@ -15,7 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// FileAction is action for commands on a backup file, whose errors have their own hints.
+// FileAction is cmdline.Action for commands on a backup file, whose errors have their own hints.
 func FileAction(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
 	return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return exit.ClassifyFileError(fn(ctx, s)) })
 }
@@ -31,9 +31,9 @@ type Meter struct {
 // Write implements io.Writer.
 func (m *Meter) Write(b []byte) (int, error) {
 	m.Done += int64(len(b))
-	m.Progress.Moved(m.Verb, m.Done, m.Total)
+	m.Progress.Transferred(m.Verb, m.Done, m.Total)
 	if m.Done == m.Total && m.Next != "" {
-		m.Progress.Waits(m.Next)
+		m.Progress.Waiting(m.Next)
 	}
 	return len(b), nil
 }

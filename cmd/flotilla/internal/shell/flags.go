@@ -24,14 +24,14 @@ func ReadRequired(s *cmdline.Settings, name string) string {
 	return x.Value
 }
 
-// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
+// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host is an error.
 func ReadHosts(s *cmdline.Settings, name string) []string {
 	x := s.Find(name)
 	ReadRequired(s, name)
 	list := s.Items(x)
 	for _, h := range list {
 		if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/;") {
-			s.Fault(x, "%q is not a host name or IP address (no port, no URL)", h)
+			s.Invalid(x, "%q is not a host name or IP address (no port, no URL)", h)
 		}
 	}
 	return list
@@ -41,7 +41,7 @@ func ReadHosts(s *cmdline.Settings, name string) []string {
 func ReadClusterName(s *cmdline.Settings) string {
 	x := s.Find("cluster")
 	if err := pki.ValidateCluster(x.Value); err != nil {
-		s.Fault(x, "%v", err)
+		s.Invalid(x, "%v", err)
 	}
 	return x.Value
 }
@@ -85,14 +85,14 @@ func ReadInitialCluster(s *cmdline.Settings) map[flotilla.NodeID]string {
 		id, addr, ok := strings.Cut(part, "=")
 		n, err := strconv.ParseUint(id, 10, 64)
 		if !ok || err != nil || n == 0 || n > math.MaxInt64 {
-			s.Fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
+			s.Invalid(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
 			continue
 		}
 		if err := cmdline.CheckAddress(addr); err != nil {
-			s.Fault(x, "node %d: %v", n, err)
+			s.Invalid(x, "node %d: %v", n, err)
 		}
 		if _, twice := list[flotilla.NodeID(n)]; twice {
-			s.Fault(x, "node %d is listed twice", n)
+			s.Invalid(x, "node %d is listed twice", n)
 		}
 		list[flotilla.NodeID(n)] = addr
 	}

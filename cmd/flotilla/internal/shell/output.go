@@ -57,12 +57,12 @@ func (sh *Shell) Printing(fn func(sh *Shell, s *cmdline.Settings, mode string) e
 	}
 }
 
-// Show prints result as JSON, or else the text said and a line feed.
-func (sh *Shell) Show(mode, said string, result any) error {
+// Show prints result as JSON, or else message and a line feed.
+func (sh *Shell) Show(mode, message string, result any) error {
 	if mode == "json" {
 		return PrintJSON(sh.Out, result)
 	}
-	_, err := fmt.Fprintln(sh.Out, said)
+	_, err := fmt.Fprintln(sh.Out, message)
 	return err
 }
 
@@ -76,10 +76,12 @@ func PrintJSON(w io.Writer, v any) error {
 // Table sets rows in columns.
 type Table struct{ lines []string }
 
+// NewTable returns a table with these headings.
 func NewTable(heads ...string) *Table {
 	return &Table{[]string{strings.ToUpper(strings.Join(heads, "\t"))}}
 }
 
+// Row adds a row.
 func (t *Table) Row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, c := range cells {
@@ -96,8 +98,10 @@ func (t *Table) AppendColumns(more *Table) *Table {
 	return t
 }
 
+// HasRows reports whether t has more than its headings.
 func (t *Table) HasRows() bool { return len(t.lines) > 1 }
 
+// Print writes t with aligned columns.
 func (t *Table) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, line := range t.lines {
@@ -142,6 +146,7 @@ func PrintRows[T any](sh *Shell, mode string, rows []T, t *Table) error {
 	return nil
 }
 
+// OrDash returns s, or "-" if it is empty.
 func OrDash(s string) string { return cmp.Or(s, "-") }
 
 // Plural returns a number with its noun.
@@ -152,6 +157,7 @@ func Plural[N int | int64](n N, noun string) string {
 	return fmt.Sprint(n, " ", noun)
 }
 
+// PrintNotes prints each note on stderr.
 func (sh *Shell) PrintNotes(notes []string) {
 	for _, note := range notes {
 		fmt.Fprintln(sh.Err, "flotilla:", note)

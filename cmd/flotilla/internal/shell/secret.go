@@ -18,7 +18,7 @@ import (
 
 const (
 	maxTokenBytes     = 4 << 10
-	maxTokenFileBytes = 4 * maxTokenBytes // room for UTF-16 and blank lines
+	maxTokenFileBytes = 4 * maxTokenBytes // enough for UTF-16 and blank lines
 )
 
 // ReadSecret returns the trimmed text of a file that others cannot read. what and flag name it in errors.
@@ -80,7 +80,7 @@ func KeepPrivate(w io.Writer) {
 // ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a file, and it would decide where
 // a command sends its data and whom it trusts. The open file is checked, so it cannot be swapped meanwhile.
 func ReadOwnFile(path string, user int) (string, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // somebody's pipe must not hold the command up
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // somebody's pipe must not block the command
 	if err != nil {
 		return "", err
 	}

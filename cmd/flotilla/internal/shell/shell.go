@@ -19,17 +19,17 @@ import (
 // Shell is the process's surroundings as the commands see them.
 type Shell struct {
 	In io.Reader
-	// Out and err escape control characters, because keys, names and reasons come from outside.
+	// Out and Err escape control characters, because keys, names and reasons come from outside.
 	Out, Err io.Writer
-	// Terminal is set if out is a terminal. Results are tables then, and JSON otherwise.
+	// Terminal is set if Out is a terminal. Results are tables then, and JSON otherwise.
 	Terminal bool
-	// ErrTerminal is set if err is a terminal.
+	// ErrTerminal is set if Err is a terminal.
 	ErrTerminal bool
-	// Interactive is set if a person can be prompted: in and err are both terminals.
+	// Interactive is set if a person can be prompted: In and Err are both terminals.
 	Interactive bool
 	// Version describes this build.
 	Version server.Version
-	// queues are those that a long-running command has put in front of out and err.
+	// queues are those that a long-running command has put in front of Out and Err.
 	queues []*logpipe.Writer
 }
 

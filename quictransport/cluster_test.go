@@ -241,7 +241,7 @@ func (r *recorder) wait(t testing.TB, what string, cond func() bool) {
 	r.closed = false
 	for !cond() {
 		if r.closed {
-			t.Fatalf("waited 20 s for %s; messages %d, news %v", what, len(r.got), r.peerEvents)
+			t.Fatalf("waited 20 s for %s; messages %d, peer events %v", what, len(r.got), r.peerEvents)
 		}
 		r.cond.Wait()
 	}

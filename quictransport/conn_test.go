@@ -109,7 +109,7 @@ func TestRestartAfterKill(t *testing.T) {
 				t.Errorf("node %d killed: reachable again after %v", killed, took)
 			}
 			if other.rec.count(killed, wire.PeerUp) != 2 || other.rec.count(killed, wire.PeerDown) != 1 {
-				t.Errorf("node %d killed: news %v", killed, other.rec.peerEvents)
+				t.Errorf("node %d killed: peer events %v", killed, other.rec.peerEvents)
 			}
 		})
 	}

@@ -115,14 +115,14 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 			t.Errorf("took %v", took)
 		}
 		if served {
-			t.Error("a request without authority was served")
+			t.Error("a request with an unapplied epoch was served")
 		}
 		if s := a.Stats(); s.Resent != 1 {
 			t.Errorf("resent %d frames, want 1", s.Resent)
 		}
 		a.fence.Apply(5)
 		if _, err := a.Forward(t.Context(), 2, []byte("x")); err != nil || !served {
-			t.Fatalf("with authority: %v", err)
+			t.Fatalf("with the epoch applied: %v", err)
 		}
 	})
 }

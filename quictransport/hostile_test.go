@@ -77,7 +77,7 @@ func TestHostilePeer(t *testing.T) {
 		{"a notice on an append lane", lane(framing.LaneAppend, noticeFrame(framing.Notice{Kind: framing.NoticeGoodbye})), ReasonBadFrame},
 		{"an epoch out of reach", control(frameOf(epoch.Stamp{Observed: epoch.MaxJump + 1}, 0, nil)...), ReasonStaleEpoch},
 		{"the last epoch there is", control(frameOf(epoch.Stamp{Observed: math.MaxUint64, Applied: math.MaxUint64}, 0, nil)...), ReasonStaleEpoch},
-		{"an authority above the epoch", control(frameOf(epoch.Stamp{Observed: 1, Applied: 2}, 0, nil)...), ReasonBadFrame},
+		{"an applied epoch above the observed one", control(frameOf(epoch.Stamp{Observed: 1, Applied: 2}, 0, nil)...), ReasonBadFrame},
 		{"one request twice", func(r *rawPeer, qc *quic.Conn, to *node) {
 			to.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 				<-ctx.Done()
@@ -110,7 +110,7 @@ func TestHostilePeer(t *testing.T) {
 				qc := r.mustDial(a)
 				row.do(r, qc, a)
 				wantEnd(t, qc, row.want)
-				waitFor(t, "the books", func() bool { return a.Stats().Closed[row.want] == 1 })
+				waitFor(t, "the counters", func() bool { return a.Stats().Closed[row.want] == 1 })
 				if a.fence.Observed() != 0 {
 					t.Errorf("a hostile epoch was believed: %d", a.fence.Observed())
 				}
@@ -213,7 +213,7 @@ func TestUntrustedCallers(t *testing.T) {
 				if !isTLSFailure(err) {
 					t.Errorf("%s, %s: %v, want an alert of the handshake", name, protocol, err)
 				}
-				waitFor(t, "the books", func() bool { return a.Stats().HandshakesRefused > before })
+				waitFor(t, "the counters", func() bool { return a.Stats().HandshakesRefused > before })
 			}
 		}
 		if s := a.Stats(); s.Peers != 1 || s.Clients != 0 || s.Connected != 1 {

@@ -110,7 +110,7 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 			{"a client", with(w.ca.IssueClient("alpha", time.Hour)), false, true, false},
 			{"a node", with(w.ca.IssueNode("alpha", 7, nil, time.Hour)), true, true, true},
 			{"a node of another cluster", with(w.ca.IssueNode("beta", 7, nil, time.Hour)), false, false, false},
-			{"a node of another authority", with(other.IssueNode("alpha", 7, nil, time.Hour)), false, false, false},
+			{"a node of another CA", with(other.IssueNode("alpha", 7, nil, time.Hour)), false, false, false},
 			{"a node out of date", with(w.ca.IssueNode("alpha", 7, nil, time.Minute)), false, false, false},
 		} {
 			if who.name == "a node out of date" {

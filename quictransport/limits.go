@@ -103,7 +103,7 @@ type Limits struct {
 	UnvalidatedPerSecond int
 	// Beacon is the interval of liveness frames on a control lane that carries nothing else. Default 100 ms.
 	Beacon time.Duration
-	// Silence is how long a peer may be silent before its connection is closed and dialled anew. It should be
+	// Silence is how long a peer may be silent before its connection is closed and dialled again. It should be
 	// about the election timeout. Default 1 s.
 	Silence time.Duration
 	// Dial bounds one attempt to connect; it must hold two round trips. Default 700 ms.

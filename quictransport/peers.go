@@ -369,13 +369,13 @@ func (t *Transport) notifyLocked(id wire.NodeID, e wire.PeerEvent) {
 func (t *Transport) deliverNotifications() {
 	for {
 		t.mu.Lock()
-		news := t.notifications
+		batch := t.notifications
 		t.notifications = nil
 		t.mu.Unlock()
-		for _, n := range news {
+		for _, n := range batch {
 			t.handler.HandlePeer(n.id, n.event)
 		}
-		if len(news) > 0 {
+		if len(batch) > 0 {
 			continue
 		}
 		select {

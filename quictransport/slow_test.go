@@ -49,7 +49,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 				_ = s.Close()
 			}
 		}
-		waitFor(t, "the books", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
+		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 		if served.Load() < transfers/2 { // the others were gone before they were seen
 			t.Errorf("%d served", served.Load())
 		}

@@ -82,7 +82,7 @@ func TestSnapshotStream(t *testing.T) {
 		if err := errors.Join(s.Close(), s.Close()); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "the books", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
+		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 		if out, in := a.Stats().Snapshot, b.Stats().Snapshot; out != (LaneStats{SentFrames: 1, SentBytes: 5 << 20, ReceivedBytes: 17}) ||
 			in != (LaneStats{ReceivedFrames: 1, ReceivedBytes: 5 << 20, SentBytes: 17}) {
 			t.Errorf("counted %+v and %+v", out, in)
@@ -188,7 +188,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 			t.Errorf("opened on a closed transport: %v", err)
 		}
 		if s := b.Stats(); s.SnapshotsIn+s.SnapshotsOut != 0 {
-			t.Errorf("left in the books: %+v", s)
+			t.Errorf("left in the counters: %+v", s)
 		}
 	})
 }
@@ -312,7 +312,7 @@ func TestCancelledOpenings(t *testing.T) {
 		for range 3 * maxBidiStreams {
 			mustOpen(t, a, 2).Reset(ReasonNone)
 		}
-		waitFor(t, "the books", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
+		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 	})
 }
 

@@ -8,10 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// application tracks committed entries on their way to the state machine. Indexes are in this order (I7):
+// applyTracker tracks committed entries on their way to the state machine. Indexes are in this order (I7):
 //
 //	applied <= handed <= min(commit, durable)
-type application struct {
+type applyTracker struct {
 	handed, applied wire.Index
 	// flights are the batches handed out and not yet applied; bytes is their total size. Config.MaxCommittedBytes bounds it, so a
 	// slow state machine cannot fill the memory.
@@ -28,28 +28,28 @@ type applyFlight struct {
 	bytes int
 }
 
-// note remembers a change of the membership at i.
-func (a *application) note(i wire.Index) {
+// addChange records a change of the membership at i.
+func (a *applyTracker) addChange(i wire.Index) {
 	if at, found := slices.BinarySearch(a.changes, i); !found {
 		a.changes = slices.Insert(a.changes, at, i)
 	}
 }
 
 // forgetFrom forgets the changes from i on, after the log was truncated there.
-func (a *application) forgetFrom(i wire.Index) {
+func (a *applyTracker) forgetFrom(i wire.Index) {
 	at, _ := slices.BinarySearch(a.changes, i)
 	a.changes = a.changes[:at]
 	a.restored = min(a.restored, i-1)
 }
 
-// settled forgets the changes up to i, which have taken effect.
-func (a *application) settled(i wire.Index) {
+// forgetThrough forgets the changes up to i, which have taken effect.
+func (a *applyTracker) forgetThrough(i wire.Index) {
 	at, _ := slices.BinarySearch(a.changes, i+1)
 	a.changes = append(a.changes[:0], a.changes[at:]...)
 }
 
-// canHand reports whether there is something to apply and room for it.
-func (c *Core) canHand() bool {
+// hasCommitted reports whether there is something to apply and the byte limit allows it.
+func (c *Core) hasCommitted() bool {
 	a := &c.apply
 	return !c.install.active && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
 }
@@ -58,7 +58,7 @@ func (c *Core) canHand() bool {
 func (c *Core) takeCommitted(rd *Ready) {
 	a := &c.apply
 	bytes := 0
-	for c.canHand() {
+	for c.hasCommitted() {
 		lo, hi := a.handed+1, min(c.commit, c.log.durable)+1
 		n := len(rd.Committed)
 		part, err := c.log.slice(rd.Committed, lo, hi, c.cfg.MaxCommittedBytes-a.bytes)
@@ -71,7 +71,7 @@ func (c *Core) takeCommitted(rd *Ready) {
 		} else {
 			rd.Committed = append(rd.Committed, part...)
 		}
-		bytes += c.hand(rd.Committed[n:])
+		bytes += c.markHanded(rd.Committed[n:])
 	}
 	if bytes > 0 {
 		a.flights = append(a.flights, applyFlight{last: a.handed, bytes: bytes})
@@ -79,8 +79,8 @@ func (c *Core) takeCommitted(rd *Ready) {
 	c.trimLog()
 }
 
-// hand counts entries as handed out and returns their bytes.
-func (c *Core) hand(entries []wire.Entry) int {
+// markHanded counts entries as handed out and returns their bytes.
+func (c *Core) markHanded(entries []wire.Entry) int {
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
@@ -88,7 +88,7 @@ func (c *Core) hand(entries []wire.Entry) int {
 		c.apply.handed = e.Index
 		bytes += e.Size()
 		if e.Kind == wire.EntryChange && e.Index > c.membership.Index {
-			c.apply.note(e.Index)
+			c.apply.addChange(e.Index)
 		}
 	}
 	c.apply.bytes += bytes

@@ -39,7 +39,7 @@ func BenchmarkReplicate(b *testing.B) {
 
 // BenchmarkFollow is the steady state of a follower: an append, its write, the acknowledgement, application.
 func BenchmarkFollow(b *testing.B) {
-	c, rd := benchCore(b, blindLog{}), &Ready{}
+	c, rd := benchCore(b, discardLog{}), &Ready{}
 	entries := []wire.Entry{{Term: 1, Kind: wire.EntryData, Data: make([]byte, 128)}}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -90,12 +90,12 @@ func BenchmarkTick(b *testing.B) {
 	}
 }
 
-// blindLog is a disk that keeps nothing: in the steady state nothing is read back.
-type blindLog struct{}
+// discardLog is a disk that keeps nothing: in the steady state nothing is read back.
+type discardLog struct{}
 
-func (blindLog) Bounds() (first, last wire.Index)   { return 1, 0 }
-func (blindLog) Term(wire.Index) (wire.Term, error) { return 0, nil }
-func (blindLog) Entries([]wire.Entry, wire.Index, wire.Index, int) ([]wire.Entry, error) {
+func (discardLog) Bounds() (first, last wire.Index)   { return 1, 0 }
+func (discardLog) Term(wire.Index) (wire.Term, error) { return 0, nil }
+func (discardLog) Entries([]wire.Entry, wire.Index, wire.Index, int) ([]wire.Entry, error) {
 	panic("read back")
 }
 
@@ -108,7 +108,7 @@ func benchCore(b *testing.B, log LogReader) *Core {
 }
 
 func benchLeader(b *testing.B) *Core {
-	c, rd := benchCore(b, blindLog{}), &Ready{}
+	c, rd := benchCore(b, discardLog{}), &Ready{}
 	c.Campaign()
 	reply := func(t wire.MessageType, term wire.Term, i wire.Index) {
 		for n := wire.NodeID(2); n < 4; n++ {

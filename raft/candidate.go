@@ -10,8 +10,8 @@ import (
 type reason uint8
 
 const (
-	byTimeout  reason = iota // nobody was heard; ask first (pre-vote)
-	byTransfer               // the leader ordered it; do not ask
+	byTimeout  reason = iota // the election timeout has passed; begin with a pre-vote
+	byTransfer               // the leader ordered it; skip the pre-vote
 )
 
 // byOrder is MsgVote's Context when the leader ordered the election.
@@ -50,7 +50,7 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 func (c *Core) campaign(why reason) {
 	assert.That(c.role != Leader && c.electable(), "I13: campaign of a leader or of who may not")
 	if why == byTransfer {
-		c.stand(why)
+		c.becomeCandidate(why)
 		return
 	}
 	c.setRole(PreCandidate, wire.NoNode)
@@ -60,14 +60,14 @@ func (c *Core) campaign(why reason) {
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			m.To = n
-			c.post(m, 0)
+			c.sendAfter(m, 0)
 		}
 	}
 	c.decide()
 }
 
-// stand asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
-func (c *Core) stand(why reason) {
+// becomeCandidate asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
+func (c *Core) becomeCandidate(why reason) {
 	c.setHard(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
 	c.votes.own = c.persist.issued + 1
@@ -85,7 +85,7 @@ func (c *Core) stand(why reason) {
 
 func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 	m := wire.Message{Type: t, Index: c.log.last(), LogTerm: c.log.lastTerm()}
-	c.tellCommit(&m)
+	c.attachCommit(&m)
 	return m
 }
 
@@ -113,12 +113,12 @@ func (c *Core) decide() {
 	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {
-		case !c.electable(): // it was learned meanwhile that we should not stand
+		case !c.electable(): // it was learned meanwhile that this node must not campaign
 			c.setRole(Follower, wire.NoNode)
 		case c.role == PreCandidate:
-			c.stand(byTimeout)
+			c.becomeCandidate(byTimeout)
 		case c.role == Candidate:
-			c.takeOffice()
+			c.becomeLeader()
 		}
 	case quorum.Lost:
 		c.setRole(Follower, wire.NoNode)

@@ -41,7 +41,7 @@ func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) 
 	if why := c.changeGuard(); why != "" {
 		return 0, 0, c.deny(wire.CodeOverloaded, why)
 	}
-	if err := c.unwise(&next); err != nil {
+	if err := c.checkAvailability(&next); err != nil {
 		return 0, 0, err
 	}
 	return c.appendChange(&set), c.term, nil
@@ -49,7 +49,7 @@ func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) 
 
 func (c *Core) appendChange(set *wire.ChangeSet) wire.Index {
 	i := c.appendOwn(wire.EntryChange, wire.AppendChangeSet(nil, set))
-	c.apply.note(i)
+	c.apply.addChange(i)
 	return i
 }
 
@@ -81,8 +81,8 @@ func (c *Core) changeGuard() string {
 	return ""
 }
 
-// unwise refuses a legal change that could stop the group.
-func (c *Core) unwise(next *wire.Membership) error {
+// checkAvailability refuses a legal change that could stop the group.
+func (c *Core) checkAvailability(next *wire.Membership) error {
 	able, stays := 0, false // future voters that hold the log; are we one of them?
 	for _, n := range next.Voters {
 		f := c.lead.follower(n)
@@ -128,11 +128,11 @@ func (c *Core) unappliedChange() bool {
 	return a.handed < min(c.commit, a.restored) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
 }
 
-// noteChanges remembers the changes among entries that were appended.
-func (c *Core) noteChanges(entries []wire.Entry) {
+// trackChanges records the changes among entries that were appended.
+func (c *Core) trackChanges(entries []wire.Entry) {
 	for i := range entries {
 		if entries[i].Kind == wire.EntryChange {
-			c.apply.note(entries[i].Index)
+			c.apply.addChange(entries[i].Index)
 		}
 	}
 }
@@ -152,9 +152,9 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 			c.fail(err)
 			return c.membership, c.err
 		}
-		c.adopt(next)
+		c.setMembership(next)
 	}
-	c.apply.settled(e.Index)
+	c.apply.forgetThrough(e.Index)
 	c.reviseRole()
 	return c.membership, nil
 }
@@ -178,8 +178,8 @@ func MembershipAfter(m wire.Membership, e *wire.Entry) (wire.Membership, error) 
 	return next, nil
 }
 
-// adopt makes m the membership in effect; it reaches the disk with the next update.
-func (c *Core) adopt(m wire.Membership) {
+// setMembership makes m the membership in effect; it reaches the disk with the next update.
+func (c *Core) setMembership(m wire.Membership) {
 	assert.That(m.Index > c.membership.Index, "I12: membership goes back")
 	if assert.Costly {
 		assert.That(membership.Validate(&m) == nil, "I12: membership malformed")
@@ -192,15 +192,15 @@ func (c *Core) adopt(m wire.Membership) {
 func (c *Core) reviseRole() {
 	switch {
 	case c.role == Leader && c.rescue != nil: // it leads even if it is no voter yet
-		c.enlist()
+		c.syncFollowers()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
 		// We are removed or demoted. The others should know that it is committed before we fall silent (thesis section 4.2.2).
-		c.enlist()
+		c.syncFollowers()
 		c.sendHeartbeats()
 		c.replicate()
 		c.become(c.term, wire.NoNode)
 	case c.role == Leader:
-		c.enlist()
+		c.syncFollowers()
 		c.advanceCommit()
 		c.confirmReads()
 		if to := c.lead.transfer.to; to != wire.NoNode && !c.membership.IsVoter(to) {
@@ -229,7 +229,7 @@ func (c *Core) replayChanges(first wire.Index) error {
 				if err != nil {
 					return err
 				}
-				c.adopt(next)
+				c.setMembership(next)
 			}
 		}
 		i += wire.Index(len(page))

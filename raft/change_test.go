@@ -19,14 +19,14 @@ func change(i wire.Index, t wire.Term, kind wire.ChangeKind, n wire.NodeID) wire
 	return changeEntry(i, t, &set)
 }
 
-func (b *bench) proposeChange(kind wire.ChangeKind, n wire.NodeID) error {
+func (b *testCore) proposeChange(kind wire.ChangeKind, n wire.NodeID) error {
 	_, _, err := b.core.ProposeChange(wire.OneChange(kind, n))
 	return err
 }
 
-// None before an entry of the term is committed, none while one has not taken effect.
+// No change is accepted before an entry of the term is committed, nor while an earlier change has not taken effect.
 func TestOneChangeAtATime(t *testing.T) {
-	b := newBench(t, 1, 2, 3).lead()
+	b := newTestCore(t, 1, 2, 3).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 4), wire.CodeOverloaded)
 	b.ackAll()
 	if err := b.proposeChange(wire.ChangeAddLearner, 4); err != nil {
@@ -52,7 +52,7 @@ func TestOneChangeAtATime(t *testing.T) {
 func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangeAddLearner, 4))
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk).lead()
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 3}) // commits both
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
@@ -62,9 +62,9 @@ func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	}
 }
 
-// After a change the quorum is another one, at once: an entry that waited may be committed by it.
+// After a change the new quorum applies at once, and may commit an entry that was waiting.
 func TestQuorumIsReevaluated(t *testing.T) {
-	b := newBench(t, 1, 2, 3, 4).rule()
+	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
 	if err := b.proposeChange(wire.ChangeRemove, 4); err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestQuorumIsReevaluated(t *testing.T) {
 
 // A removed leader tells the others that it is committed and steps down.
 func TestRemovedLeaderStepsDown(t *testing.T) {
-	b := newBench(t, 1, 2, 3, 4).rule()
+	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
 	if err := b.proposeChange(wire.ChangeRemove, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -92,14 +92,14 @@ func TestRemovedLeaderStepsDown(t *testing.T) {
 	b.clear().ack(3, 2)
 	b.sync().wantRole(Follower, 1, wire.NoNode)
 	for _, n := range []wire.NodeID{2, 3} {
-		told := wire.Index(0)
+		notified := wire.Index(0)
 		for _, m := range b.out {
 			if m.To == n {
-				told = max(told, m.Commit)
+				notified = max(notified, m.Commit)
 			}
 		}
-		if told != 2 {
-			t.Errorf("node %d was told of commit %d", n, told)
+		if notified != 2 {
+			t.Errorf("node %d was told of commit %d", n, notified)
 		}
 	}
 	b.clear().tick(100)
@@ -115,7 +115,7 @@ func TestApplyChangeIsIdempotent(t *testing.T) {
 	disk.entries = append(disk.entries,
 		change(2, 1, wire.ChangeAddLearner, 4), change(3, 1, wire.ChangePromote, 4), change(4, 1, wire.ChangeRemove, 9))
 	at3 := wire.Membership{Index: 3, Voters: []wire.NodeID{1, 2, 3, 4}}
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 4}, Membership: at3}, disk)
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 4}, Membership: at3}, disk)
 	b.sync()
 	want := at3
 	want.Index = 4
@@ -130,7 +130,7 @@ func TestUnknownChangeEndsTheCore(t *testing.T) {
 	for _, data := range [][]byte{nil, {0x92, 9, 1}, {0x92, 0xc0, 0x91, 0x92, 5, 4}, append(good, 0)} {
 		disk := newMemoryLog(1)
 		disk.entries = append(disk.entries, wire.Entry{Index: 2, Term: 1, Kind: wire.EntryChange, Data: data})
-		b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}}, disk)
+		b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}}, disk)
 		b.core.Ready(&b.rd)
 		if _, err := b.core.ApplyChange(b.rd.Committed[1]); err == nil || b.core.Err() == nil {
 			t.Errorf("%x: %v, %v", data, err, b.core.Err())
@@ -139,8 +139,8 @@ func TestUnknownChangeEndsTheCore(t *testing.T) {
 }
 
 // Legal changes that would stop the group.
-func TestUnwiseChanges(t *testing.T) {
-	b := newBench(t, 1)
+func TestChangesThatWouldStopTheGroup(t *testing.T) {
+	b := newTestCore(t, 1)
 	b.core.Tick()
 	b.sync()
 	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeBadRequest)
@@ -148,7 +148,7 @@ func TestUnwiseChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.sync()
-	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // It was never heard
+	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // The leader has never heard from it
 	b.ack(2, b.core.log.last())
 	if err := b.proposeChange(wire.ChangePromote, 2); err != nil {
 		t.Fatal(err)
@@ -163,7 +163,7 @@ func TestUnwiseChanges(t *testing.T) {
 // A learner is named for promotion when it holds nearly everything of this term and was heard
 // lately; none is named while a change is pending.
 func TestPromotable(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(2, 1).ack(4, 0)
 	if b.propose("x"); len(b.take().promote) != 0 {
 		t.Fatalf("named %v with nothing on them", b.promote)
@@ -199,11 +199,11 @@ func TestPromotable(t *testing.T) {
 
 // A learner's acknowledgement commits nothing.
 func TestLearnersDoNotCount(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
 	b.ack(2, 1).wantCommit(1)
 	i := b.propose("x")
-	b.take().ack(4, i).ack(5, i).sync().wantCommit(1) // our own disk asks who holds it, and must not count them either
+	b.take().ack(4, i).ack(5, i).sync().wantCommit(1) // the leader's own write makes it count who holds the entry, and learners must not count then either
 	b.ack(3, i).wantCommit(i)
 }
 
@@ -212,7 +212,7 @@ func TestLearnersDoNotCount(t *testing.T) {
 func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangePromote, 4))
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
 	b.core.Campaign() // nothing was handed out yet
 	b.wantRole(Follower, 1, wire.NoNode)
 	b.core.Ready(&b.rd)
@@ -224,12 +224,12 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	b.core.Campaign()
 	b.wantRole(PreCandidate, 1, wire.NoNode)
 
-	b = newBench(t, 1, 2, 3).follow(2, 1)
+	b = newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, change(1, 1, wire.ChangePromote, 4))
 	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Commit: 1}) // committed, and not even durable here
 	b.core.Campaign()
 	b.wantRole(Follower, 1, 2)
-	// The order of a transfer is refused for the same reason, and the leader is told.
+	// A MsgTimeoutNow is refused for the same reason, and the leader is told.
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2}).take()
 	if list := b.sent(wire.MsgHeartbeatReply); len(list) != 2 || !list[1].Reject {
 		t.Fatalf("%+v", list)
@@ -241,7 +241,7 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 
 // A truncated change is forgotten.
 func TestTruncatedChangeIsForgotten(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 1, entry(1, 1), change(2, 1, wire.ChangeRemove, 1)).sync()
 	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Commit: 2, Entries: []wire.Entry{entry(2, 2)}}).sync()
 	b.wantCommit(2)
@@ -251,7 +251,7 @@ func TestTruncatedChangeIsForgotten(t *testing.T) {
 
 // A changed membership is written with the next update, once.
 func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	if err := b.proposeChange(wire.ChangeAddLearner, 4); err != nil {
 		t.Fatal(err)
 	}
@@ -274,12 +274,12 @@ func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 
 // A node is removed and added again within one term, with a new and empty replica. Answers of its old replica that arrive late
 // say nothing about what the new one holds.
-func TestLateAnswerOfAnEarlierLife(t *testing.T) {
-	b := newBench(t, 1, 2, 3).lead()
+func TestLateAnswerOfAnEarlierIncarnation(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3).lead()
 	b.sync().ack(2, 1).ack(3, 1)
 	b.propose("x")
 	b.sync().ack(2, 2)
-	late := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: b.core.Status().Term, Index: 2} // it takes its time
+	late := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: b.core.Status().Term, Index: 2} // it is delayed
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeAddLearner} {
 		if err := b.proposeChange(kind, 3); err != nil {
 			t.Fatal(err)
@@ -309,8 +309,8 @@ func TestLateAnswerOfAnEarlierLife(t *testing.T) {
 
 // A follower's answer repeats which of the node's replicas the leader has addressed, so the leader can tell an old one's answers
 // from a new one's.
-func TestAnswersCarryTheLife(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+func TestAnswersCarryTheIncarnation(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	m := wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 7, Entries: []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryEmpty}}}
 	b.clear().step(m).sync()
 	if got := b.one(wire.MsgAppendReply, 2); got.Context != 7 || got.Index != 1 {

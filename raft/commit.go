@@ -55,15 +55,15 @@ func (c *Core) setCommit(i wire.Index) {
 		return
 	}
 	if c.role == Leader {
-		c.lead.settle(&c.log, c.commit, i)
+		c.lead.releaseUncommitted(&c.log, c.commit, i)
 	}
 	c.commit = i
 }
 
-// tellCommit adds our commit index and that entry's term to an election message. A node that holds a membership change but does not
-// know that it is committed may be unable to campaign, or ask the wrong voters. Without a leader, only election messages can tell
-// it.
-func (c *Core) tellCommit(m *wire.Message) {
+// attachCommit adds our commit index and that entry's term to an election message. A node that holds a membership change but does
+// not know that it is committed may be unable to campaign, or ask the wrong voters. Without a leader, only election messages can
+// tell it.
+func (c *Core) attachCommit(m *wire.Message) {
 	term, err := c.log.term(c.commit)
 	if err != nil {
 		return // the message is valid without them
@@ -71,8 +71,8 @@ func (c *Core) tellCommit(m *wire.Message) {
 	m.Commit, m.HintTerm = c.commit, term
 }
 
-// learnCommit adopts the commit index sent by tellCommit. That is safe from any sender: if our log holds an entry of that term at
-// that index, the logs are equal up to there.
+// learnCommit adopts the commit index sent by attachCommit. That is safe from any sender: if our log holds an entry of that term
+// at that index, the logs are equal up to there.
 func (c *Core) learnCommit(m *wire.Message) {
 	if c.role == Leader || m.Commit <= c.commit || m.HintTerm == 0 {
 		return

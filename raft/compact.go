@@ -30,10 +30,10 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 }
 
 // Compact discards log entries up to at most i with the next update, and returns the last index discarded. The host must hold a
-// snapshot that covers i. A leader keeps the entries that a responsive follower has not acknowledged, except those up to least: for
-// a follower that far behind a snapshot is cheaper. The host chooses least because it knows the sizes; the core does the rest
+// snapshot that covers i. A leader keeps the entries that a responsive follower has not acknowledged, except those up to floor: for
+// a follower that far behind a snapshot is cheaper. The host chooses floor because it knows the sizes; the core does the rest
 // because it knows the match indexes.
-func (c *Core) Compact(i, least wire.Index) wire.Index {
+func (c *Core) Compact(i, floor wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
 	gone := c.log.first() - 1
 	if c.err != nil || i <= gone {
@@ -45,11 +45,11 @@ func (c *Core) Compact(i, least wire.Index) wire.Index {
 			keep = min(keep, f.Match())
 		}
 	}
-	keep = max(keep, min(i, least))
+	keep = max(keep, min(i, floor))
 	if keep <= gone {
 		return gone
 	}
 	c.persist.compact = max(c.persist.compact, keep)
-	c.persist.membership = true // its entries go, and so far it may be stored only in a snapshot
+	c.persist.membership = true // its entries are discarded, and so far it may be stored only in a snapshot
 	return c.persist.compact
 }

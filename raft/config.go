@@ -49,7 +49,7 @@ type Config struct {
 	Membership wire.Membership
 	// Since, if not 0, is the index of the change that made this node a member, or of a later committed change. The node does not
 	// campaign before it has applied that change, because it starts from the group's first membership, where it may be the only
-	// voter. anew.go explains how Since also limits its votes and acknowledgements.
+	// voter. rebuilt.go explains how Since also limits its votes and acknowledgements.
 	Since wire.Index
 	// Applied is the last index that the state machine already holds. Later entries are handed out again.
 	Applied wire.Index

@@ -29,36 +29,36 @@ type Core struct {
 	// Time, in ticks. The flags share a word with the next two fields.
 	ticks           uint64 // since New
 	elapsed         int    // since a leader was heard or the last election began
-	electionTimeout int    // drawn anew at each change of role
+	electionTimeout int    // drawn again at each change of role
 	asleep          bool   // time does not pass (sleep.go)
 	woken           bool   // no leader was heard since the last sleep
 	unfit           bool   // it avoids the leadership (unfit.go)
 	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
-	hurry           uint8  // ticks for which the election after a leader's death is still hurried (succession.go)
+	expediteTicks   uint8  // ticks for which the election after a leader's death is still expedited (succession.go)
 
 	// State that is learned from peers and from the log.
-	role       Role
-	assured    bool // a leader has shown that it knows what made this replica a member (anew.go)
-	leader     wire.NodeID
-	life       uint64 // our life as the last leader heard counts it (progress.Follower.Life)
-	membership wire.Membership
-	commit     wire.Index
-	verified   wire.Index // our log equals that of the present term's leader up to here, as far as we know
+	role        Role
+	assured     bool // a leader has shown that it knows what made this replica a member (rebuilt.go)
+	leader      wire.NodeID
+	incarnation uint64 // this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
+	membership  wire.Membership
+	commit      wire.Index
+	verified    wire.Index // our log equals that of the present term's leader up to here, as far as we know
 
 	persist persistence
-	apply   application
+	apply   applyTracker
 	votes   ballot
 	lead    leadership
 	install install
 	reads   reads
-	rescue  *rescue // nil unless this replica stands or leads in one (rescue.go)
+	rescue  *rescue // nil unless this replica campaigns or leads in one (rescue.go)
 
-	out  []wire.Message // may leave at once
-	told soft           // what the last Ready said
+	out      []wire.Message // may leave at once
+	notified softState      // what the last Ready said
 }
 
-// soft is the part of the state that needs no disk.
-type soft struct {
+// softState is the part of the state that needs no disk.
+type softState struct {
 	role   Role
 	term   wire.Term
 	leader wire.NodeID
@@ -108,12 +108,12 @@ func (c *Core) restore(known wire.Index) error {
 	// Applied and compacted entries were committed, even if the stored commit index is lower.
 	c.commit = max(known, c.cfg.Applied, c.membership.Index, first-1)
 	c.verified = c.commit
-	c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}
+	c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}
 	c.reads.nonce = c.rng.Uint64()
 	if err := c.replayChanges(first); err != nil {
 		return err
 	}
-	c.told = soft{term: c.term}
+	c.notified = softState{term: c.term}
 	c.setRole(Follower, wire.NoNode)
 	if c.soleVoter() {
 		c.elapsed = c.electionTimeout // nobody to wait for: the first tick campaigns
@@ -141,7 +141,7 @@ func (c *Core) Tick() {
 		return
 	}
 	if c.asleep {
-		c.shed()
+		c.freeBuffers()
 		return
 	}
 	c.ticks++
@@ -154,7 +154,7 @@ func (c *Core) Tick() {
 		c.tickLeader()
 		return
 	}
-	c.tickHurry()
+	c.tickExpedited()
 	c.ordered = c.ordered && c.elapsed < c.cfg.ElectionTicks
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
@@ -182,7 +182,7 @@ func (c *Core) setRole(r Role, leader wire.NodeID) {
 		c.rescue = nil
 	}
 	if leader != wire.NoNode {
-		c.hurry = 0
+		c.expediteTicks = 0
 	}
 	c.verified = c.commit
 	c.asleep, c.woken, c.ordered = false, false, false
@@ -203,11 +203,11 @@ func (c *Core) soleVoter() bool {
 // send queues m for its To, in the present term, to leave at once or as soon as the term is on disk (I2).
 func (c *Core) send(m wire.Message) {
 	m.Term = c.term
-	c.post(m, c.persist.needHard())
+	c.sendAfter(m, c.persist.needHard())
 }
 
-// post queues m, to leave once need is durable; need 0 is at once. From and Group are filled in.
-func (c *Core) post(m wire.Message, need Token) {
+// sendAfter queues m, to leave once need is durable; need 0 is at once. From and Group are filled in.
+func (c *Core) sendAfter(m wire.Message, need Token) {
 	assert.That(m.To != c.self && m.To != wire.NoNode, "I17: message to nobody or to itself")
 	m.Group, m.From = c.group, c.self
 	if need > c.persist.done {

@@ -28,7 +28,7 @@ func TestConfigReportsAllFaults(t *testing.T) {
 	}
 }
 
-// What contradicts itself on disk is refused at the start, not found out later.
+// A stored state that contradicts itself is refused at the start, not found out later.
 func TestRestoreRefusesContradictions(t *testing.T) {
 	cut := newMemoryLog(1, 1, 2, 2)
 	cut.compact(2)
@@ -51,7 +51,7 @@ func TestRestoreRefusesContradictions(t *testing.T) {
 func TestRestore(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2, 3)
 	disk.compact(2)
-	b := openBench(t, Config{
+	b := openTestCore(t, Config{
 		HardState: wire.HardState{Term: 4, Vote: 3, Commit: 4}, Applied: 3,
 		Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
 	}, disk)
@@ -72,7 +72,7 @@ func TestRestore(t *testing.T) {
 func TestRestoreFindsChangesTheStateMachineHolds(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1)
 	disk.entries[1] = change(2, 1, wire.ChangeAddLearner, 9)
-	b := openBench(t, Config{
+	b := openTestCore(t, Config{
 		HardState: wire.HardState{Term: 1, Commit: 1}, Applied: 3,
 		Membership: wire.Membership{Voters: []wire.NodeID{1, 2}},
 	}, disk)
@@ -112,7 +112,7 @@ func TestDeterminism(t *testing.T) {
 
 // Messages for another group or node have no effect.
 func TestStepRefusesForeignMessages(t *testing.T) {
-	b := newBench(t, 1, 2, 3)
+	b := newTestCore(t, 1, 2, 3)
 	for _, m := range []wire.Message{
 		{Type: wire.MsgHeartbeat, Group: testGroup, From: 2, To: 3, Term: 5},
 		{Type: wire.MsgHeartbeat, Group: testGroup + 1, From: 2, To: 1, Term: 5},
@@ -132,7 +132,7 @@ func TestStepRefusesForeignMessages(t *testing.T) {
 
 // Entries with gaps, falling or impossible terms have no effect.
 func TestAppendContinuity(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 3)
+	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	for name, m := range map[string]wire.Message{
 		"gap":              {Index: 0, Entries: []wire.Entry{entry(2, 3)}},
 		"gap inside":       {Index: 0, Entries: []wire.Entry{entry(1, 3), entry(3, 3)}},
@@ -153,10 +153,10 @@ func TestAppendContinuity(t *testing.T) {
 	}
 }
 
-// A read of the log that fails stops the core, is told by Err, and answers all waiting reads.
+// A read of the log that fails stops the core, is reported by Err, and answers all waiting reads.
 func TestBrokenLogEndsTheCore(t *testing.T) {
 	disk := newMemoryLog(1, 1, 1, 1)
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, disk)
 	b.follow(2, 1)
 	b.core.ReadIndex(5)
 	disk.err = errors.New("bad checksum")
@@ -182,11 +182,11 @@ func TestBrokenLogEndsTheCore(t *testing.T) {
 
 // The core trusts its caller, and panics on an illegal call.
 func TestIllegalCallsPanic(t *testing.T) {
-	for name, call := range map[string]func(*bench){
-		"token never handed out": func(b *bench) { b.core.Persisted(99) },
-		"applied too far":        func(b *bench) { b.core.Applied(99) },
-		"change of another kind": func(b *bench) { _, _ = b.core.ApplyChange(wire.Entry{Index: 1, Kind: wire.EntryData}) },
-		"change not handed out":  func(b *bench) { _, _ = b.core.ApplyChange(wire.Entry{Index: 99, Kind: wire.EntryChange}) },
+	for name, call := range map[string]func(*testCore){
+		"token never handed out": func(b *testCore) { b.core.Persisted(99) },
+		"applied too far":        func(b *testCore) { b.core.Applied(99) },
+		"change of another kind": func(b *testCore) { _, _ = b.core.ApplyChange(wire.Entry{Index: 1, Kind: wire.EntryData}) },
+		"change not handed out":  func(b *testCore) { _, _ = b.core.ApplyChange(wire.Entry{Index: 99, Kind: wire.EntryChange}) },
 	} {
 		func() {
 			defer func() {
@@ -194,7 +194,7 @@ func TestIllegalCallsPanic(t *testing.T) {
 					t.Errorf("%s: no violation", name)
 				}
 			}()
-			call(newBench(t, 1, 2, 3).rule())
+			call(newTestCore(t, 1, 2, 3).leadAndCommit())
 		}()
 	}
 }

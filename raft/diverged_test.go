@@ -9,14 +9,14 @@ import (
 
 // TestProofsOfDivergence: a message proves different histories only if no deposed leader could have sent it.
 func TestProofsOfDivergence(t *testing.T) {
-	follower := func() *bench {
+	follower := func() *testCore {
 		cfg := Config{HardState: wire.HardState{Term: 2, Commit: 3}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
-		return openBench(t, cfg, newMemoryLog(1, 2, 2)).follow(2, 4)
+		return openTestCore(t, cfg, newMemoryLog(1, 2, 2)).follow(2, 4)
 	}
-	leader := func() *bench { return newBench(t, 1, 2, 3).rule() }
+	leader := func() *testCore { return newTestCore(t, 1, 2, 3).leadAndCommit() }
 	other := []wire.Entry{{Index: 2, Term: 4, Kind: wire.EntryEmpty}}
 	for name, c := range map[string]struct {
-		at    func() *bench
+		at    func() *testCore
 		m     wire.Message
 		proof bool
 	}{
@@ -39,16 +39,16 @@ func TestProofsOfDivergence(t *testing.T) {
 // term 3, and 2 learns that from a pre-vote, which raises no term. No disk has lost anything.
 func TestDeposedLeaderHasNotDiverged(t *testing.T) {
 	cfg := Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}}}
-	leader := openBench(t, cfg, newMemoryLog(1)).lead()
+	leader := openTestCore(t, cfg, newMemoryLog(1)).lead()
 	cfg.Self = 2
-	follower := openBench(t, cfg, newMemoryLog(1, 1, 1))
+	follower := openTestCore(t, cfg, newMemoryLog(1, 1, 1))
 	follower.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4, Index: 3, LogTerm: 1, Commit: 3, HintTerm: 1}).wantCommit(3)
 
 	follower.step(leader.tick(1).one(wire.MsgHeartbeat, 2)).sync()
 	leader.step(follower.one(wire.MsgHeartbeatReply, 1)).take()
 	follower.step(leader.one(wire.MsgAppend, 2)).sync()
 	if err := leader.try(follower.one(wire.MsgAppendReply, 1)); errors.Is(err, ErrDiverged) {
-		t.Fatalf("a sound leader is taken for diverged: %v", err)
+		t.Fatalf("an intact leader is taken for diverged: %v", err)
 	}
 	if match := leader.core.lead.follower(2).Match(); match > 1 {
 		t.Errorf("match %d, but the logs agree only up to 1", match)

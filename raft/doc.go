@@ -45,12 +45,12 @@
 //	candidate.go    elections
 //	succession.go   the election that follows a leader's death at once
 //	rescue.go       a leader for a group whose majority is lost for good
-//	leader.go       taking office, proposals, heartbeats
+//	leader.go       becoming leader, proposals, heartbeats
 //	commit.go       the commit rule
 //	replicate.go    what is sent to whom, acknowledgements, refusals
 //	read.go         read indexes
 //	sleep.go        groups in which nothing happens
-//	anew.go         a replica that returns empty under a former id
+//	rebuilt.go      a replica that returns empty under a former id
 //	change.go       changes of the membership
 //	transfer.go     leadership transfer
 //	behind.go       what the host needs to judge how far behind a follower is

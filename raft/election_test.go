@@ -9,7 +9,7 @@ import (
 
 // Neither the request for votes nor the vote leaves before term and vote are on disk.
 func TestVotesWaitForTheDisk(t *testing.T) {
-	b := newBench(t, 1, 2, 3).stand()
+	b := newTestCore(t, 1, 2, 3).becomeCandidate()
 	if b.take(); len(b.sent(wire.MsgVote)) != 0 {
 		t.Fatal("asked for votes before the own one was on disk")
 	}
@@ -20,7 +20,7 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 		t.Fatalf("sent %+v", b.out)
 	}
 
-	b = newBench(t, 1, 2, 3)
+	b = newTestCore(t, 1, 2, 3)
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
 	if len(b.sent(wire.MsgVoteReply)) != 0 {
 		t.Fatal("vote given before it was on disk")
@@ -35,9 +35,9 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	}
 }
 
-// What was held for a term that is over is not said any more.
+// A message that was held for the disk is dropped when its term is over.
 func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
-	b := newBench(t, 1, 2, 3)
+	b := newTestCore(t, 1, 2, 3)
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
 	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 2}).sync()
 	for _, m := range b.sent(wire.MsgVoteReply) {
@@ -49,7 +49,7 @@ func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
 
 // The only voter leads when its own vote is on disk, and commits when its own entry is.
 func TestSingleVoterWaitsForItsDisk(t *testing.T) {
-	b := newBench(t, 1)
+	b := newTestCore(t, 1)
 	b.core.Tick()
 	b.take().wantRole(Candidate, 1, wire.NoNode)
 	b.core.Persisted(b.token)
@@ -74,7 +74,7 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 		term   wire.Term
 		reject bool
 	}{{3, 2, false}, {2, 3, false}, {9, 1, true}, {2, 2, true}, {0, 0, true}} {
-		b := openBench(t, cfg, newMemoryLog(1, 2, 2))
+		b := openTestCore(t, cfg, newMemoryLog(1, 2, 2))
 		b.step(wire.Message{Type: wire.MsgPreVote, From: 2, Term: 4, Index: test.index, LogTerm: test.term}).
 			step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: test.index, LogTerm: test.term}).sync()
 		if got := b.one(wire.MsgVoteReply, 2).Reject; got != test.reject {
@@ -86,12 +86,12 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 	}
 }
 
-// Votes of an earlier term, of strangers and of learners do not count.
+// Votes of an earlier term, of non-members and of learners do not count.
 func TestOnlyVotesOfThisElectionCount(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}}, newMemoryLog())
-	b.stand().sync()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}}, newMemoryLog())
+	b.becomeCandidate().sync()
 	b.core.become(1, wire.NoNode)
-	b.stand().sync().wantRole(Candidate, 2, wire.NoNode)
+	b.becomeCandidate().sync().wantRole(Candidate, 2, wire.NoNode)
 	for _, m := range []wire.Message{
 		{From: 2, Term: 1},
 		{From: 3, Term: 1},
@@ -107,9 +107,9 @@ func TestOnlyVotesOfThisElectionCount(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgVoteReply, From: 5, Term: 2}).sync().wantRole(Leader, 2, 1)
 }
 
-// Hostile: votes that come before anybody can have been asked wait for the own one.
+// Hostile: votes that come before anybody can have been asked wait for the candidate's own vote.
 func TestVotesBeforeTheRequest(t *testing.T) {
-	b := newBench(t, 1, 2, 3).stand().take()
+	b := newTestCore(t, 1, 2, 3).becomeCandidate().take()
 	b.step(wire.Message{Type: wire.MsgVoteReply, From: 2}).step(wire.Message{Type: wire.MsgVoteReply, From: 3}).take()
 	b.wantRole(Candidate, 1, wire.NoNode)
 	b.sync().wantRole(Leader, 1, 1)
@@ -118,7 +118,7 @@ func TestVotesBeforeTheRequest(t *testing.T) {
 // A node that heard a leader within an election timeout answers neither votes nor pre-votes, and keeps its term; a
 // transfer overrides that.
 func TestLeaseOnVotes(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 3)
+	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(b.core.cfg.ElectionTicks - 1)
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 9, Index: 50, LogTerm: 8}).
 		step(wire.Message{Type: wire.MsgVote, From: 3, Term: 9, Index: 50, LogTerm: 8}).take()
@@ -131,7 +131,7 @@ func TestLeaseOnVotes(t *testing.T) {
 		t.Fatal("an election ordered by the leader was refused")
 	}
 
-	b = newBench(t, 1, 2, 3).follow(2, 3)
+	b = newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.core.elapsed = b.core.cfg.ElectionTicks // the leader no longer counts as alive, but our timeout has not passed
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4}).take()
 	if m := b.one(wire.MsgPreVoteReply, 3); m.Reject || m.Term != 4 {
@@ -140,9 +140,9 @@ func TestLeaseOnVotes(t *testing.T) {
 	b.wantRole(Follower, 3, 2) // a pre-vote changes nothing
 }
 
-// Pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term brings it up.
+// Pre-vote keeps a node that is cut off from raising terms; a refusal of a higher term raises its term.
 func TestPreVote(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 3)
+	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(100)
 	b.wantRole(PreCandidate, 3, wire.NoNode)
 	if len(b.updates) != 0 {
@@ -150,25 +150,25 @@ func TestPreVote(t *testing.T) {
 	}
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 4}).take().wantRole(Candidate, 4, wire.NoNode)
 
-	b = newBench(t, 1, 2, 3).follow(2, 3)
+	b = newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(30)
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 7, Reject: true}).take().wantRole(Follower, 7, wire.NoNode)
 }
 
-// A higher term in any reply makes a leader step down; a stranger's does not.
+// A higher term in any reply makes a leader step down; a non-member's does not.
 func TestHigherTermInAnyReply(t *testing.T) {
 	for _, reply := range []wire.MessageType{
 		wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgVoteReply, wire.MsgPreVoteReply, wire.MsgReadIndexReply,
 	} {
-		b := newBench(t, 1, 2, 3).rule()
+		b := newTestCore(t, 1, 2, 3).leadAndCommit()
 		b.step(wire.Message{Type: reply, From: 9, Term: 5, Reject: true}).wantRole(Leader, 1, 1)
 		b.step(wire.Message{Type: reply, From: 2, Term: 5, Reject: true}).wantRole(Follower, 5, wire.NoNode)
 	}
 }
 
-// Late replies of an earlier term say nothing to a leader.
+// Late replies of an earlier term have no effect on a leader.
 func TestRepliesOfAnEarlierTerm(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.core.become(5, wire.NoNode)
 	b.lead()
 	last := b.core.log.last()
@@ -179,15 +179,15 @@ func TestRepliesOfAnEarlierTerm(t *testing.T) {
 	}
 }
 
-// A second leader of the same term is told of, loudly, by leaders and followers alike.
+// A second leader of the same term is reported as an error by leaders and followers alike.
 func TestTwoLeadersInOneTerm(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
 		if err := b.try(wire.Message{Type: typ, From: 2}); !errors.Is(err, ErrTwoLeaders) {
 			t.Errorf("leader: %v", err)
 		}
 	}
-	b = newBench(t, 1, 2, 3).follow(2, 4)
+	b = newTestCore(t, 1, 2, 3).follow(2, 4)
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
 		if err := b.try(wire.Message{Type: typ, From: 3}); !errors.Is(err, ErrTwoLeaders) {
 			t.Errorf("follower: %v", err)
@@ -198,7 +198,7 @@ func TestTwoLeadersInOneTerm(t *testing.T) {
 
 // A leader that no majority answers steps down within an election timeout.
 func TestCheckQuorum(t *testing.T) {
-	b := newBench(t, 1, 2, 3, 4, 5).rule()
+	b := newTestCore(t, 1, 2, 3, 4, 5).leadAndCommit()
 	for range 3 * b.core.cfg.ElectionTicks {
 		b.tick(1)
 		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
@@ -214,10 +214,10 @@ func TestCheckQuorum(t *testing.T) {
 	wantCode(t, err, wire.CodeNoLeader)
 }
 
-// Whose disk hangs gives leadership away within an election timeout and does not stand again before
-// it works.
+// A leader whose disk hangs steps down within an election timeout, and does not campaign again
+// before the disk works.
 func TestHungDisk(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.propose("x")
 	b.take()
 	for range b.core.cfg.ElectionTicks {
@@ -239,7 +239,7 @@ func TestHungDisk(t *testing.T) {
 
 // A learner does not campaign, and votes when it is asked: a node that asks may know that it was promoted.
 func TestLearnerVotesWhenAsked(t *testing.T) {
-	b := openBench(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}}, newMemoryLog())
+	b := openTestCore(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}}, newMemoryLog())
 	b.tick(200)
 	b.core.Campaign()
 	b.take().wantRole(Follower, 0, wire.NoNode)
@@ -250,9 +250,9 @@ func TestLearnerVotesWhenAsked(t *testing.T) {
 }
 
 // A node that is no member does not campaign.
-func TestStrangerDoesNotCampaign(t *testing.T) {
+func TestNonMemberDoesNotCampaign(t *testing.T) {
 	for _, m := range []wire.Membership{{}, {Voters: []wire.NodeID{2, 3}}} {
-		b := openBench(t, Config{Membership: m}, newMemoryLog())
+		b := openTestCore(t, Config{Membership: m}, newMemoryLog())
 		b.tick(200)
 		b.core.Campaign()
 		b.take().wantRole(Follower, 0, wire.NoNode)
@@ -263,24 +263,24 @@ func TestStrangerDoesNotCampaign(t *testing.T) {
 func TestElectionsSpreadTheCommitIndex(t *testing.T) {
 	hard := wire.HardState{Term: 1}
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-	b := openBench(t, Config{HardState: hard, Membership: three}, newMemoryLog(1, 1, 1))
+	b := openTestCore(t, Config{HardState: hard, Membership: three}, newMemoryLog(1, 1, 1))
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 2, Term: 2, Index: 2, LogTerm: 1, Commit: 2, HintTerm: 1}).sync()
 	b.wantCommit(2)
 	if m := b.one(wire.MsgPreVoteReply, 2); !m.Reject || m.Commit != 2 || m.HintTerm != 1 {
 		t.Fatalf("%+v", m)
 	}
-	// A commit index of another log says nothing.
+	// A commit index from a different log is ignored.
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 2, Term: 2, Index: 3, LogTerm: 2, Commit: 3, HintTerm: 2}).sync()
 	b.wantCommit(2)
 
-	b = openBench(t, Config{HardState: hard, Membership: three}, newMemoryLog(1, 1, 1)).stand().sync()
+	b = openTestCore(t, Config{HardState: hard, Membership: three}, newMemoryLog(1, 1, 1)).becomeCandidate().sync()
 	b.step(wire.Message{Type: wire.MsgVoteReply, From: 3, Reject: true, Commit: 3, HintTerm: 1}).sync()
 	b.wantCommit(3)
 }
 
-// A leader that says goodbye is missed at once: votes are given again, and the next election comes early.
+// A leader that says goodbye counts as gone at once: votes are given again, and the next election comes early.
 func TestLeaderGone(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.core.LeaderGone(3)
 	b.wantRole(Follower, 1, 2)
 	b.core.LeaderGone(2)
@@ -297,22 +297,22 @@ func TestLeaderGone(t *testing.T) {
 // A node whose term a peer has driven up to the maximum does not campaign, because the log store would refuse a higher term.
 func TestNoTermBeyondTheLast(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, HardState: wire.HardState{Term: wire.MaxNumber}}
-	b := openBench(t, cfg, newMemoryLog()).tick(50)
+	b := openTestCore(t, cfg, newMemoryLog()).tick(50)
 	if b.core.Campaign(); b.core.term > wire.MaxNumber {
 		t.Errorf("%s of term %d", b.core.role, b.core.term)
 	}
 }
 
-// The first node of a cluster that was born with it alone comes back empty when the cluster has moved on to others. Its log
-// begins with the membership in which it was all there was; it must not lead by that.
-func TestMadeAnewDoesNotElectItself(t *testing.T) {
+// A cluster began with a single node. That node comes back empty after the cluster has moved on to others. Its log begins
+// with the membership in which it was the only voter, and it must not elect itself by that.
+func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	alone := wire.Membership{Voters: []wire.NodeID{1}}
-	b := openBench(t, Config{Membership: alone, Since: 5}, newMemoryLog())
+	b := openTestCore(t, Config{Membership: alone, Since: 5}, newMemoryLog())
 	b.tick(200)
 	b.core.Campaign()
 	b.take().wantRole(Follower, 0, wire.NoNode)
 
-	// The log as the present leader has it: node 2 was added, node 1 taken out and added again by the change at 5.
+	// The log as the present leader has it: node 2 was added, node 1 removed and added again by the change at 5.
 	changes := []wire.ChangeSet{
 		wire.OneChange(wire.ChangeAddLearner, 2), wire.OneChange(wire.ChangePromote, 2), wire.OneChange(wire.ChangeRemove, 1),
 		wire.OneChange(wire.ChangeAddLearner, 1), wire.OneChange(wire.ChangePromote, 1),
@@ -326,7 +326,7 @@ func TestMadeAnewDoesNotElectItself(t *testing.T) {
 	m.Entries = append([]wire.Entry{{Index: 1, Term: 3, Kind: wire.EntryEmpty}}, m.Entries[:3]...)
 	b.step(m).sync()
 	b.tick(200)
-	b.take().wantRole(Follower, 3, wire.NoNode) // it votes by what it knows, and it does not know enough
+	b.take().wantRole(Follower, 3, wire.NoNode) // it does not know enough yet to vote
 	b.step(wire.Message{Type: wire.MsgAppend, From: 2, Term: 3, Commit: 6, Index: 4, LogTerm: 3, Entries: rest}).sync()
 	b.core.Campaign()
 	b.take().wantRole(PreCandidate, 3, wire.NoNode)
@@ -334,7 +334,7 @@ func TestMadeAnewDoesNotElectItself(t *testing.T) {
 
 // A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads would wait for ever.
 func TestLearnerForgetsASilentLeader(t *testing.T) {
-	b := behind(t)
+	b := laggingFollower(t)
 	b.core.membership.Voters, b.core.membership.Learners = []wire.NodeID{1, 3}, []wire.NodeID{2}
 	for range b.core.cfg.ElectionTicks - 1 {
 		b.core.Tick()

@@ -5,9 +5,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// heed records m's sender as the leader of the current term and resets the election timer. A candidate knows no leader, so it
-// becomes a follower here.
-func (c *Core) heed(m *wire.Message) error {
+// followLeader records m's sender as the leader of the current term and resets the election timer. A candidate knows no
+// leader, so it becomes a follower here.
+func (c *Core) followLeader(m *wire.Message) error {
 	if c.leader == wire.NoNode {
 		c.become(c.term, m.From)
 	}
@@ -21,13 +21,13 @@ func (c *Core) heed(m *wire.Message) error {
 // followAppend compares the leader's entries with our log and appends the new ones. It acknowledges only what was compared or is
 // committed: our log may go on with entries that the leader does not have (thesis section 3.5).
 func (c *Core) followAppend(m wire.Message) error {
-	if err := c.heed(&m); err != nil {
+	if err := c.followLeader(&m); err != nil {
 		return err
 	}
 	if !c.mayFollow(&m) {
 		return nil // it tries again with every answer to a heartbeat
 	}
-	c.life = m.Context
+	c.incarnation = m.Context
 	if err := c.skipCommitted(&m); err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (c *Core) followAppend(m wire.Message) error {
 		c.rejectAppend(m)
 		return nil
 	}
-	if err := c.takeEntries(m.Entries); err != nil {
+	if err := c.appendNew(m.Entries); err != nil {
 		c.fail(err)
 		return nil
 	}
@@ -88,8 +88,8 @@ func (c *Core) contradicts(i wire.Index, t wire.Term) bool {
 	return err == nil && ours != t
 }
 
-// takeEntries appends the entries that our log lacks. At the first conflict it truncates the log.
-func (c *Core) takeEntries(entries []wire.Entry) error {
+// appendNew appends the entries that our log lacks. At the first conflict it truncates the log.
+func (c *Core) appendNew(entries []wire.Entry) error {
 	known := 0
 	for known < len(entries) && entries[known].Index <= c.log.last() {
 		e := &entries[known]
@@ -107,7 +107,7 @@ func (c *Core) takeEntries(entries []wire.Entry) error {
 	}
 	if fresh := entries[known:]; len(fresh) > 0 {
 		c.log.append(fresh)
-		c.noteChanges(fresh)
+		c.trackChanges(fresh)
 	}
 	return nil
 }
@@ -124,10 +124,10 @@ func (c *Core) truncate(i wire.Index) error {
 
 // acknowledge tells the leader that our log equals its own up to i, as soon as that is durable (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
-	need := max(c.persist.needHard(), c.log.vouches(i, c.persist.issued+1))
+	need := max(c.persist.needHard(), c.log.tokenFor(i, c.persist.issued+1))
 	m := to(leader, wire.MsgAppendReply)
-	m.Term, m.Index, m.Context = c.term, i, c.life
-	c.post(m, need)
+	m.Term, m.Index, m.Context = c.term, i, c.incarnation
+	c.sendAfter(m, need)
 }
 
 // rejectAppend tells the leader that our log lacks m's previous entry. The hint is our last entry whose term is not above that
@@ -140,13 +140,13 @@ func (c *Core) rejectAppend(m wire.Message) {
 	}
 	reply := to(m.From, wire.MsgAppendReply)
 	reply.SetRefused(true)
-	reply.Index, reply.Hint, reply.HintTerm, reply.Context = m.Index, hint, term, c.life
+	reply.Index, reply.Hint, reply.HintTerm, reply.Context = m.Index, hint, term, c.incarnation
 	c.send(reply)
 }
 
 // followHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log is known to match the leader's.
 func (c *Core) followHeartbeat(m wire.Message) error {
-	if err := c.heed(&m); err != nil {
+	if err := c.followLeader(&m); err != nil {
 		return err
 	}
 	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
@@ -160,18 +160,18 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 	return nil
 }
 
-// giveVote answers a vote request of the current term: one vote per term, for a log at least as up to date as ours (thesis section
-// 3.6.1). The reply is held until the vote is on disk.
+// handleVote answers a vote request of the current term: one vote per term, for a log at least as up to date as ours (thesis
+// section 3.6.1). The reply is held until the vote is on disk.
 //
 // Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C, and A dies before C hears of it.
 // B now needs C's vote, and C can learn of its promotion only from a leader.
-func (c *Core) giveVote(m wire.Message) error {
+func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)
 	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := to(m.From, wire.MsgVoteReply)
 	reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
 	if reply.Refused() {
-		c.tellCommit(&reply)
+		c.attachCommit(&reply)
 		c.send(reply)
 		return nil
 	}
@@ -196,7 +196,7 @@ func (c *Core) stepPreVote(m wire.Message) error {
 		}
 		c.learnCommit(&m)
 	}
-	if c.contest(&m) {
+	if c.outranks(&m) {
 		return nil
 	}
 	if m.Term > c.term && c.mayElect(&m) && c.log.upToDate(m.Index, m.LogTerm) {
@@ -204,8 +204,8 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	} else {
 		reply.Term = c.term
 		reply.SetRefused(true)
-		c.tellCommit(&reply)
+		c.attachCommit(&reply)
 	}
-	c.post(reply, 0)
+	c.sendAfter(reply, 0)
 	return nil
 }

@@ -10,9 +10,9 @@ import (
 
 const testGroup wire.GroupID = 7
 
-// bench is one core under the hands of a test: a disk that writes when told to, a machine that applies at once,
-// and lists of what came out. Situations of several nodes are told in testdata/*.txt.
-type bench struct {
+// testCore is one core that a test drives. It has a disk that writes on request, a machine that applies at
+// once, and lists of the core's output. Scenarios with several nodes are in testdata/*.txt.
+type testCore struct {
 	t     testing.TB
 	cfg   Config
 	disk  *memoryLog
@@ -29,13 +29,13 @@ type bench struct {
 	promote  []wire.NodeID
 }
 
-// newBench makes core 1 of a group with these voters.
-func newBench(t testing.TB, voters ...wire.NodeID) *bench {
+// newTestCore makes core 1 of a group with these voters.
+func newTestCore(t testing.TB, voters ...wire.NodeID) *testCore {
 	t.Helper()
-	return openBench(t, Config{Membership: wire.Membership{Voters: voters}}, newMemoryLog())
+	return openTestCore(t, Config{Membership: wire.Membership{Voters: voters}}, newMemoryLog())
 }
 
-func openBench(t testing.TB, cfg Config, disk *memoryLog) *bench {
+func openTestCore(t testing.TB, cfg Config, disk *memoryLog) *testCore {
 	t.Helper()
 	cfg.Group, cfg.Log, cfg.Seed = testGroup, disk, 42
 	if cfg.Self == wire.NoNode {
@@ -45,11 +45,11 @@ func openBench(t testing.TB, cfg Config, disk *memoryLog) *bench {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &bench{t: t, cfg: cfg, disk: disk, core: core, hard: cfg.HardState}
+	return &testCore{t: t, cfg: cfg, disk: disk, core: core, hard: cfg.HardState}
 }
 
 // take takes everything that is ready; writes become visible and wait for sync.
-func (b *bench) take() *bench {
+func (b *testCore) take() *testCore {
 	b.t.Helper()
 	for n := 0; b.core.HasReady(); n++ {
 		if n == 100 {
@@ -79,8 +79,8 @@ func (b *bench) take() *bench {
 	return b
 }
 
-// sync makes everything durable, and takes what that sets free.
-func (b *bench) sync() *bench {
+// sync makes everything durable, and takes the output that this releases.
+func (b *testCore) sync() *testCore {
 	b.t.Helper()
 	for b.take(); b.token != 0; b.take() {
 		t := b.token
@@ -91,7 +91,7 @@ func (b *bench) sync() *bench {
 }
 
 // step hands m to the core, filling in what is the same in all messages of a test.
-func (b *bench) step(m wire.Message) *bench {
+func (b *testCore) step(m wire.Message) *testCore {
 	b.t.Helper()
 	if err := b.try(m); err != nil {
 		b.t.Fatalf("%+v: %v", m, err)
@@ -99,7 +99,7 @@ func (b *bench) step(m wire.Message) *bench {
 	return b
 }
 
-func (b *bench) try(m wire.Message) error {
+func (b *testCore) try(m wire.Message) error {
 	m.Group, m.To = testGroup, b.cfg.Self
 	if m.Term == 0 {
 		m.Term = b.core.term
@@ -108,7 +108,7 @@ func (b *bench) try(m wire.Message) error {
 }
 
 // sent returns the messages of type t that came out since the last call of clear, and forgets none.
-func (b *bench) sent(t wire.MessageType) []wire.Message {
+func (b *testCore) sent(t wire.MessageType) []wire.Message {
 	var list []wire.Message
 	for _, m := range b.out {
 		if m.Type == t {
@@ -119,7 +119,7 @@ func (b *bench) sent(t wire.MessageType) []wire.Message {
 }
 
 // one returns the only message of type t to n.
-func (b *bench) one(t wire.MessageType, n wire.NodeID) wire.Message {
+func (b *testCore) one(t wire.MessageType, n wire.NodeID) wire.Message {
 	b.t.Helper()
 	list := slices.DeleteFunc(b.sent(t), func(m wire.Message) bool { return m.To != n })
 	if len(list) != 1 {
@@ -128,13 +128,13 @@ func (b *bench) one(t wire.MessageType, n wire.NodeID) wire.Message {
 	return list[0]
 }
 
-func (b *bench) clear() *bench {
+func (b *testCore) clear() *testCore {
 	b.out, b.reads, b.snapshot, b.updates, b.applied = nil, nil, nil, nil, nil
 	return b
 }
 
-// stand makes the core candidate of its next term with everything on disk.
-func (b *bench) stand() *bench {
+// becomeCandidate makes the core candidate of its next term with everything on disk.
+func (b *testCore) becomeCandidate() *testCore {
 	b.t.Helper()
 	b.sync()
 	b.core.Campaign()
@@ -151,9 +151,9 @@ func (b *bench) stand() *bench {
 }
 
 // lead makes the core leader, its first entry durable here and committed nowhere.
-func (b *bench) lead() *bench {
+func (b *testCore) lead() *testCore {
 	b.t.Helper()
-	b.stand().sync()
+	b.becomeCandidate().sync()
 	for _, n := range b.core.membership.AllVoters() {
 		if n != b.cfg.Self && b.core.role == Candidate {
 			b.step(wire.Message{Type: wire.MsgVoteReply, From: n})
@@ -166,8 +166,8 @@ func (b *bench) lead() *bench {
 	return b.clear()
 }
 
-// rule is lead, and everything is acknowledged by everybody.
-func (b *bench) rule() *bench {
+// leadAndCommit is lead, after which every follower acknowledges everything.
+func (b *testCore) leadAndCommit() *testCore {
 	b.t.Helper()
 	b.lead().ackAll()
 	if b.core.commit != b.core.log.last() {
@@ -177,7 +177,7 @@ func (b *bench) rule() *bench {
 }
 
 // ackAll lets every follower acknowledge the whole log.
-func (b *bench) ackAll() *bench {
+func (b *testCore) ackAll() *testCore {
 	b.t.Helper()
 	for _, n := range b.core.membership.Members() {
 		if n != b.cfg.Self {
@@ -187,24 +187,24 @@ func (b *bench) ackAll() *bench {
 	return b.sync()
 }
 
-func (b *bench) ack(from wire.NodeID, i wire.Index) *bench {
+func (b *testCore) ack(from wire.NodeID, i wire.Index) *testCore {
 	b.t.Helper()
 	return b.step(wire.Message{Type: wire.MsgAppendReply, From: from, Index: i}).take()
 }
 
 // follow makes the core a follower of leader in term.
-func (b *bench) follow(leader wire.NodeID, term wire.Term) *bench {
+func (b *testCore) follow(leader wire.NodeID, term wire.Term) *testCore {
 	b.t.Helper()
 	return b.step(wire.Message{Type: wire.MsgHeartbeat, From: leader, Term: term}).sync().clear()
 }
 
 // append hands over an append of leader in the present term.
-func (b *bench) append(leader wire.NodeID, prev wire.Index, prevTerm wire.Term, commit wire.Index, entries ...wire.Entry) *bench {
+func (b *testCore) append(leader wire.NodeID, prev wire.Index, prevTerm wire.Term, commit wire.Index, entries ...wire.Entry) *testCore {
 	b.t.Helper()
 	return b.step(wire.Message{Type: wire.MsgAppend, From: leader, Index: prev, LogTerm: prevTerm, Commit: commit, Entries: entries})
 }
 
-func (b *bench) tick(n int) *bench {
+func (b *testCore) tick(n int) *testCore {
 	b.t.Helper()
 	for range n {
 		b.core.Tick()
@@ -213,7 +213,7 @@ func (b *bench) tick(n int) *bench {
 	return b
 }
 
-func (b *bench) propose(data string) wire.Index {
+func (b *testCore) propose(data string) wire.Index {
 	b.t.Helper()
 	i, term, err := b.core.Propose([]byte(data))
 	if err != nil || term != b.core.term {
@@ -223,14 +223,14 @@ func (b *bench) propose(data string) wire.Index {
 }
 
 // wantRole and the like compare what the core says of itself.
-func (b *bench) wantRole(r Role, term wire.Term, leader wire.NodeID) {
+func (b *testCore) wantRole(r Role, term wire.Term, leader wire.NodeID) {
 	b.t.Helper()
 	if s := b.core.Status(); s.Role != r || s.Term != term || s.Leader != leader {
 		b.t.Fatalf("%s of term %d under %d, want %s of term %d under %d", s.Role, s.Term, s.Leader, r, term, leader)
 	}
 }
 
-func (b *bench) wantCommit(i wire.Index) {
+func (b *testCore) wantCommit(i wire.Index) {
 	b.t.Helper()
 	if b.core.commit != i {
 		b.t.Fatalf("commit %d, want %d", b.core.commit, i)
@@ -247,7 +247,7 @@ func wantCode(t testing.TB, err error, code wire.Code) *wire.Error {
 }
 
 // answer lets a follower answer the latest heartbeats.
-func (b *bench) answer(nodes ...wire.NodeID) *bench {
+func (b *testCore) answer(nodes ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range nodes {
 		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: b.core.reads.round, Index: b.core.commit}).take()

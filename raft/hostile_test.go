@@ -10,10 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hostile is a core among peers that say anything: random messages, near to what is plausible or far from it,
-// beside a caller that behaves. Nothing may panic, and what the caller was promised is kept.
+// hostile is a core whose peers send random messages, plausible or not, while its caller behaves correctly.
+// Nothing may panic, and the guarantees to the caller must hold.
 type hostile struct {
-	*bench
+	*testCore
 	r      *rand.Rand
 	asked  map[uint64]bool
 	next   uint64
@@ -39,14 +39,14 @@ func newHostile(t testing.TB, r *rand.Rand) *hostile {
 		disk.compact(2)
 		cfg.Applied = 2
 	}
-	h := &hostile{bench: openBench(t, cfg, disk), r: r, asked: map[uint64]bool{}}
+	h := &hostile{testCore: openTestCore(t, cfg, disk), r: r, asked: map[uint64]bool{}}
 	h.sync()
 	switch {
 	case len(cfg.Membership.Voters) != 3:
 	case r.UintN(3) == 0:
-		h.rule()
+		h.leadAndCommit()
 	case r.UintN(2) == 0:
-		h.stand()
+		h.becomeCandidate()
 	}
 	return h
 }
@@ -107,7 +107,7 @@ func (h *hostile) message() wire.Message {
 			case 0:
 				e.Index += wire.Index(h.r.Uint64N(3))
 			case 1:
-				e.Kind = wire.EntryKind(4 * h.r.UintN(2)) // none, or one to come; what a change says is trusted to its leader
+				e.Kind = wire.EntryKind(4 * h.r.UintN(2)) // none, or a future one; the content of a change is the leader's responsibility
 			case 2, 3:
 				e.Term = wire.Term(h.near(uint64(c.term)))
 			case 4, 5:
@@ -165,7 +165,7 @@ func (h *hostile) act() {
 			c.Compact(c.apply.applied, wire.Index(h.r.Uint64N(uint64(c.apply.applied)+1)))
 		}
 	case 20, 21:
-		h.move()
+		h.snapshotCall()
 	}
 	switch h.r.UintN(4) {
 	case 0:
@@ -176,8 +176,8 @@ func (h *hostile) act() {
 	h.check()
 }
 
-// move is what a host does about snapshots, in any order that it may.
-func (h *hostile) move() {
+// snapshotCall makes one of a host's calls about snapshots, in any legal order.
+func (h *hostile) snapshotCall() {
 	c := h.core
 	s := wire.Snapshot{Index: c.commit + wire.Index(1+h.r.Uint64N(6)), Term: wire.Term(1 + h.r.Uint64N(uint64(c.term)+1)), Membership: c.membership}
 	n, report := wire.NodeID(h.r.UintN(6)), SnapshotReport(h.r.UintN(5))
@@ -296,7 +296,7 @@ func FuzzStep(f *testing.F) {
 // Peers go on sending to a node that cannot answer because its disk takes no writes, for hours if it is full. The answers that
 // wait for the disk are bounded, and those dropped beyond the bound are sent again later.
 func TestHeldMessagesAreBounded(t *testing.T) {
-	b := newBench(t, 1, 2, 3)
+	b := newTestCore(t, 1, 2, 3)
 	for n := range 10_000 {
 		b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Term: 5, Context: uint64(n)})
 		b.step(wire.Message{Type: wire.MsgReadIndex, From: 3, Term: 5, Context: uint64(n)}).take()

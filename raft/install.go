@@ -42,10 +42,10 @@ type install struct {
 // followSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
 // we may hold that entry already; the reply then saves the transfer.
 func (c *Core) followSnapshot(m wire.Message) error {
-	if err := c.heed(&m); err != nil {
+	if err := c.followLeader(&m); err != nil {
 		return err
 	}
-	c.life = m.Context
+	c.incarnation = m.Context
 	if m.Index <= c.commit {
 		if c.contradicts(m.Index, m.LogTerm) {
 			return diverged(&m, ErrMalformed, differsFromCommitted)
@@ -172,9 +172,9 @@ func (c *Core) Installed() {
 	if !held {
 		c.moveLog(&s)
 	}
-	c.apply.jump(s.Index)
+	c.apply.skipTo(s.Index)
 	if s.Membership.Index > c.membership.Index {
-		c.adopt(s.Membership)
+		c.setMembership(s.Membership)
 	}
 	if c.leader != wire.NoNode {
 		c.acknowledge(c.leader, s.Index)
@@ -192,12 +192,12 @@ func (c *Core) moveLog(s *wire.Snapshot) {
 	c.persist.compact = 0
 }
 
-// jump says that the state machine holds the state at i.
-func (a *application) jump(i wire.Index) {
+// skipTo records that the state machine holds the state at i.
+func (a *applyTracker) skipTo(i wire.Index) {
 	assert.That(i >= a.handed, "I7: the state machine goes back")
 	a.handed, a.applied = i, i
 	a.flights, a.bytes = a.flights[:0], 0
-	a.settled(i)
+	a.forgetThrough(i)
 }
 
 // MoveTo returns the update that moves a group's log to s. A host uses it at start if the machine has loaded s but the log has not

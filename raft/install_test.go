@@ -8,12 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// behind is follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1, where 1 is committed and applied, and 4
-// to 8 of term 2, which nobody else may have.
-func behind(t *testing.T) *bench {
+// laggingFollower returns follower 2 of term 4 under leader 1, with entries 1 to 3 of term 1, where 1 is committed and
+// applied, and 4 to 8 of term 2, which nobody else may have.
+func laggingFollower(t *testing.T) *testCore {
 	t.Helper()
 	cfg := Config{Self: 2, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, HardState: wire.HardState{Term: 2, Commit: 1}}
-	b := openBench(t, cfg, newMemoryLog(1, 1, 1, 2, 2, 2, 2, 2))
+	b := openTestCore(t, cfg, newMemoryLog(1, 1, 1, 2, 2, 2, 2, 2))
 	return b.follow(1, 4)
 }
 
@@ -26,7 +26,7 @@ func snapshotAt(i wire.Index, term wire.Term) wire.Snapshot {
 	return wire.Snapshot{Index: i, Term: term, Membership: m}
 }
 
-func (b *bench) begin(s wire.Snapshot) *bench {
+func (b *testCore) begin(s wire.Snapshot) *testCore {
 	b.t.Helper()
 	if err := b.core.BeginInstall(s); err != nil {
 		b.t.Fatal(err)
@@ -34,10 +34,10 @@ func (b *bench) begin(s wire.Snapshot) *bench {
 	return b
 }
 
-// Log, commit index and membership move to the snapshot in one update; the conflicting suffix goes, the leader
-// hears of it when it is durable, and the log goes on behind it.
+// Log, commit index and membership move to the snapshot in one update; the conflicting suffix is discarded,
+// the leader is notified once that is durable, and the log continues after the snapshot.
 func TestInstall(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).take()
+	b := laggingFollower(t).step(announce(6, 3)).take()
 	if len(b.out) != 0 || !b.core.WantsSnapshot(6) || b.core.WantsSnapshot(7) {
 		t.Fatalf("said %v", b.out)
 	}
@@ -68,7 +68,7 @@ func TestInstall(t *testing.T) {
 
 // A follower does not fetch an announced snapshot whose entries it already holds. It tells the leader how far their logs match.
 func TestSnapshotNotNeeded(t *testing.T) {
-	b := behind(t).step(announce(1, 1)).sync()
+	b := laggingFollower(t).step(announce(1, 1)).sync()
 	if m := b.one(wire.MsgAppendReply, 1); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
@@ -98,10 +98,10 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	}
 }
 
-// I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; abandoned,
-// all goes on as before.
+// I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; if the
+// install is abandoned, everything continues as before.
 func TestNothingHappensDuringInstall(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
 	b.append(1, 3, 1, 3).sync() // entries 2 and 3 are committed
 	if b.core.commit != 3 || len(b.applied) != 0 {
 		t.Fatalf("commit %d, applied %v", b.core.commit, b.applied)
@@ -124,17 +124,17 @@ func TestNothingHappensDuringInstall(t *testing.T) {
 
 // A candidate that begins to install gives up.
 func TestInstallEndsACandidacy(t *testing.T) {
-	b := behind(t).step(announce(6, 3))
+	b := laggingFollower(t).step(announce(6, 3))
 	b.core.Campaign()
 	b.begin(snapshotAt(6, 3)).wantRole(Follower, 4, wire.NoNode)
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 5})
 	b.wantRole(Follower, 4, wire.NoNode)
 }
 
-// A second snapshot waits until the first is installed, and may follow before that is durable; what was on its way
-// vouches for nothing then.
+// A second snapshot waits until the first is installed, and may follow before that is durable; the earlier write
+// in flight then makes nothing durable.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3)).step(announce(9, 4))
+	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3)).step(announce(9, 4))
 	if err := b.core.BeginInstall(snapshotAt(9, 4)); !errors.Is(err, ErrInstalling) || b.core.WantsSnapshot(9) {
 		t.Fatalf("second one: %v", err)
 	}
@@ -156,7 +156,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 
 // Two snapshots in one turn are one update.
 func TestTwoSnapshotsInOneTurn(t *testing.T) {
-	b := behind(t).step(announce(9, 4))
+	b := laggingFollower(t).step(announce(9, 4))
 	for _, s := range []wire.Snapshot{snapshotAt(6, 3), snapshotAt(9, 4)} {
 		b.begin(s)
 		b.core.Installed()
@@ -167,9 +167,10 @@ func TestTwoSnapshotsInOneTurn(t *testing.T) {
 	}
 }
 
-// The log may get there by itself while the machine takes the data over: it stays then, and nothing is applied twice; the suffix stays too.
+// The log may reach the snapshot's index by itself while the machine loads the data. The log then stays, and nothing is applied twice; the
+// suffix stays too.
 func TestLogGetsThereDuringInstall(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 3), entry(5, 3), entry(6, 3), entry(7, 4), entry(8, 4)).sync()
 	if len(b.applied) != 0 {
 		t.Fatalf("applied %v", b.applied)
@@ -185,9 +186,9 @@ func TestLogGetsThereDuringInstall(t *testing.T) {
 	}
 }
 
-// I8: an acknowledgement that waits for the disk is void when the log it speaks of is replaced.
+// I8: an acknowledgement that waits for the disk is void when the log that it refers to is replaced.
 func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
-	b := behind(t).append(1, 3, 1, 1, entry(4, 4)).take()
+	b := laggingFollower(t).append(1, 3, 1, 1, entry(4, 4)).take()
 	old := b.token
 	b.step(announce(6, 4)).begin(snapshotAt(6, 4))
 	b.core.Installed()
@@ -203,7 +204,7 @@ func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
 
 // Below the snapshot nothing is known any more, whatever the reader still holds until the move is durable.
 func TestLogBelowTheSnapshot(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
 	b.core.Installed()
 	b.take()
 	for i := range wire.Index(6) {
@@ -217,15 +218,15 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 	if _, err := b.core.log.slice(nil, 6, 7, 100); !errors.Is(err, wire.ErrCompacted) {
 		t.Errorf("entry at the snapshot: %v", err)
 	}
-	b.clear().append(1, 2, 1, 2, entry(3, 1)).sync() // late, of before
+	b.clear().append(1, 2, 1, 2, entry(3, 1)).sync() // a late one from before the install
 	if m := b.one(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
 		t.Fatalf("%+v", m)
 	}
 }
 
-// A node that sends a snapshot in an old term is told, one of a higher term makes its receiver a follower.
+// A sender of a snapshot in an old term is told the current term. A snapshot of a higher term makes its receiver a follower.
 func TestSnapshotTerms(t *testing.T) {
-	b := behind(t)
+	b := laggingFollower(t)
 	m := announce(6, 3)
 	m.Term, m.From = 3, 3
 	b.step(m).take()
@@ -248,7 +249,7 @@ func TestSnapshotTerms(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	c := newBench(t, 1, 2, 3).rule()
+	c := newTestCore(t, 1, 2, 3).leadAndCommit()
 	if err := c.try(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1}); !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("to the leader of the term: %v", err)
 	}
@@ -275,7 +276,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 	}
 	disk.update(&u)
 	cfg.HardState, cfg.Membership = u.HardState, u.Membership
-	b := openBench(t, cfg, disk)
+	b := openTestCore(t, cfg, disk)
 	if st := b.core.Status(); st.Commit != 9 || st.Applied != 9 || st.Last != 9 || st.Durable != 9 {
 		t.Fatalf("%+v", st)
 	}
@@ -283,7 +284,7 @@ func TestMoveToAfterACrash(t *testing.T) {
 
 // I20: a late MsgSleep may come between the announcement of a snapshot and its data. A node that installs a snapshot is awake.
 func TestInstallWakes(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).take()
+	b := laggingFollower(t).step(announce(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).take()
 	if !b.core.Asleep() {
 		t.Fatal("awake")
 	}
@@ -292,19 +293,19 @@ func TestInstallWakes(t *testing.T) {
 	}
 }
 
-// A snapshot far beyond any log that a group can have leaves no room for what follows it: the store refuses what ends at the
-// limit of numbers.
+// A snapshot far beyond any log that a group can have leaves no indexes for the entries after it: the store refuses what
+// ends at the limit of numbers.
 func TestSnapshotAtTheLimit(t *testing.T) {
 	for _, i := range []wire.Index{wire.MaxNumber, wire.MaxNumber - 1} {
-		if b := behind(t); !errors.Is(b.try(announce(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
+		if b := laggingFollower(t); !errors.Is(b.try(announce(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
 			t.Errorf("snapshot %d is wanted", i)
 		}
 	}
 }
 
-// I18: a snapshot that is not what is committed here ends the core; somebody's disk or machine lies.
+// I18: a snapshot that contradicts what is committed here stops the core, because some disk or machine is faulty.
 func TestContradictingSnapshot(t *testing.T) {
-	b := behind(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 4), entry(5, 4), entry(6, 4), entry(7, 4), entry(8, 4)).sync()
 	b.core.Installed()
 	if !errors.Is(b.core.Err(), ErrInconsistent) {
@@ -314,14 +315,14 @@ func TestContradictingSnapshot(t *testing.T) {
 
 // A peer that does not lead can bring a replica without a leader up to what is committed. It becomes no leader by that.
 func TestAnnounceCommitted(t *testing.T) {
-	from3 := func(b *bench, i wire.Index, term wire.Term) *bench {
+	from3 := func(b *testCore, i wire.Index, term wire.Term) *testCore {
 		m := wire.Message{Type: wire.MsgSnapshot, Group: b.core.group, From: 3, To: 2, Term: 5, Index: i, LogTerm: term}
 		if err := b.core.AnnounceCommitted(m); err != nil {
 			t.Fatal(err)
 		}
 		return b.take().sync()
 	}
-	b := from3(behind(t), 6, 3)
+	b := from3(laggingFollower(t), 6, 3)
 	if b.wantRole(Follower, 4, 1); b.core.WantsSnapshot(6) {
 		t.Error("a replica with a leader wants the snapshot of another peer")
 	}

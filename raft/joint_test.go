@@ -12,12 +12,12 @@ import (
 
 type nodes = []wire.NodeID
 
-func (b *bench) proposeSet(set wire.ChangeSet) error {
+func (b *testCore) proposeSet(set wire.ChangeSet) error {
 	_, _, err := b.core.ProposeChange(set)
 	return err
 }
 
-func (b *bench) wantMembership(want wire.Membership) {
+func (b *testCore) wantMembership(want wire.Membership) {
 	b.t.Helper()
 	if d := cmp.Diff(want, b.core.Status().Membership); d != "" {
 		b.t.Fatal(d)
@@ -25,7 +25,7 @@ func (b *bench) wantMembership(want wire.Membership) {
 }
 
 // ackFrom lets the followers named acknowledge the whole log.
-func (b *bench) ackFrom(list ...wire.NodeID) *bench {
+func (b *testCore) ackFrom(list ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range list {
 		b.ack(n, b.core.log.last())
@@ -41,22 +41,22 @@ func replace(gone, come wire.NodeID) wire.ChangeSet {
 var half = wire.Membership{Index: 1, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
 
 // openJoint makes core 1 of a group that is in half, with one entry in its log.
-func openJoint(t testing.TB) *bench {
+func openJoint(t testing.TB) *testCore {
 	disk := newMemoryLog(1)
-	return openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: half, Applied: 1}, disk)
+	return openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: half, Applied: 1}, disk)
 }
 
 // A set of several voters goes through a joint configuration, which the leader leaves without being asked, by an entry
 // that it appends when the joint configuration has taken effect.
 func TestSeveralVotersAtOnce(t *testing.T) {
 	start := wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}
-	b := openBench(t, Config{Membership: start}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: start}, newMemoryLog()).leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, wire.Change{Kind: wire.ChangeDemote, Node: 3}, wire.Change{Kind: wire.ChangePromote, Node: 5})
 	if err := b.proposeSet(set); err != nil {
 		t.Fatal(err)
 	}
-	b.sync().ackFrom(2) // by the rules of before: 1 and 2 of 1, 2, 3
+	b.sync().ackFrom(2) // by the old membership: 1 and 2 of 1, 2, 3
 	joint := wire.Membership{Index: 2, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
 	b.wantMembership(joint)
 	if b.core.log.last() != 3 {
@@ -78,7 +78,7 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 
 // A set that moves one voter takes effect at once, whatever it does to learners.
 func TestOneVoterAndLearnersAtOnce(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
 	set := wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangePromote, Node: 4}, {Kind: wire.ChangeAddLearner, Node: 6}, {Kind: wire.ChangeAddLearner, Node: 5}}}
 	if err := b.proposeSet(set); err != nil {
 		t.Fatal(err)
@@ -127,7 +127,7 @@ func TestJointElectionNeedsBothHalves(t *testing.T) {
 			t.Errorf("granted by %v, refused by %v: %s, want %s", test.granted, test.refused, b.core.role, test.want)
 		}
 	}
-	b := openJoint(t).stand().sync()
+	b := openJoint(t).becomeCandidate().sync()
 	for _, n := range []wire.NodeID{4, 5} {
 		b.step(wire.Message{Type: wire.MsgVoteReply, From: n})
 	}
@@ -186,27 +186,27 @@ func TestNewLeaderLeaves(t *testing.T) {
 	b.wantMembership(wire.Membership{Index: 3, Voters: nodes{1, 4, 5}, Learners: nodes{3}})
 }
 
-// A leader that is not to stay leads on until the joint configuration is left, tells everybody, and steps down: removed
-// or demoted, it does not campaign any more.
+// A leader that is not to stay keeps leading until the joint configuration is left, tells everybody, and steps down:
+// removed or demoted, it does not campaign any more.
 func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
-		b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).rule()
+		b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
 		set := wire.ChangeSet{Changes: []wire.Change{{Kind: kind, Node: 1}, {Kind: wire.ChangePromote, Node: 4}}}
 		if err := b.proposeSet(set); err != nil {
 			t.Fatal(err)
 		}
 		b.sync().ackFrom(2).wantRole(Leader, 1, 1)
-		b.clear().ackFrom(2).wantRole(Leader, 1, 1) // 1 and 2 of before, but of 2, 3, 4 one
+		b.clear().ackFrom(2).wantRole(Leader, 1, 1) // 1 and 2 are a majority of the old voters, but only one of 2, 3, 4
 		b.ackFrom(4).wantRole(Follower, 1, wire.NoNode)
 		if m := b.core.Status().Membership; m.Joint() || m.IsVoter(1) || m.IsLearner(1) != (kind == wire.ChangeDemote) {
 			t.Fatalf("%+v", m)
 		}
-		told := map[wire.NodeID]wire.Index{}
+		notified := map[wire.NodeID]wire.Index{}
 		for _, m := range b.out {
-			told[m.To] = max(told[m.To], m.Commit)
+			notified[m.To] = max(notified[m.To], m.Commit)
 		}
-		if told[2] != 3 || told[4] != 3 {
-			t.Errorf("told %v of what is committed, want 3", told)
+		if notified[2] != 3 || notified[4] != 3 {
+			t.Errorf("told %v of what is committed, want 3", notified)
 		}
 		b.clear().tick(100)
 		if len(b.out) != 0 {
@@ -215,11 +215,11 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 	}
 }
 
-// A set that names another membership than the one in effect is refused by type, whatever it wants.
+// A set that names another membership than the one in effect is refused with a typed error, whatever it contains.
 func TestChangeForAnotherMembership(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
 	set := wire.OneChange(wire.ChangeAddLearner, 4)
-	set.SetBase = true // that of the birth: 0
+	set.SetBase = true // the index of the initial membership: 0
 	if err := b.proposeSet(set); err != nil {
 		t.Fatal(err)
 	}
@@ -238,8 +238,8 @@ func TestChangeForAnotherMembership(t *testing.T) {
 	}
 }
 
-// What no leader proposes changes nothing when it is applied, on every replica alike, but the index: a set for
-// another membership, one in a joint configuration, the end of none.
+// A set that no correct leader proposes changes only the membership's index when it is applied, on every replica alike: a set
+// for another membership, one during a joint configuration, or the end of a joint configuration when there is none.
 func TestIllegalSetsAppliedChangeNothing(t *testing.T) {
 	stale := wire.OneChange(wire.ChangeAddLearner, 9)
 	stale.SetBase, stale.Base = true, 5
@@ -248,7 +248,7 @@ func TestIllegalSetsAppliedChangeNothing(t *testing.T) {
 	for i, set := range []wire.ChangeSet{leave, stale, enter, again, enter, leave, leave} {
 		disk.entries = append(disk.entries, changeEntry(wire.Index(i+1), 1, &set))
 	}
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 7}, Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, disk)
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 7}, Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, disk)
 	before := wire.Membership{Voters: nodes{1, 2, 3}}
 	joint := wire.Membership{Voters: nodes{1, 2, 4}, Outgoing: nodes{1, 2, 3}}
 	after := wire.Membership{Voters: nodes{1, 2, 4}}
@@ -275,7 +275,7 @@ func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 			for applied := range commit + 1 {
 				disk := newMemoryLog(1)
 				disk.entries = append(disk.entries, changeEntry(2, 1, &enter), changeEntry(3, 1, &leave), entry(4, 1))
-				b := openBench(t, Config{
+				b := openTestCore(t, Config{
 					HardState: wire.HardState{Term: 1, Commit: commit}, Membership: steps[stored], Applied: applied,
 				}, disk)
 				b.core.Campaign()
@@ -291,9 +291,9 @@ func TestRestartInTheMiddleOfAnExchange(t *testing.T) {
 	}
 }
 
-// In sets: voters that have nothing do not make up what is missing to a majority, a learner that is
-// promoted has caught up, and the last but one voter does not leave.
-func TestUnwiseSets(t *testing.T) {
+// The availability checks also hold for sets: empty voters cannot complete a majority, a promoted
+// learner must have caught up, and the leader cannot leave as one of two voters.
+func TestSetsThatWouldStopTheGroup(t *testing.T) {
 	promote := func(list ...wire.NodeID) (s wire.ChangeSet) {
 		for _, n := range list {
 			s.Changes = append(s.Changes, wire.Change{Kind: wire.ChangePromote, Node: n})
@@ -317,14 +317,14 @@ func TestUnwiseSets(t *testing.T) {
 		{"a learner for the leader of three", wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}, replace(1, 4), 0},
 		{"nothing at all", wire.Membership{Voters: nodes{1, 2, 3}}, wire.ChangeSet{}, wire.CodeBadRequest},
 	} {
-		b := openBench(t, Config{Membership: test.from}, newMemoryLog()).rule()
+		b := openTestCore(t, Config{Membership: test.from}, newMemoryLog()).leadAndCommit()
 		if err := b.proposeSet(test.set); wire.CodeOf(err) != test.want {
 			t.Errorf("%s: %v, want %s", test.name, err, test.want)
 		}
 	}
-	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).lead()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).lead()
 	b.ackFrom(2, 3, 4)
-	wantCode(t, b.proposeSet(promote(4, 5)), wire.CodeOverloaded) // 5 was never heard
+	wantCode(t, b.proposeSet(promote(4, 5)), wire.CodeOverloaded) // 5 has never answered
 	if err := b.ackFrom(5).proposeSet(promote(4, 5)); err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,7 @@ func TestUnwiseSets(t *testing.T) {
 
 // One voter that is down does not keep members from being added, as long as the others are a majority.
 func TestAddWithOneDown(t *testing.T) {
-	b := newBench(t, 1, 2, 3).lead().ackFrom(2)
+	b := newTestCore(t, 1, 2, 3).lead().ackFrom(2)
 	for range 3 * b.core.cfg.ElectionTicks {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2})
 	}
@@ -343,9 +343,9 @@ func TestAddWithOneDown(t *testing.T) {
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}})
 }
 
-// Without a majority a change changes nothing, however long it waits; with one of the incoming half neither.
+// Without a majority a change changes nothing, however long it waits; a majority of only the incoming half is not enough either.
 func TestNoChangeWithoutAMajority(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, replace(3, 5).Changes...)
 	if err := b.proposeSet(set); err != nil {
@@ -358,7 +358,7 @@ func TestNoChangeWithoutAMajority(t *testing.T) {
 }
 
 // While a joint configuration lasts, nodes of both halves are members: a higher term of one that leaves counts,
-// that of a stranger does not.
+// that of a non-member does not.
 func TestBothHalvesAreMembers(t *testing.T) {
 	b := openJoint(t).lead()
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 9, Term: 7}).wantRole(Leader, 2, 1)

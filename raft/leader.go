@@ -50,8 +50,8 @@ func (l *leadership) follower(n wire.NodeID) *progress.Follower {
 	return nil
 }
 
-// lives returns how often n was removed in this term.
-func (l *leadership) lives(n wire.NodeID) (times uint64) {
+// removals returns how often n was removed in this term.
+func (l *leadership) removals(n wire.NodeID) (times uint64) {
 	for _, m := range l.left {
 		if m == n {
 			times++
@@ -60,29 +60,29 @@ func (l *leadership) lives(n wire.NodeID) (times uint64) {
 	return times
 }
 
-// settle subtracts the newly committed entries in (from, to] from uncommitted.
-func (l *leadership) settle(log *raftLog, from, to wire.Index) {
+// releaseUncommitted subtracts the newly committed entries in (from, to] from uncommitted.
+func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 	for i := max(from+1, l.start); i <= to; i++ {
 		l.uncommitted -= log.tail[i-log.anchor-1].Size()
 	}
 	assert.That(l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0), "I9: sizes of uncommitted entries do not add up")
 }
 
-// takeOffice makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before it,
-// and reads and membership changes may begin (thesis section 6.4).
-func (c *Core) takeOffice() {
+// becomeLeader makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before
+// it, and reads and membership changes may begin (thesis section 6.4).
+func (c *Core) becomeLeader() {
 	assert.That(c.role == Candidate && c.vote == c.self && c.votes.own == 0, "I1: leader without an election")
 	c.setRole(Leader, c.self)
 	c.lead.start = c.log.last() + 1
-	c.enlist()
+	c.syncFollowers()
 	if c.rescue != nil { // nothing may be committed without this entry
 		c.appendOwn(wire.EntryData, c.rescue.first)
 	}
 	c.appendOwn(wire.EntryEmpty, nil)
 }
 
-// enlist updates the followers to match the membership. Remaining members keep their progress.
-func (c *Core) enlist() {
+// syncFollowers updates the followers to match the membership. Remaining members keep their progress.
+func (c *Core) syncFollowers() {
 	limits := progress.Limits{MaxMessages: c.cfg.MaxInflightMessages, MaxBytes: c.cfg.MaxInflightBytes}
 	c.lead.followers = slices.DeleteFunc(c.lead.followers, func(f progress.Follower) bool {
 		gone := !c.membership.Contains(f.Node())
@@ -100,7 +100,7 @@ func (c *Core) enlist() {
 			f.SetKind(kind)
 		} else if n != c.self {
 			f := progress.New(n, kind, max(c.log.last()+1, c.lead.start), limits)
-			f.SetLife(c.lead.lives(n))
+			f.SetLife(c.lead.removals(n))
 			c.lead.followers = append(c.lead.followers, f)
 		}
 	}
@@ -172,8 +172,8 @@ func (c *Core) notLeader() *wire.Error {
 	return &wire.Error{Code: wire.CodeNotLeader, Group: c.group, Leader: c.leader}
 }
 
-// meetRival: a second node claims to lead our term, which election safety rules out.
-func (c *Core) meetRival(m wire.Message) error {
+// handleSecondLeader handles a second node that claims to lead our term, which election safety rules out.
+func (c *Core) handleSecondLeader(m wire.Message) error {
 	return diverged(&m, ErrTwoLeaders, "this node leads it")
 }
 
@@ -236,7 +236,7 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	c.confirmReads()
 	f.Unfit = m.DeclinesLeadership()
 	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
-		c.lead.transfer = transfer{} // it will not stand
+		c.lead.transfer = transfer{} // it will not campaign
 	}
 	if f.State() == progress.Snapshot && m.Index <= c.commit {
 		c.leaveSnapshot(f, m.Index)

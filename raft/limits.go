@@ -42,8 +42,8 @@ const (
 	// report every chunk. If an install takes longer, the snapshot is offered again, which costs one message.
 	snapshotTimeout = 10
 
-	// maxHurryTicks bounds how often a candidate repeats its requests after a leader's death, however short the ticks are.
-	maxHurryTicks = 50
+	// maxExpediteTicks bounds how often a candidate repeats its requests after a leader's death, however short the ticks are.
+	maxExpediteTicks = 50
 
 	// promotableDistance is how many entries a learner may be behind to count as caught up: a few turns'
 	// worth, so that a promotion never makes the group wait long for the new voter.

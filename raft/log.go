@@ -25,11 +25,11 @@ type raftLog struct {
 	anchorTerm wire.Term
 	bytes      int // sum of sizes in tail
 	spent      int // bytes of released entries that tail's array still keeps alive
-	room       int // entries that the last array was made for
+	arraySize  int // entries that the last array was made for
 
 	// base is the index of the last snapshot that replaced the log since New. The reader's entries up to base are obsolete.
 	base  wire.Index
-	moved bool // the move is in no batch
+	moved bool // the move to a snapshot is in no batch yet
 
 	durable wire.Index
 	given   wire.Index
@@ -165,16 +165,16 @@ func (l *raftLog) appendOne(e wire.Entry) {
 	l.bytes += e.Size()
 }
 
-// grow moves the tail to a new array, with room for n more entries. A busy log gets larger arrays, unless they
+// grow moves the tail to a new array, with capacity for n more entries. A busy log gets larger arrays, unless they
 // would keep much data alive.
 func (l *raftLog) grow(n int) {
 	if l.spent+l.bytes > maxSpentBytes {
-		l.room /= 2
+		l.arraySize /= 2
 	} else {
-		l.room *= 2
+		l.arraySize *= 2
 	}
-	l.room = min(max(l.room, minTailEntries), maxTailEntries)
-	array := make([]wire.Entry, len(l.tail), len(l.tail)+max(l.room, n))
+	l.arraySize = min(max(l.arraySize, minTailEntries), maxTailEntries)
+	array := make([]wire.Entry, len(l.tail), len(l.tail)+max(l.arraySize, n))
 	copy(array, l.tail)
 	l.tail, l.spent = array, 0
 }
@@ -183,7 +183,7 @@ func (l *raftLog) grow(n int) {
 // follower the frames that carried them.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
-		l.tail, l.spent, l.room = nil, 0, 0
+		l.tail, l.spent, l.arraySize = nil, 0, 0
 	}
 }
 
@@ -249,8 +249,8 @@ func (l *raftLog) persisted(t Token) {
 	assert.That(l.anchor <= max(l.durable, l.base) && l.durable <= l.given && l.given <= l.last(), "I7: log marks out of order")
 }
 
-// vouches returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.
-func (l *raftLog) vouches(i wire.Index, next Token) Token {
+// tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.
+func (l *raftLog) tokenFor(i wire.Index, next Token) Token {
 	if i <= l.durable {
 		return 0
 	}

@@ -84,7 +84,7 @@ func (l *memoryLog) update(u *wire.LogUpdate) {
 	}
 }
 
-// write takes entries in.
+// write stores entries.
 func (l *memoryLog) write(entries []wire.Entry) {
 	if len(entries) == 0 {
 		return
@@ -107,8 +107,8 @@ func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	return &l
 }
 
-// The same index is written, overwritten and written again while writes are on their way; a token vouches
-// only for what nothing has superseded since.
+// The same index is written, overwritten and written again while writes are on their way; a token makes
+// only those entries durable that nothing has superseded since.
 func TestPersistedAfterOverwrite(t *testing.T) {
 	disk := newMemoryLog(1, 1)
 	l := openTestLog(t, disk)
@@ -135,7 +135,7 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 	}
 	l.append([]wire.Entry{entry(3, 4), entry(4, 4)}) // the ABA: 3 and 4 again, other entries
 	issue(3)
-	if got := l.vouches(4, 9); got != 3 {
+	if got := l.tokenFor(4, 9); got != 3 {
 		t.Fatalf("entry 4 waits for token %d, want 3", got)
 	}
 	step(1, 2)
@@ -143,7 +143,7 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 	step(3, 4)
 }
 
-// A log cut into what is on disk, with nothing in memory, goes on from there.
+// A log that is truncated into its durable part, with nothing in memory, continues from there.
 func TestTruncateIntoDurablePart(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2)
 	l := openTestLog(t, disk)

@@ -159,7 +159,7 @@ func (c *Core) releaseHeld() {
 }
 
 // trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds maxTailBytes. A leader keeps uncommitted
-// entries, because settle needs their sizes.
+// entries, because releaseUncommitted needs their sizes.
 func (c *Core) trimLog() {
 	upTo := c.apply.handed
 	if c.log.bytes > maxTailBytes {

@@ -61,7 +61,7 @@ func (c *Core) ReadIndex(context uint64) {
 	}
 }
 
-// leadReadIndex takes in a follower's read.
+// leadReadIndex handles a follower's read.
 func (c *Core) leadReadIndex(m wire.Message) error {
 	if c.reads.waitingCount() >= maxWaitingReads {
 		return c.refuseReadIndex(m)
@@ -76,7 +76,7 @@ func (c *Core) refuseReadIndex(m wire.Message) error {
 	return nil
 }
 
-// followReadIndex takes in the leader's answer.
+// followReadIndex handles the leader's answer.
 func (c *Core) followReadIndex(m wire.Message) error {
 	i := slices.IndexFunc(c.reads.asked, func(req readRequest) bool { return req.round == m.Context })
 	if m.From != c.leader || i < 0 {
@@ -131,8 +131,9 @@ func (c *Core) confirmReads() {
 	c.reads.started = append(c.reads.started[:0], c.reads.started[n:]...)
 }
 
-// Spare reports whether m, a message of the last Ready, asks for a read round that will probably be confirmed without its receiver.
-// A host may delay it, and drop it for the next. If a quicker follower stalls, the delayed answer comes first, and the roles change.
+// Spare reports whether a heartbeat is redundant: whether m, a message of the last Ready, asks for a read round that will probably be
+// confirmed without its receiver. A host may delay it, and drop it for the next. If a quicker follower stalls, the delayed answer comes
+// first, and the roles change.
 func (c *Core) Spare(m *wire.Message) bool {
 	if m.Type != wire.MsgHeartbeat {
 		return false

@@ -6,12 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-func (b *bench) answerRound(from wire.NodeID, round uint64) *bench {
+func (b *testCore) answerRound(from wire.NodeID, round uint64) *testCore {
 	b.t.Helper()
 	return b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: from, Context: round, Index: b.core.commit}).take()
 }
 
-func (b *bench) wantRead(context uint64, i wire.Index) {
+func (b *testCore) wantRead(context uint64, i wire.Index) {
 	b.t.Helper()
 	if len(b.reads) != 1 || b.reads[0] != (Read{Context: context, Index: i}) {
 		b.t.Fatalf("reads %v, want %d at %d", b.reads, context, i)
@@ -21,7 +21,7 @@ func (b *bench) wantRead(context uint64, i wire.Index) {
 
 // No read index before an entry of the leader's term is committed.
 func TestReadWaitsForTheTerm(t *testing.T) {
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1)).lead()
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1)).lead()
 	b.core.ReadIndex(7)
 	b.take()
 	if len(b.reads) != 0 || len(b.out) != 0 {
@@ -36,7 +36,7 @@ func TestReadWaitsForTheTerm(t *testing.T) {
 
 // A round confirms the reads that waited when it began and none that came later, whenever its answers arrive.
 func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
-	b := newBench(t, 1, 2, 3, 4, 5).rule()
+	b := newTestCore(t, 1, 2, 3, 4, 5).leadAndCommit()
 	b.core.ReadIndex(1)
 	b.take()
 	first := b.core.reads.round
@@ -61,7 +61,7 @@ func TestLateAnswersConfirmNoLaterRead(t *testing.T) {
 
 // One round for all reads of a turn; an even group needs more than half.
 func TestOneRoundForAllWaitingReads(t *testing.T) {
-	b := newBench(t, 1, 2, 3, 4).rule()
+	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
 	for i := range uint64(100) {
 		b.core.ReadIndex(i)
 	}
@@ -79,9 +79,9 @@ func TestOneRoundForAllWaitingReads(t *testing.T) {
 	}
 }
 
-// Learners and strangers confirm nothing.
+// Learners and non-members confirm nothing.
 func TestLearnersConfirmNoRead(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).leadAndCommit()
 	b.core.ReadIndex(1)
 	b.take().answerRound(4, 1).answerRound(5, 1).answerRound(6, 1)
 	if len(b.reads) != 0 {
@@ -92,7 +92,7 @@ func TestLearnersConfirmNoRead(t *testing.T) {
 
 // The only voter answers at once, after the first entry of its term.
 func TestSingleVoterReads(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}}}, newMemoryLog())
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}}}, newMemoryLog())
 	b.core.Tick()
 	b.sync()
 	b.core.ReadIndex(3)
@@ -106,7 +106,7 @@ func TestSingleVoterReads(t *testing.T) {
 // A leader that steps down refuses every read that waits, its own and its followers', whether the round
 // was confirmed a moment later or not.
 func TestStepDownRefusesReads(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.core.ReadIndex(1)
 	b.step(wire.Message{Type: wire.MsgReadIndex, From: 3, Context: 8}).take()
 	b.core.ReadIndex(2) // no round yet
@@ -130,7 +130,7 @@ func TestStepDownRefusesReads(t *testing.T) {
 
 // A follower asks its leader, and answers its caller exactly once, whatever comes back.
 func TestFollowerReads(t *testing.T) {
-	b := newBench(t, 1, 2, 3)
+	b := newTestCore(t, 1, 2, 3)
 	b.core.ReadIndex(1)
 	b.take()
 	wantCode(t, b.reads[0].Err, wire.CodeNoLeader)
@@ -154,7 +154,7 @@ func TestFollowerReads(t *testing.T) {
 
 // A question or an answer that is lost ends in an error within an election timeout and blocks nobody.
 func TestLostReadExpires(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.core.ReadIndex(1)
 	b.take()
 	for range b.core.cfg.ElectionTicks - 1 {
@@ -171,8 +171,8 @@ func TestLostReadExpires(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 2, Context: ask.Context, Index: 4}).take().wantRead(2, 4)
 }
 
-// Two lives of a node never ask under the same number, when their seeds differ.
-func TestReadNumbersOfTwoLivesDiffer(t *testing.T) {
+// Two incarnations of a node never ask under the same number, when their seeds differ.
+func TestReadNumbersOfTwoIncarnationsDiffer(t *testing.T) {
 	nonce := func(seed uint64) uint64 {
 		c, err := New(Config{Self: 1, Seed: seed, Log: newMemoryLog()})
 		if err != nil {
@@ -187,7 +187,7 @@ func TestReadNumbersOfTwoLivesDiffer(t *testing.T) {
 
 // Reads without an answer are bounded, those of peers too.
 func TestReadsAreBounded(t *testing.T) {
-	b := newBench(t, 1, 2, 3).lead()
+	b := newTestCore(t, 1, 2, 3).lead()
 	for i := range maxWaitingReads {
 		b.step(wire.Message{Type: wire.MsgReadIndex, From: 2, Context: uint64(i)})
 	}

@@ -66,12 +66,12 @@ type Ready struct {
 // HasReady reports whether Ready would hand out anything. It is cheap.
 func (c *Core) HasReady() bool {
 	switch {
-	case len(c.reads.done) > 0, c.told != c.soft():
+	case len(c.reads.done) > 0, c.notified != c.soft():
 		return true
 	case c.err != nil:
 		return false
 	}
-	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.moved || c.persist.compact > 0 || c.log.given < c.log.last() || c.canHand() ||
+	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.moved || c.persist.compact > 0 || c.log.given < c.log.last() || c.hasCommitted() ||
 		c.lead.dirty || len(c.lead.snapshots) > 0 || c.readsDue() || c.leaveDue()
 }
 
@@ -100,10 +100,10 @@ func (c *Core) Ready(rd *Ready) {
 	clear(c.reads.done)
 	c.reads.done = c.reads.done[:0]
 	rd.Role, rd.Term, rd.Leader = c.role, c.term, c.leader
-	c.told = c.soft()
+	c.notified = c.soft()
 }
 
-func (c *Core) soft() soft { return soft{role: c.role, term: c.term, leader: c.leader} }
+func (c *Core) soft() softState { return softState{role: c.role, term: c.term, leader: c.leader} }
 
 // takeLearners hands out the followers that need a snapshot and the learners that may be promoted.
 func (c *Core) takeLearners(rd *Ready) {

@@ -32,7 +32,7 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		return
 	}
 	for f.State() == progress.Replicate && f.Next() <= c.log.last() {
-		if room := f.Room(); room == 0 || !c.sendAppend(f, room) {
+		if maxBytes := f.Room(); maxBytes == 0 || !c.sendAppend(f, maxBytes) {
 			return
 		}
 	}
@@ -44,9 +44,9 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	}
 }
 
-// sendAppend sends f the entries after Next, at most room bytes of them but one in any case. It reports
-// whether it did; if not, the follower needs a snapshot or has no room for the next entry.
-func (c *Core) sendAppend(f *progress.Follower, room int) bool {
+// sendAppend sends f the entries after Next, at most maxBytes of them but one in any case. It reports
+// whether it did; if not, the follower needs a snapshot or has no space in its window for the next entry.
+func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
 	if err != nil {
@@ -55,7 +55,7 @@ func (c *Core) sendAppend(f *progress.Follower, room int) bool {
 	}
 	var entries []wire.Entry
 	if prev < c.log.last() {
-		entries, err = c.log.slice(nil, prev+1, c.log.last()+1, min(c.cfg.MaxAppendBytes, room))
+		entries, err = c.log.slice(nil, prev+1, c.log.last()+1, min(c.cfg.MaxAppendBytes, maxBytes))
 		if err != nil {
 			c.cannotSend(f, err)
 			return false
@@ -65,8 +65,8 @@ func (c *Core) sendAppend(f *progress.Follower, room int) bool {
 	for i := range entries {
 		bytes += entries[i].Size()
 	}
-	if bytes > room && f.Window().Messages() > 0 {
-		return false // one large entry: it waits until it flies alone
+	if bytes > maxBytes && f.Window().Messages() > 0 {
+		return false // one large entry: it waits until nothing else is in flight
 	}
 	last := prev + wire.Index(len(entries))
 	m := to(f.Node(), wire.MsgAppend)
@@ -121,7 +121,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	f.Heard()
 	c.lead.dirty = true
 	if m.Refused() {
-		return c.lookBack(f, &m)
+		return c.nextProbe(f, &m)
 	}
 	f.QuietNotices = m.AcceptsCommitNotices()
 	if f.State() == progress.Snapshot {
@@ -136,9 +136,9 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	return nil
 }
 
-// lookBack chooses the next probe after a refusal: our last entry whose index and term are not above the follower's hint. It never
-// goes below the follower's match index.
-func (c *Core) lookBack(f *progress.Follower, m *wire.Message) error {
+// nextProbe chooses the next probe after a refusal: our last entry whose index and term are not above the follower's hint. It
+// never goes below the follower's match index.
+func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 	if m.Index == 0 {
 		return refuse(m, ErrMalformed, "refuses the beginning of the log")
 	}

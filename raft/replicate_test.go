@@ -9,9 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// No acknowledgement before the entries are on disk, and none of more than is.
+// No acknowledgement before the entries are on disk, and none beyond what is on disk.
 func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, entry(1, 1)).take()
 	first := b.token
 	b.append(2, 1, 1, 0, entry(2, 1)).append(2, 2, 1, 0, entry(3, 1)).take()
@@ -34,7 +34,7 @@ func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 
 // The acknowledgement is of what was compared, not of our own tail; and commit goes no further.
 func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
-	b := openBench(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1, 1, 1, 1))
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1, 1, 1, 1))
 	b.follow(2, 2)
 	b.append(2, 1, 1, 5, entry(2, 1)).sync()
 	if m := b.one(wire.MsgAppendReply, 2); m.Index != 2 {
@@ -48,9 +48,9 @@ func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 	}
 }
 
-// A conflicting suffix goes, whole; held acknowledgements of it, too.
+// A conflicting suffix is discarded whole, and so are the held acknowledgements of it.
 func TestConflictTruncates(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 1, entry(1, 1), entry(2, 1), entry(3, 1)).take()
 	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Entries: []wire.Entry{entry(2, 2)}}).take()
 	if s := b.core.Status(); s.Last != 2 || s.Leader != 3 {
@@ -68,7 +68,7 @@ func TestConflictTruncates(t *testing.T) {
 // An append that was overtaken by a longer one says nothing of what follows it: only a conflict takes entries away, and
 // these may be acknowledged already (thesis section 3.5).
 func TestLateAppendTakesNothingAway(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).sync()
 	writes := len(b.updates)
 	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1)).sync()
@@ -77,10 +77,10 @@ func TestLateAppendTakesNothingAway(t *testing.T) {
 	}
 }
 
-// Hostile leader: it takes back what it sent in the same term, while that is on its way to the disk. What was
-// about to be said of it is not said.
+// Hostile leader: it takes back what it sent in the same term, while that is on its way to the disk. The held
+// acknowledgement of it is dropped.
 func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 2)
+	b := newTestCore(t, 1, 2, 3).follow(2, 2)
 	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).take()
 	b.append(2, 1, 1, 0, entry(2, 2)).sync()
 	if m := b.one(wire.MsgAppendReply, 2); m.Index != 2 {
@@ -90,7 +90,7 @@ func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
 
 // Hostile or broken leader: what is committed here is never given up for it, and nothing panics.
 func TestCommittedEntriesStay(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 2, entry(1, 1), entry(2, 1)).sync().wantCommit(2)
 	err := b.try(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 0, Entries: []wire.Entry{entry(1, 2), entry(2, 2)}})
 	if !errors.Is(err, ErrMalformed) {
@@ -104,7 +104,7 @@ func TestCommittedEntriesStay(t *testing.T) {
 
 // Each entry is sent once, whatever number of proposals and turns.
 func TestNothingIsSentTwice(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 5 {
 		b.propose("a")
 		b.propose("b")
@@ -129,7 +129,7 @@ func TestNothingIsSentTwice(t *testing.T) {
 // A leader's appends leave before its own write is durable; followers alone may commit, and the entry is
 // applied here when it is on disk here.
 func TestLeaderWithASlowDisk(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
 	b.take()
 	if len(b.sent(wire.MsgAppend)) != 2 {
@@ -148,7 +148,7 @@ func TestLeaderWithASlowDisk(t *testing.T) {
 // No append above the limit, however long the backlog; an entry larger than the limit goes alone.
 func TestAppendsAreBounded(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, MaxAppendBytes: 1000, MaxInflightBytes: 3000}
-	b := openBench(t, cfg, newMemoryLog()).rule()
+	b := openTestCore(t, cfg, newMemoryLog()).leadAndCommit()
 	for range 20 {
 		b.propose(strings.Repeat("x", 200))
 	}
@@ -189,8 +189,8 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 		theirs = append(theirs, min(wire.Term(1+i/10), 20))
 	}
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-	leader := openBench(t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...)).lead()
-	follower := openBench(t, Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(theirs...))
+	leader := openTestCore(t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...)).lead()
+	follower := openTestCore(t, Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(theirs...))
 	leader.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).take()
 	trips := 0
 	for ; leader.core.lead.follower(2).Match() < 200; trips++ {
@@ -214,7 +214,7 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 
 // An append lost without a trace is found by heartbeats and sent again.
 func TestLostAppendIsSentAgain(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
 	b.sync().clear() // lost
 	for range 3 {
@@ -232,7 +232,7 @@ func TestLostAppendIsSentAgain(t *testing.T) {
 
 // A node that cannot be reached is sent heartbeats only, until it is heard.
 func TestUnreachable(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.core.Unreachable(2)
 	b.propose("x")
 	b.sync().tick(2)
@@ -254,7 +254,7 @@ func TestUnreachable(t *testing.T) {
 // A follower that needs what is compacted away is named for a snapshot, sent nothing, named again each
 // election timeout, and goes on from where the snapshot put it.
 func TestNeedSnapshot(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 20 {
 		b.propose("x")
 	}
@@ -292,7 +292,7 @@ func TestNeedSnapshot(t *testing.T) {
 // A slow state machine is handed so much and no more, in order, each entry once.
 func TestCommittedIsBounded(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1}}, MaxCommittedBytes: 500}
-	b := openBench(t, cfg, newMemoryLog())
+	b := openTestCore(t, cfg, newMemoryLog())
 	b.core.Tick()
 	b.sync()
 	for range 50 {
@@ -328,7 +328,7 @@ func TestCommittedIsBounded(t *testing.T) {
 // Back-pressure: what waits to be committed is bounded; refused means not applied.
 func TestUncommittedIsBounded(t *testing.T) {
 	cfg := Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, MaxUncommittedBytes: 1000}
-	b := openBench(t, cfg, newMemoryLog()).rule()
+	b := openTestCore(t, cfg, newMemoryLog()).leadAndCommit()
 	n := 0
 	for ; n < 100; n++ {
 		if _, _, err := b.core.Propose(make([]byte, 100)); err != nil {
@@ -347,14 +347,14 @@ func TestUncommittedIsBounded(t *testing.T) {
 
 // An entry of an earlier term is committed only together with one of the present term (thesis figure 3.7).
 func TestEarlierTermsAreNotCommittedByCounting(t *testing.T) {
-	b := openBench(t, Config{HardState: wire.HardState{Term: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 2)).lead()
+	b := openTestCore(t, Config{HardState: wire.HardState{Term: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 2)).lead()
 	b.ack(2, 2).ack(3, 2).wantCommit(0)
 	b.ack(2, 3).wantCommit(3)
 }
 
 // Hostile followers: acknowledgements of what was never sent, answers to rounds that never were.
-func TestLeaderRefusesNonsense(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+func TestLeaderRefusesImpossibleReplies(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for _, m := range []wire.Message{
 		{Type: wire.MsgAppendReply, From: 2, Index: 99},
 		{Type: wire.MsgHeartbeatReply, From: 2, Context: 99},
@@ -364,6 +364,6 @@ func TestLeaderRefusesNonsense(t *testing.T) {
 			t.Errorf("%+v: %v", m, err)
 		}
 	}
-	b.step(wire.Message{Type: wire.MsgAppendReply, From: 8, Index: 99}) // a stranger is not even listened to
+	b.step(wire.Message{Type: wire.MsgAppendReply, From: 8, Index: 99}) // a non-member is ignored
 	b.wantCommit(1)
 }

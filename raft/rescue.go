@@ -22,8 +22,8 @@ type rescue struct {
 	first     []byte
 }
 
-// Rescue has this replica stand for election once, with all survivors as its quorum. They must include this node, and each must
-// durably refuse every other node of the group. If it wins, its term begins with an entry that has first as its data.
+// Rescue has this replica campaign once, with all survivors as its quorum. They must include this node, and each must durably
+// refuse every other node of the group. If it wins, its term begins with an entry that has first as its data.
 //
 // It does nothing if this replica hears a leader or is in the same rescue already, or while it cannot be sure of its log and its
 // membership. Repeat the call until the survivors are a majority. The caller must not modify the arguments afterwards.
@@ -71,7 +71,7 @@ func (c *Core) decideRescue() {
 		}
 	}
 	if won && c.mayRescue() {
-		c.takeOffice()
+		c.becomeLeader()
 	}
 }
 
@@ -96,7 +96,7 @@ func (c *Core) tickRescue() {
 		if c.elapsed >= c.electionTimeout {
 			c.setRole(Follower, wire.NoNode)
 		}
-	case c.membership.Joint(), c.changeGuard() != "": // the last step is under way
+	case c.membership.Joint(), c.changeGuard() != "": // the last step is in progress
 	default:
 		if set := c.rescueChanges(); len(set.Changes) > 0 {
 			c.appendChange(&set)

@@ -8,11 +8,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rescuer is learner 4 of the voters 1 to 3, which stands for the survivors 3 to 5. Its log has two entries.
-func rescuer(t *testing.T) *bench {
+// rescuer is learner 4 of the voters 1 to 3, which campaigns with the survivors 3 to 5. Its log has two entries.
+func rescuer(t *testing.T) *testCore {
 	t.Helper()
 	m := wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}
-	b := openBench(t, Config{Self: 4, Membership: m, HardState: wire.HardState{Term: 1}}, newMemoryLog(1, 1))
+	b := openTestCore(t, Config{Self: 4, Membership: m, HardState: wire.HardState{Term: 1}}, newMemoryLog(1, 1))
 	b.core.Rescue([]wire.NodeID{3, 4, 5}, []byte("first"))
 	return b.take().sync().step(wire.Message{Type: wire.MsgVoteReply, From: 3})
 }
@@ -44,11 +44,11 @@ func TestRescueNeedsEverySurvivor(t *testing.T) {
 // A snapshot from a lost leader must not be installed on top of a rescue that lacks its entries.
 func TestRescueAndASnapshotUnderWay(t *testing.T) {
 	vote := wire.Message{Type: wire.MsgVote, From: 3, Term: 4 + rescueTermLeap, Index: 8, LogTerm: 2, Context: byOrder}
-	installing := behind(t).step(announce(20, 3)).begin(snapshotAt(20, 3))
+	installing := laggingFollower(t).step(announce(20, 3)).begin(snapshotAt(20, 3))
 	if !installing.step(vote).take().sync().one(wire.MsgVoteReply, 3).Reject {
 		t.Error("a replica votes for a log that is shorter than the snapshot which it installs")
 	}
-	if err := behind(t).step(announce(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
+	if err := laggingFollower(t).step(announce(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
 		t.Errorf("an install after the vote: %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // An idle group can sleep: its replicas neither tick nor send. Instead of election timeouts, the host watches whole nodes and calls
-// PeerLost. This file has the rules of one replica; multiraft/sleep.go has the host's part and tells the whole story.
+// PeerLost. This file has the rules of one replica; multiraft/sleep.go has the host's part and describes the whole mechanism.
 //
 // The leader may sleep once every member, learners included, has the whole log on disk and has reported it as committed in this
 // term. It sends MsgSleep and sleeps. A follower with the same term and commit index sleeps silently, even if its log goes on with
@@ -23,7 +23,7 @@ import (
 type Presence uint8
 
 const (
-	// Doubtful keeps the group awake.
+	// Doubtful says that the follower's state is uncertain, which keeps the group awake.
 	Doubtful Presence = iota
 	// Present says that the hosts of leader and follower watch each other.
 	Present
@@ -38,7 +38,7 @@ func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
 
 // canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that it can reach.
 func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
-	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingUnderWay() &&
+	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingInProgress() &&
 		c.followersCaughtUp(presence) && c.majorityHeard()
 }
 
@@ -58,8 +58,8 @@ func (c *Core) allHandedOut() bool {
 	return c.apply.handed == c.commit && len(c.out) == 0 && !c.lead.dirty
 }
 
-// nothingUnderWay reports whether no membership change, read or leadership transfer is unfinished.
-func (c *Core) nothingUnderWay() bool {
+// nothingInProgress reports whether no membership change, read or leadership transfer is unfinished.
+func (c *Core) nothingInProgress() bool {
 	return len(c.apply.changes) == 0 && c.reads.waitingCount() == 0 && c.lead.transfer.to == wire.NoNode && !c.membership.Joint()
 }
 
@@ -114,7 +114,7 @@ func (c *Core) Asleep() bool { return c.asleep }
 
 // Wake ends the sleep of this replica alone and sends nothing. That is enough for a leader, whose next heartbeats wake its
 // followers. It is also enough for a follower that has just heard from its leader or is about to ask it something. Any other
-// follower needs Rouse, or it would wait in vain for heartbeats and then campaign.
+// follower needs Rouse, or it would get no heartbeats and then campaign.
 //
 // The core's clock goes on from here: a leader's followers, and a follower's leader, are regarded as heard just now, except
 // followers that are absent or lost.
@@ -146,8 +146,8 @@ func (c *Core) MissesLeader() bool {
 	return c.role == Follower && c.leader != wire.NoNode && !c.asleep && c.elapsed >= overdue && c.elapsed < c.cfg.ElectionTicks
 }
 
-// shed frees the empty buffers of a sleeping core.
-func (c *Core) shed() {
+// freeBuffers frees the empty buffers of a sleeping core.
+func (c *Core) freeBuffers() {
 	c.log.shrink()
 	freeIfEmpty(&c.log.batches)
 	freeIfEmpty(&c.out)
@@ -202,24 +202,24 @@ func (c *Core) PeerLost(n wire.NodeID) {
 	}
 }
 
-// successionDelay returns the ticks from the loss of the leader to this node's campaign. All voters draw the same heir and the
-// same moment within half an election timeout, which spreads a dead node's groups over nodes and time. The other voters give the
-// heir half a timeout's start: with independent draws, hundreds among thousands of groups would split their votes.
+// successionDelay returns the ticks from the loss of the leader to this node's campaign. All voters draw the same successor and
+// the same moment within half an election timeout, which spreads a dead node's groups over nodes and time. The other voters give
+// the successor half a timeout's start: with independent draws, hundreds among thousands of groups would split their votes.
 func (c *Core) successionDelay() int {
 	half := uint64(max(c.cfg.ElectionTicks/2, 1))
 	common := rand.NewPCG(uint64(c.group), uint64(c.term))
 	delay := 1 + common.Uint64()%half
-	heirs := slices.DeleteFunc(slices.Clone(c.membership.Voters), func(n wire.NodeID) bool { return n == c.leader })
-	if len(heirs) > 0 && heirs[common.Uint64()%uint64(len(heirs))] != c.self {
+	successors := slices.DeleteFunc(slices.Clone(c.membership.Voters), func(n wire.NodeID) bool { return n == c.leader })
+	if len(successors) > 0 && successors[common.Uint64()%uint64(len(successors))] != c.self {
 		delay += half + c.rng.Uint64()%half
 	}
 	return int(delay)
 }
 
-// followSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly take us for
+// followSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly consider us
 // unfit. Otherwise it wakes the leader.
 func (c *Core) followSleep(m wire.Message) error {
-	if err := c.heed(&m); err != nil {
+	if err := c.followLeader(&m); err != nil {
 		return err
 	}
 	p := &c.persist

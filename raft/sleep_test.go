@@ -6,10 +6,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// idle is a leader of 1, 2, 3 whose followers have all, and have said so.
-func idle(t *testing.T) *bench {
+// idle is a leader of 1, 2, 3 whose followers hold the whole log and have reported that.
+func idle(t *testing.T) *testCore {
 	t.Helper()
-	return newBench(t, 1, 2, 3).rule().tick(1).answer(2, 3).clear()
+	return newTestCore(t, 1, 2, 3).leadAndCommit().tick(1).answer(2, 3).clear()
 }
 
 // What keeps a group awake, one thing at a time; and what wakes its leader.
@@ -17,21 +17,21 @@ func TestCanSleep(t *testing.T) {
 	if b := idle(t); !b.core.CanSleep() || !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
 		t.Fatal("an idle group does not sleep, or twice")
 	}
-	for name, disturb := range map[string]func(b *bench){
-		"a proposal":                  func(b *bench) { b.propose("x") },
-		"a proposal not acknowledged": func(b *bench) { b.propose("x"); b.sync().ack(2, 2).sync() },
-		"a commit not told":           func(b *bench) { b.propose("x"); b.sync().ack(2, 2).ack(3, 2).sync() },
-		"a read":                      func(b *bench) { b.core.ReadIndex(1); b.take() },
-		"a transfer":                  func(b *bench) { _ = b.core.TransferTo(2); b.take() },
-		"a silent follower": func(b *bench) {
+	for name, disturb := range map[string]func(b *testCore){
+		"a proposal":                  func(b *testCore) { b.propose("x") },
+		"a proposal not acknowledged": func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).sync() },
+		"a commit not told":           func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).ack(3, 2).sync() },
+		"a read":                      func(b *testCore) { b.core.ReadIndex(1); b.take() },
+		"a transfer":                  func(b *testCore) { _ = b.core.TransferTo(2); b.take() },
+		"a silent follower": func(b *testCore) {
 			for range b.core.cfg.ElectionTicks {
 				b.tick(1).answer(2)
 			}
 		},
-		"a follower that was lost": func(b *bench) { b.core.Unreachable(3) },
-		"a new member":             func(b *bench) { b.changeMembership(wire.OneChange(wire.ChangeAddLearner, 4)) },
-		"a compaction":             func(b *bench) { b.core.Compact(1, 1); b.core.persist.compact = 1 },
-		"following":                func(b *bench) { b.follow(2, 5) },
+		"a follower that was lost": func(b *testCore) { b.core.Unreachable(3) },
+		"a new member":             func(b *testCore) { b.changeMembership(wire.OneChange(wire.ChangeAddLearner, 4)) },
+		"a compaction":             func(b *testCore) { b.core.Compact(1, 1); b.core.persist.compact = 1 },
+		"following":                func(b *testCore) { b.follow(2, 5) },
 	} {
 		b := idle(t)
 		disturb(b)
@@ -41,7 +41,7 @@ func TestCanSleep(t *testing.T) {
 	}
 }
 
-func (b *bench) changeMembership(set wire.ChangeSet) {
+func (b *testCore) changeMembership(set wire.ChangeSet) {
 	b.t.Helper()
 	if _, _, err := b.core.ProposeChange(set); err != nil {
 		b.t.Fatal(err)
@@ -51,13 +51,13 @@ func (b *bench) changeMembership(set wire.ChangeSet) {
 
 // Time does not pass for a node that sleeps, and messages, proposals, reads and the host wake.
 func TestWhatWakes(t *testing.T) {
-	for name, wake := range map[string]func(b *bench){
-		"a message":  func(b *bench) { b.answer(2) },
-		"a proposal": func(b *bench) { b.propose("x") },
-		"a read":     func(b *bench) { b.core.ReadIndex(1) },
-		"a transfer": func(b *bench) { _ = b.core.TransferTo(3) },
-		"the host":   func(b *bench) { b.core.Wake() },
-		"a change":   func(b *bench) { _, _, _ = b.core.ProposeChange(wire.OneChange(wire.ChangeRemove, 3)) },
+	for name, wake := range map[string]func(b *testCore){
+		"a message":  func(b *testCore) { b.answer(2) },
+		"a proposal": func(b *testCore) { b.propose("x") },
+		"a read":     func(b *testCore) { b.core.ReadIndex(1) },
+		"a transfer": func(b *testCore) { _ = b.core.TransferTo(3) },
+		"the host":   func(b *testCore) { b.core.Wake() },
+		"a change":   func(b *testCore) { _, _, _ = b.core.ProposeChange(wire.OneChange(wire.ChangeRemove, 3)) },
 	} {
 		b := idle(t)
 		b.core.Sleep()
@@ -82,14 +82,14 @@ func TestWhatWakes(t *testing.T) {
 	}
 }
 
-// A follower falls asleep only if it has the leader's term and commit index and nothing of its own under way; else it answers.
+// A follower falls asleep only if it has the leader's term and commit index and nothing of its own in progress; else it answers.
 // Woken by somebody else it tells the leader.
 func TestFollowerSleeps(t *testing.T) {
 	sleep := func(commit wire.Index) wire.Message {
 		return wire.Message{Type: wire.MsgSleep, From: 2, Term: 5, Commit: commit}
 	}
-	follower := func() *bench {
-		b := newBench(t, 1, 2, 3).follow(2, 5)
+	follower := func() *testCore {
+		b := newTestCore(t, 1, 2, 3).follow(2, 5)
 		return b.append(2, 0, 0, 2, entry(1, 5), entry(2, 5)).sync().clear()
 	}
 	b := follower().step(sleep(2)).take()
@@ -101,7 +101,7 @@ func TestFollowerSleeps(t *testing.T) {
 	if b.core.Asleep() || b.one(wire.MsgHeartbeatReply, 2).Index != 2 || len(b.sent(wire.MsgPreVoteReply)) != 0 {
 		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.out)
 	}
-	for name, b := range map[string]*bench{
+	for name, b := range map[string]*testCore{
 		"less":           follower().step(sleep(1)),
 		"more":           follower().step(sleep(3)),
 		"not yet stored": follower().append(2, 2, 5, 2, entry(3, 5)).take().step(sleep(2)),
@@ -116,13 +116,13 @@ func TestFollowerSleeps(t *testing.T) {
 	}
 }
 
-// After the loss of the leader's node, one follower stands within half an election timeout, and the other well after it.
+// After the loss of the leader's node, one follower campaigns within half an election timeout, and the other well after it.
 func TestPeerLost(t *testing.T) {
-	at, heirs := map[int]bool{}, map[bool]bool{}
+	at, successors := map[int]bool{}, map[bool]bool{}
 	for term := wire.Term(5); term < 35; term++ {
 		var ticks [2]int
 		for i, leader := range []wire.NodeID{2, 3} {
-			b := newBench(t, 1, 2, 3).follow(leader, term)
+			b := newTestCore(t, 1, 2, 3).follow(leader, term)
 			b.step(wire.Message{Type: wire.MsgSleep, From: leader, Term: term}).take()
 			if b.core.PeerLost(5 - leader); !b.core.Asleep() {
 				t.Fatal("woken by the loss of a node that leads nothing")
@@ -137,12 +137,12 @@ func TestPeerLost(t *testing.T) {
 		}
 		first, second := min(ticks[0], ticks[1]), max(ticks[0], ticks[1])
 		if half := DefaultElectionTicks / 2; first > half || second < first+half || second >= 3*half {
-			t.Fatalf("term %d: they stand after %v ticks", term, ticks)
+			t.Fatalf("term %d: they campaign after %v ticks", term, ticks)
 		}
-		at[first], heirs[first == ticks[0]] = true, true
+		at[first], successors[first == ticks[0]] = true, true
 	}
-	if len(at) < 4 || len(heirs) < 2 {
-		t.Errorf("%d heirs stand at %d moments", len(heirs), len(at))
+	if len(at) < 4 || len(successors) < 2 {
+		t.Errorf("%d successors campaign at %d moments", len(successors), len(at))
 	}
 }
 

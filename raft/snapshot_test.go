@@ -10,9 +10,9 @@ import (
 
 // lagging is a leader of 1, 2, 3 whose log begins after 15, with a follower 3 that holds entry 1 only, and the
 // snapshot it needs.
-func lagging(t *testing.T) (*bench, wire.Snapshot) {
+func lagging(t *testing.T) (*testCore, wire.Snapshot) {
 	t.Helper()
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 20 {
 		b.propose("x")
 	}
@@ -23,7 +23,7 @@ func lagging(t *testing.T) (*bench, wire.Snapshot) {
 	}
 	b.core.Unreachable(3)
 	b.core.lead.follower(3).Tick()
-	for range b.core.cfg.ElectionTicks { // a follower that answers is kept in mind by Compact
+	for range b.core.cfg.ElectionTicks { // a follower that answers holds back Compact
 		b.core.lead.follower(3).Tick()
 	}
 	if got := b.core.Compact(15, 15); got != 15 {
@@ -33,7 +33,7 @@ func lagging(t *testing.T) (*bench, wire.Snapshot) {
 }
 
 // alive lets a follower answer a heartbeat, with nothing but its first entry committed.
-func (b *bench) alive(nodes ...wire.NodeID) *bench {
+func (b *testCore) alive(nodes ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range nodes {
 		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Index: 1}).take()
@@ -41,7 +41,7 @@ func (b *bench) alive(nodes ...wire.NodeID) *bench {
 	return b
 }
 
-func (b *bench) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
+func (b *testCore) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 	b.t.Helper()
 	m, err := b.core.SendSnapshot(n, s)
 	if err != nil {
@@ -50,8 +50,8 @@ func (b *bench) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 	return m
 }
 
-// One transfer at a time for a follower. While it gets on the follower is not named again; when it failed, or
-// nobody tells anything of it, it is.
+// One transfer at a time for a follower. While it makes progress, the follower is not named again. After a
+// failure, or without any report, it is.
 func TestOneSnapshotAtATime(t *testing.T) {
 	b, s := lagging(t)
 	m := b.mustSend(3, s)
@@ -117,8 +117,8 @@ func TestNoSnapshotForTheSilent(t *testing.T) {
 	}
 }
 
-// Nobody but the follower says that the snapshot has arrived; its acknowledgement, which is durable, counts and is
-// where replication goes on, wherever the commit index may be by then.
+// Only the follower's acknowledgement, which is durable, ends the need for a snapshot. Replication continues from
+// there, wherever the commit index is by then.
 func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	b, s := lagging(t)
 	b.mustSend(3, s)
@@ -141,7 +141,7 @@ func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 	}
 }
 
-// A node sends and hears of snapshots only in the term that it leads.
+// A node sends and accepts reports on snapshots only in the term that it leads.
 func TestSnapshotsOfAnotherTerm(t *testing.T) {
 	b, s := lagging(t)
 	b.mustSend(3, s)
@@ -172,7 +172,7 @@ func TestSendSnapshotRefusals(t *testing.T) {
 		want error
 	}{
 		"to a node that replicates": {2, s, ErrNoSnapshotNeeded},
-		"to a stranger":             {9, s, ErrNoSnapshotNeeded},
+		"to a non-member":           {9, s, ErrNoSnapshotNeeded},
 		"before the log":            {3, wire.Snapshot{Index: 14, Term: 1}, ErrSnapshotUseless},
 		"beyond what is there":      {3, wire.Snapshot{Index: 99, Term: 1}, ErrSnapshotUseless},
 		"of another log":            {3, wire.Snapshot{Index: 16, Term: 2}, ErrSnapshotUseless},
@@ -184,10 +184,10 @@ func TestSendSnapshotRefusals(t *testing.T) {
 	b.mustSend(3, s)
 }
 
-// A leader keeps what followers that answer have not got, as far as its host lets it; nobody lets go of what it has not
-// applied, and a compaction is one update.
+// A leader keeps the entries that responsive followers lack, within its host's limit. No replica discards what it has
+// not applied, and a compaction is one update.
 func TestCompactKeepsWhatIsNeeded(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
 	for range 20 {
 		b.propose("x")
 	}
@@ -225,7 +225,7 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 // The entry of a membership change is not compacted before the resulting membership is on disk. That also holds if the core got
 // the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).rule()
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
 	if _, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4)); err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func TestCompactionCarriesTheMembership(t *testing.T) {
 	if members.Index == 0 {
 		t.Fatal("the change has not taken effect")
 	}
-	b = openBench(t, Config{Membership: members, Applied: 20, HardState: b.hard}, b.disk)
+	b = openTestCore(t, Config{Membership: members, Applied: 20, HardState: b.hard}, b.disk)
 	b.sync().clear()
 	b.core.Compact(15, 0)
 	b.sync()
@@ -249,7 +249,7 @@ func TestCompactionCarriesTheMembership(t *testing.T) {
 
 // The membership of a snapshot is the one of its index.
 func TestSnapshotAtHasTheMembershipOfItsIndex(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))
 	if err != nil {
 		t.Fatal(err)

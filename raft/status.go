@@ -45,14 +45,14 @@ type FollowerStatus struct {
 	// Match is the highest index known to be durable there and equal to ours, Next the next one to send.
 	Match wire.Index
 	Next  wire.Index
-	// Snapshot is the index of the snapshot that is under way to it, 0 for none.
+	// Snapshot is the index of the snapshot that is in progress to it, 0 for none.
 	Snapshot wire.Index
 	// InflightMessages and InflightBytes are sent and not acknowledged.
 	InflightMessages int
 	InflightBytes    int
 	// QuietTicks is how long ago it was heard, in ticks.
 	QuietTicks int
-	// Life is how often the node was removed from the group in this term.
+	// Life is the node's incarnation in the group: how often the node was removed from the group in this term.
 	Life uint64
 	// Unfit says that it declined the leadership when it was last heard (see SetUnfit).
 	Unfit bool

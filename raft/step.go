@@ -12,7 +12,7 @@ type handler func(*Core, wire.Message) error
 // handled before terms are compared (stepPreVote).
 var handlers = [...][wire.MsgSleep + 1]handler{
 	Follower: {
-		wire.MsgVote:           (*Core).giveVote,
+		wire.MsgVote:           (*Core).handleVote,
 		wire.MsgAppend:         (*Core).followAppend,
 		wire.MsgHeartbeat:      (*Core).followHeartbeat,
 		wire.MsgReadIndex:      (*Core).refuseReadIndex,
@@ -23,7 +23,7 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 	},
 	PreCandidate: {
 		wire.MsgPreVoteReply: (*Core).countVote,
-		wire.MsgVote:         (*Core).giveVote,
+		wire.MsgVote:         (*Core).handleVote,
 		wire.MsgAppend:       (*Core).followAppend,
 		wire.MsgHeartbeat:    (*Core).followHeartbeat,
 		wire.MsgSnapshot:     (*Core).followSnapshot,
@@ -31,7 +31,7 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 		wire.MsgReadIndex:    (*Core).refuseReadIndex,
 	},
 	Candidate: {
-		wire.MsgVote:      (*Core).giveVote,
+		wire.MsgVote:      (*Core).handleVote,
 		wire.MsgVoteReply: (*Core).countVote,
 		wire.MsgAppend:    (*Core).followAppend,
 		wire.MsgHeartbeat: (*Core).followHeartbeat,
@@ -40,14 +40,14 @@ var handlers = [...][wire.MsgSleep + 1]handler{
 		wire.MsgReadIndex: (*Core).refuseReadIndex,
 	},
 	Leader: {
-		wire.MsgVote:           (*Core).giveVote,
-		wire.MsgAppend:         (*Core).meetRival,
+		wire.MsgVote:           (*Core).handleVote,
+		wire.MsgAppend:         (*Core).handleSecondLeader,
 		wire.MsgAppendReply:    (*Core).leadAppendReply,
-		wire.MsgHeartbeat:      (*Core).meetRival,
+		wire.MsgHeartbeat:      (*Core).handleSecondLeader,
 		wire.MsgHeartbeatReply: (*Core).leadHeartbeatReply,
 		wire.MsgReadIndex:      (*Core).leadReadIndex,
-		wire.MsgSnapshot:       (*Core).meetRival,
-		wire.MsgSleep:          (*Core).meetRival,
+		wire.MsgSnapshot:       (*Core).handleSecondLeader,
+		wire.MsgSleep:          (*Core).handleSecondLeader,
 	},
 }
 
@@ -132,7 +132,7 @@ func (c *Core) stepHigher(m wire.Message) error {
 		}
 		c.become(m.Term, wire.NoNode)
 		c.ordered = m.Context == byOrder
-		return c.giveVote(m)
+		return c.handleVote(m)
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {

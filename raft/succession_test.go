@@ -7,10 +7,10 @@ import (
 )
 
 // survivors returns nodes 2 and 3, which follow node 1 in term. Node ahead, if any, has one entry more.
-func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*bench {
-	all := map[wire.NodeID]*bench{}
+func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*testCore {
+	all := map[wire.NodeID]*testCore{}
 	for _, n := range []wire.NodeID{2, 3} {
-		all[n] = openBench(t, Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).follow(1, term)
+		all[n] = openTestCore(t, Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).follow(1, term)
 		if n == ahead {
 			all[n].append(1, 0, 0, 0, wire.Entry{Term: term, Index: 1, Kind: wire.EntryEmpty}).sync().clear()
 		}
@@ -18,16 +18,16 @@ func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]
 	return all
 }
 
-// converse delivers messages in rounds, so that they cross, until there are none. No tick passes.
-func converse(all map[wire.NodeID]*bench) {
+// exchangeAll delivers messages in rounds, so that they cross, until there are none. No tick passes.
+func exchangeAll(all map[wire.NodeID]*testCore) {
 	for {
-		mail := append(all[2].sync().out, all[3].sync().out...)
-		if len(mail) == 0 {
+		pending := append(all[2].sync().out, all[3].sync().out...)
+		if len(pending) == 0 {
 			return
 		}
 		all[2].clear()
 		all[3].clear()
-		for _, m := range mail {
+		for _, m := range pending {
 			if b := all[m.To]; b != nil {
 				b.step(m)
 			}
@@ -44,11 +44,11 @@ func TestSuccessionNeedsNoTick(t *testing.T) {
 				all := survivors(t, term, ahead)
 				if first != 0 {
 					all[first].core.LeaderDied(1)
-					converse(all)
+					exchangeAll(all)
 				}
 				all[2].core.LeaderDied(1)
 				all[3].core.LeaderDied(1)
-				converse(all)
+				exchangeAll(all)
 				leader := all[2].core.leader
 				if leader < 2 || all[2].core.term != term+1 {
 					t.Fatalf("term %d, node %d ahead, node %d told first: %+v", term, ahead, first, all[2].core.Status())
@@ -71,13 +71,13 @@ func TestFalseDeathDeposesNobody(t *testing.T) {
 	for range 3 * DefaultElectionTicks {
 		all[2].tick(1)
 		all[3].tick(1).follow(1, 1)
-		converse(all)
+		exchangeAll(all)
 		all[3].wantRole(Follower, 1, 1)
 	}
 	all[2].follow(1, 1).wantRole(Follower, 1, 1)
 }
 
-func TestHurriedRequestsAreRepeated(t *testing.T) {
+func TestExpeditedRequestsAreRepeated(t *testing.T) {
 	b := survivors(t, 1, 0)[2]
 	b.core.LeaderDied(1)
 	b.take().clear().tick(1).one(wire.MsgPreVote, 3)
@@ -86,7 +86,7 @@ func TestHurriedRequestsAreRepeated(t *testing.T) {
 }
 
 // A replica that ranks first may be unable to win. It must not stand in the way of a node that campaigns by its timeout.
-func TestHurryEnds(t *testing.T) {
+func TestExpeditedElectionEnds(t *testing.T) {
 	for term := wire.Term(1); term <= 10; term++ {
 		b := survivors(t, term, 0)[2]
 		b.core.LeaderDied(1)
@@ -103,7 +103,7 @@ func TestUnfitSurvivorOnlyVotes(t *testing.T) {
 		all[2].core.SetUnfit(true)
 		all[2].core.LeaderDied(1)
 		all[3].core.LeaderDied(1)
-		converse(all)
+		exchangeAll(all)
 		all[2].wantRole(Follower, term+1, 3)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Leadership goes to a voter that holds everything; proposals are refused meanwhile.
+// Leadership goes to a voter that holds the whole log; proposals are refused meanwhile.
 func TestTransfer(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
 	b.sync()
 	if err := b.core.TransferTo(3); err != nil {
@@ -25,9 +25,9 @@ func TestTransfer(t *testing.T) {
 	b.wantRole(Follower, 2, wire.NoNode)
 }
 
-// A transfer that leads to nothing ends after an election timeout, or when the transferee says no.
+// A transfer that does not succeed ends after an election timeout, or when the transferee says no.
 func TestTransferEnds(t *testing.T) {
-	b := newBench(t, 1, 2, 3).rule()
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	if err := b.core.TransferTo(2); err != nil {
 		t.Fatal(err)
 	}
@@ -52,9 +52,9 @@ func TestTransferEnds(t *testing.T) {
 }
 
 func TestTransferRefusals(t *testing.T) {
-	b := openBench(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}}, newMemoryLog())
+	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}}, newMemoryLog())
 	wantCode(t, b.core.TransferTo(2), wire.CodeNoLeader)
-	b.rule()
+	b.leadAndCommit()
 	if err := b.core.TransferTo(1); err != nil {
 		t.Errorf("to the leader itself: %v", err)
 	}
@@ -72,7 +72,7 @@ func TestTransferRefusals(t *testing.T) {
 
 // Only the leader's own order counts; it needs no pre-vote, and says so in the request for votes.
 func TestTimeoutNow(t *testing.T) {
-	b := newBench(t, 1, 2, 3).follow(2, 1)
+	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 3}).wantRole(Follower, 1, 2)
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2, Term: 9}).wantRole(Follower, 1, 2)
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2}).wantRole(Candidate, 2, wire.NoNode)
@@ -81,16 +81,16 @@ func TestTimeoutNow(t *testing.T) {
 	}
 }
 
-// A transfer is given up, and proposals are taken in again, as soon as it is known that it leads nowhere, or when the host says so.
+// A transfer is given up, and proposals are accepted again, as soon as it is known that it cannot succeed, or when the host says so.
 func TestTransferIsAborted(t *testing.T) {
-	for name, abort := range map[string]func(b *bench){
-		"by the host":         func(b *bench) { b.core.AbortTransfer() },
-		"the target is gone":  func(b *bench) { b.core.Unreachable(2) },
-		"it needs a snapshot": func(b *bench) { b.core.lead.follower(2).NeedsSnapshot(); b.core.needSnapshot(2) },
-		"it declines":         func(b *bench) { b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true}) },
-		"nothing came of it":  func(b *bench) { b.tick(b.core.cfg.ElectionTicks/2).answer(2, 3).tick(b.core.cfg.ElectionTicks / 2) },
+	for name, abort := range map[string]func(b *testCore){
+		"by the host":         func(b *testCore) { b.core.AbortTransfer() },
+		"the target is gone":  func(b *testCore) { b.core.Unreachable(2) },
+		"it needs a snapshot": func(b *testCore) { b.core.lead.follower(2).NeedsSnapshot(); b.core.needSnapshot(2) },
+		"it declines":         func(b *testCore) { b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true}) },
+		"nothing came of it":  func(b *testCore) { b.tick(b.core.cfg.ElectionTicks/2).answer(2, 3).tick(b.core.cfg.ElectionTicks / 2) },
 	} {
-		b := newBench(t, 1, 2, 3).rule()
+		b := newTestCore(t, 1, 2, 3).leadAndCommit()
 		if err := b.core.TransferTo(2); err != nil {
 			t.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import "flotilla/raft/wire"
 //   - It campaigns one election timeout later than others. It does campaign, because its log may be the only one that can win.
 //
 // A sleeping group sends no heartbeats, and its leader must still learn when a follower is fit again. So a follower that becomes
-// fit in its sleep wakes the group, and a fit one does not obey a MsgSleep which says that the leader takes it for unfit.
+// fit in its sleep wakes the group, and a fit one does not obey a MsgSleep which says that the leader considers it unfit.
 //
 // Safety depends on none of this.
 

@@ -269,7 +269,7 @@ func checkResumes(t *testing.T, step string, s *snapshotstream.Store, x *snapsho
 		t.Fatalf("%s: %v", step, err)
 	}
 	if r.Offset() < reported {
-		t.Errorf("%s: %d bytes were noted, it goes on at %d", step, reported, r.Offset())
+		t.Errorf("%s: %d bytes were noted, it resumes at %d", step, reported, r.Offset())
 	}
 	if h, err := finish(r, x); err != nil || h.ID != x.Header().ID {
 		t.Errorf("%s: %v", step, err)
@@ -287,7 +287,7 @@ func TestKillLosesNothingWritten(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := r.Offset(); got != uint64(n)*chunk {
-			t.Fatalf("after %d chunks it goes on at %d", n, got)
+			t.Fatalf("after %d chunks it resumes at %d", n, got)
 		}
 		if err := feedChunks(r, x, 1); err != nil {
 			t.Fatal(err)
@@ -323,7 +323,7 @@ func TestCheckpointMovesBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.Offset() != first*chunk || r.Durable() != first*chunk {
-			t.Errorf("chunk %d rotted, it goes on at %d, noted %d", first, r.Offset(), r.Durable())
+			t.Errorf("chunk %d is corrupt, it resumes at %d, reported %d", first, r.Offset(), r.Durable())
 		}
 		if _, err := finish(r, x); err != nil {
 			t.Error(err)

@@ -142,7 +142,7 @@ func TestChunksAreCheckedOneByOne(t *testing.T) {
 	_, read, err := decode(bytes.NewReader(file))
 	var bad *CorruptError
 	if !errors.As(err, &bad) || bad.What != "chunk" || bad.Offset != MinChunk {
-		t.Errorf("a rotten second chunk: %v", err)
+		t.Errorf("a corrupt second chunk: %v", err)
 	}
 	if !bytes.Equal(read, body[:MinChunk]) {
 		t.Errorf("%d bytes handed out, want the first chunk", len(read))

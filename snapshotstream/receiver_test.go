@@ -39,7 +39,7 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 				t.Fatalf("%d chunks, restart %d: noted %d, want %d", n, restart, durable, want)
 			}
 			if r, err = s.Accept(other.Header()); err != nil || r.Offset() != want {
-				t.Fatalf("%d chunks, restart %d: goes on at %d: %v", n, restart, r.Offset(), err)
+				t.Fatalf("%d chunks, restart %d: resumes at %d: %v", n, restart, r.Offset(), err)
 			}
 			h, err := finish(r, other)
 			if err != nil {
@@ -69,7 +69,7 @@ func TestTakenOver(t *testing.T) {
 	}
 	second, err := s.Accept(x.Header())
 	if err != nil || second.Offset() != 7*chunk {
-		t.Fatalf("goes on at %d: %v", second.Offset(), err)
+		t.Fatalf("resumes at %d: %v", second.Offset(), err)
 	}
 	if err := feedChunks(first, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("the first one: %v", err)
@@ -147,7 +147,7 @@ func TestSameIDOtherHeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 0 {
-		t.Fatalf("goes on at %d: %v", r.Offset(), err)
+		t.Fatalf("resumes at %d: %v", r.Offset(), err)
 	}
 	if _, err := finish(r, x); err != nil {
 		t.Error(err)
@@ -334,7 +334,7 @@ func TestCorruptionBeforeFinish(t *testing.T) {
 		t.Errorf("finished with %v", err)
 	}
 	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 3*chunk {
-		t.Fatalf("goes on at %d: %v", r.Offset(), err)
+		t.Fatalf("resumes at %d: %v", r.Offset(), err)
 	}
 	if _, err := finish(r, x); err != nil {
 		t.Error(err)

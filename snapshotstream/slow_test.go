@@ -33,7 +33,7 @@ func TestGarbledLeftovers(t *testing.T) {
 		s := open(t, disk)
 		r, err := s.Accept(x.Header())
 		if err != nil || r.Offset() < minOffset || r.Offset() > 3*chunk {
-			t.Fatalf("%s: goes on at %d: %v", what, r.Offset(), err)
+			t.Fatalf("%s: resumes at %d: %v", what, r.Offset(), err)
 		}
 		if _, err := finish(r, x); err != nil {
 			t.Fatalf("%s: %v", what, err)

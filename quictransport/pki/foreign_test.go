@@ -79,7 +79,7 @@ func TestVersion1CertificateIsACAOnlyIfRoot(t *testing.T) {
 		t.Error(err)
 	}
 	if CheckAuthority(&leaf) == nil {
-		t.Error("a client's certificate passes for an authority")
+		t.Error("a client's certificate passes for a CA")
 	}
 }
 

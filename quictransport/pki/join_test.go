@@ -38,7 +38,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	tok := memberToken(t, ca)
 	dir := filepath.Join(t.TempDir(), "tls")
 	if err := q.WriteDir(dir, memberToken(t, newCA(t)), cert, ca.PEM()); !errors.Is(err, &Error{Fault: FaultUnknownCA}) {
-		t.Errorf("an authority that the token does not name: %v", err)
+		t.Errorf("a CA that the token does not name: %v", err)
 	}
 	if err := q.WriteDir(dir, tok, cert, ca.PEM()); err != nil {
 		t.Fatal(err)
@@ -66,7 +66,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	}
 	forged, _ := other.SignNode(q.CSR, "alpha", 7)
 	notMine, _ := ca.SignNode(q2.CSR, "alpha", 7)
-	for name, c := range map[string][]byte{"another id": as8, "another authority": forged, "another key": notMine, "two": append(cert, cert...), "nothing": nil} {
+	for name, c := range map[string][]byte{"another id": as8, "another CA": forged, "another key": notMine, "two": append(cert, cert...), "nothing": nil} {
 		if err := q.WriteDir(filepath.Join(t.TempDir(), "tls"), tok, c, ca.PEM()); err == nil {
 			t.Errorf("%s was taken", name)
 		}

@@ -103,10 +103,10 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "another authority") {
-		t.Errorf("into a directory that trusts another authority: %v", err)
+		t.Errorf("into a directory that trusts another CA: %v", err)
 	}
 	if ca.Cluster() != "alpha" {
-		t.Errorf("the authority is of cluster %q, want alpha", ca.Cluster())
+		t.Errorf("the CA is of cluster %q, want alpha", ca.Cluster())
 	}
 }
 

@@ -83,18 +83,18 @@ func TestListenersWithRightsVerify(t *testing.T) {
 	ca, r := newCA(t), Rights{Scope: ScopeMetrics}
 	node, good := source(t, ca, NodeName("alpha", 1), time.Hour), issueRestricted(t, ca, "alpha", r, time.Hour)
 	bad := map[string]*Bundle{
-		"another authority": issueRestricted(t, newCA(t), "alpha", r, time.Hour),
-		"another cluster":   issueRestricted(t, ca, "beta", r, time.Hour),
-		"expired":           issueRestricted(t, ca, "alpha", r, -time.Minute),
-		"another key":       {Certificate: good.Certificate, key: issueRestricted(t, ca, "alpha", r, time.Hour).key},
-		"two names":         resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri(), c.URIs[0]} }),
-		"no restriction":    resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri()} }),
+		"another CA":      issueRestricted(t, newCA(t), "alpha", r, time.Hour),
+		"another cluster": issueRestricted(t, ca, "beta", r, time.Hour),
+		"expired":         issueRestricted(t, ca, "alpha", r, -time.Minute),
+		"another key":     {Certificate: good.Certificate, key: issueRestricted(t, ca, "alpha", r, time.Hour).key},
+		"two names":       resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri(), c.URIs[0]} }),
+		"no restriction":  resigned(t, ca, good, func(c *x509.Certificate) { c.URIs = []*url.URL{ClientName("alpha").uri()} }),
 	}
 	for protocol, listener := range map[string]*tls.Config{
 		ClientProtocol: node.ServerConfigWithRights(), "http/1.1": node.HTTPConfigWithRights(), "h2": node.EtcdConfig(),
 	} {
 		if !admits(listener, protocol, good) || admits(listener, protocol, nil) != (protocol == "http/1.1") {
-			t.Errorf("%s: wrong verdict on a good certificate or on none", protocol)
+			t.Errorf("%s: wrong result for a good certificate or on none", protocol)
 		}
 		for name, b := range bad {
 			if admits(listener, protocol, b) {

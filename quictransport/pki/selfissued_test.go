@@ -31,7 +31,7 @@ func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 	}
 	for i, ca := range seen {
 		if !ca.Certificate.Equal(seen[0].Certificate) {
-			t.Errorf("node %d has another authority", i)
+			t.Errorf("node %d has another CA", i)
 		}
 	}
 	if left, _ := os.ReadDir(parent); len(left) != 1 {
@@ -46,6 +46,6 @@ func TestNoCAIsCreatedInAnExistingDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := pki.SelfIssued(dir, "test", 1); !errors.Is(err, &pki.Error{Fault: pki.FaultMissing}) {
-		t.Errorf("got %v, want that the authority is missing", err)
+		t.Errorf("got %v, want that the CA is missing", err)
 	}
 }

@@ -22,17 +22,17 @@ type prepareResult struct {
 // housekeeper prepares, seals and removes files in the background, so that commits need not wait. Its fields belong to the
 // committing goroutine. Prepared files come back through ready.
 type housekeeper struct {
-	work    sync.WaitGroup
-	ready   chan prepareResult
-	pending bool
-	spare   *segment
+	work     sync.WaitGroup
+	ready    chan prepareResult
+	pending  bool
+	prepared *segment
 	// rotateEarly requests a rotation before the active file is full.
 	rotateEarly bool
 }
 
 // prepare starts preparing the next file unless one is ready or on its way.
 func (h *housekeeper) prepare(s *Store) {
-	if h.spare != nil || h.pending {
+	if h.prepared != nil || h.pending {
 		return
 	}
 	h.pending = true
@@ -86,7 +86,7 @@ func (h *housekeeper) collect(s *Store) error {
 	}
 	o := <-h.ready
 	h.pending = false
-	h.spare = o.next
+	h.prepared = o.next
 	if o.err != nil {
 		s.opts.Events(HousekeepingFailed{What: "prepare the next edition", Err: o.err})
 	}
@@ -113,13 +113,13 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	if !due {
 		return nil, nil
 	}
-	return h.spare, nil
+	return h.prepared, nil
 }
 
 // first returns the file for the first commit after Open. A full disk does not halt the store, because nothing was written yet.
 func (h *housekeeper) first(s *Store) (*segment, error) {
 	err := h.collect(s)
-	if err != nil || h.spare == nil {
+	if err != nil || h.prepared == nil {
 		h.prepare(s)
 		err = h.collect(s)
 	}
@@ -129,21 +129,21 @@ func (h *housekeeper) first(s *Store) (*segment, error) {
 	case err != nil:
 		return nil, s.halt(err)
 	}
-	return h.spare, nil
+	return h.prepared, nil
 }
 
 // stop waits for background work and removes the unused spare file.
 func (h *housekeeper) stop(s *Store) error {
 	_ = h.collect(s)
 	h.work.Wait()
-	if h.spare == nil {
+	if h.prepared == nil {
 		return nil
 	}
-	err := h.spare.source.active.close()
+	err := h.prepared.source.active.close()
 	if s.Fenced() == nil { // otherwise it may hold the commit that failed
-		err = errors.Join(err, removeIfExists(s.opts.files, h.spare.path), removeIfExists(s.opts.files, journalPath(h.spare.path)))
+		err = errors.Join(err, removeIfExists(s.opts.files, h.prepared.path), removeIfExists(s.opts.files, journalPath(h.prepared.path)))
 	}
-	h.spare = nil
+	h.prepared = nil
 	return err
 }
 
@@ -159,7 +159,7 @@ func (s *Store) switchTo(next *segment) {
 	s.mu.Unlock()
 	w.order = append(w.order, next)
 	w.segment = next
-	s.housekeeper.spare, s.housekeeper.rotateEarly = nil, false
+	s.housekeeper.prepared, s.housekeeper.rotateEarly = nil, false
 	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
 		src := last.source

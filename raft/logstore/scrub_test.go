@@ -236,7 +236,7 @@ func TestSpaceReturnsAfterCorruption(t *testing.T) {
 	}
 	work(100)
 	if n := s.Stats().Generations; n < 10 {
-		t.Fatalf("%d files: a rotten entry was carried along", n)
+		t.Fatalf("%d files: a corrupt entry was carried along", n)
 	}
 	res, err := s.Scrub(t.Context(), unpaced)
 	if err != nil || res.Damaged[2] == nil || len(res.Damaged) != 1 {

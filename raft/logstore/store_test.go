@@ -54,9 +54,9 @@ func commit(t testing.TB, s *Store, batch ...wire.LogUpdate) {
 
 func TestCommittedEntriesSurviveAReopen(t *testing.T) {
 	dir := t.TempDir()
-	for life := range 5 {
+	for run := range 5 {
 		s := open(t, Options{Dir: dir, RotateBytes: 1 << 16})
-		if life == 0 {
+		if run == 0 {
 			commit(t, s, create(7))
 		}
 		_, last := s.Bounds(7)

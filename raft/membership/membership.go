@@ -100,12 +100,12 @@ func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Member
 			next.Voters, demoted = Without(next.Voters, ch.Node), With(demoted, ch.Node)
 		}
 	}
-	return settle(m, next, demoted)
+	return completeStep(m, next, demoted)
 }
 
-// settle completes the step from m to next: directly if at most one voter moves, else by a joint configuration. The demoted nodes
-// are not yet among next's learners.
-func settle(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
+// completeStep completes the step from m to next: directly if at most one voter moves, else by a joint configuration. The demoted
+// nodes are not yet among next's learners.
+func completeStep(m, next wire.Membership, demoted []wire.NodeID) (wire.Membership, error) {
 	if moved := Moved(m.Voters, next.Voters); moved > 1 {
 		next.Outgoing, next.Demoted = m.Voters, demoted
 	} else {
@@ -139,7 +139,7 @@ func Moved(a, b []wire.NodeID) int {
 	return len(a) + len(b) - 2*common
 }
 
-// check refuses what makes no sense for one node of m.
+// check refuses a change that makes no sense for one node of m.
 func check(m *wire.Membership, ch wire.Change) error {
 	voter, learner := m.IsVoter(ch.Node), m.IsLearner(ch.Node)
 	switch {

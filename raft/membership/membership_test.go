@@ -25,7 +25,7 @@ func promote(n wire.NodeID) wire.Change { return wire.Change{Kind: wire.ChangePr
 func remove(n wire.NodeID) wire.Change  { return wire.Change{Kind: wire.ChangeRemove, Node: n} }
 func demote(n wire.NodeID) wire.Change  { return wire.Change{Kind: wire.ChangeDemote, Node: n} }
 
-// The law, case by case.
+// The rules, case by case.
 func TestNext(t *testing.T) {
 	base := wire.Membership{Index: 3, Voters: ids{1, 2, 4}, Learners: ids{3, 5}}
 	one := wire.Membership{Voters: ids{1}}
@@ -59,8 +59,8 @@ func TestNext(t *testing.T) {
 		{"demote by the way", base, set(add(1)), base, membership.ErrIsVoter},
 		{"learner twice", base, set(add(3)), base, membership.ErrUnchanged},
 		{"voter twice", base, set(promote(4)), base, membership.ErrUnchanged},
-		{"remove a stranger", base, set(remove(9)), base, membership.ErrNotMember},
-		{"demote a stranger", base, set(demote(9)), base, membership.ErrNotVoter},
+		{"remove a non-member", base, set(remove(9)), base, membership.ErrNotMember},
+		{"demote a non-member", base, set(demote(9)), base, membership.ErrNotVoter},
 		{"demote a learner", base, set(demote(3)), base, membership.ErrNotVoter},
 		{"remove the last voter", one, set(remove(1)), one, membership.ErrLastVoter},
 		{"demote the last voter", one, set(demote(1)), one, membership.ErrLastVoter},
@@ -113,8 +113,8 @@ func decides(m *wire.Membership, set uint) bool {
 	return enough(m.Voters) && (!m.Joint() || enough(m.Outgoing))
 }
 
-// Random walks. Every membership reached is well formed, nothing handed in is written to, and whichever nodes
-// decide by one membership, the nodes outside of them decide nothing by the next one: all sets of nodes are tried.
+// Random walks. Every membership reached is well formed, nothing handed in is written to, and for any majority of
+// one membership, the other nodes are no majority of the next: all sets of nodes are tried.
 func TestDecisionsOfAStepMeet(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	m := wire.Membership{Voters: ids{1}}
@@ -149,7 +149,7 @@ func TestDecisionsOfAStepMeet(t *testing.T) {
 	}
 }
 
-// Leaving a joint configuration brings about just what the set said, whatever order it said it in.
+// Leaving a joint configuration yields just what the set said, whatever order it said it in.
 func TestJointEndsWhereTheSetSays(t *testing.T) {
 	r := rand.New(rand.NewPCG(2, 2))
 	tried := 0

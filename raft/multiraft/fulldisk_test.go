@@ -58,7 +58,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 	})
 }
 
-// Group 0 goes on at a follower, however many entries of other groups wait there for space.
+// Group 0 resumes at a follower, however many entries of other groups wait there for space.
 func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2, 3, 4, 5, 6, 7, 8)

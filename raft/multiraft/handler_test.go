@@ -43,7 +43,7 @@ func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 		t.Fatalf("%d appends of 4 KiB in 64 KiB", n)
 	}
 	if n := fill(beat); n < 100 || n == 10_000 {
-		t.Errorf("%d of 10,000 heartbeats were taken in behind bulk, want many and not all", n)
+		t.Errorf("%d of 10,000 heartbeats were accepted behind bulk, want many and not all", n)
 	}
 }
 

@@ -26,14 +26,14 @@ type peerBuffer struct {
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
 // put queues m. An empty append or a redundant heartbeat may wait beyond the next flush: see lingerTime.
-func (o *outbox) put(m *wire.Message, spare bool) {
+func (o *outbox) put(m *wire.Message, redundant bool) {
 	b := o.peers[m.To]
 	if b == nil {
 		b = &peerBuffer{id: m.To}
 		o.peers[m.To] = b
 	}
 	o.displace(b, m)
-	if o.clock.admit(m, spare) {
+	if o.clock.admit(m, redundant) {
 		b.lingering.add(m)
 	} else {
 		o.queue(b, m)
@@ -105,12 +105,12 @@ type lingering struct {
 
 // lingerClock decides when messages linger. With the zero value none does, as in an engine without goroutines.
 type lingerClock struct {
-	timer      *time.Timer // sets due
-	armed, due bool
-	tick       int64 // Engine.ticks when seen was last reset
-	seen       int   // empty appends
-	spares     int   // redundant heartbeats
-	reading    bool  // in the last tick, those came more often than once per lingerTime
+	timer          *time.Timer // sets due
+	armed, due     bool
+	tick           int64 // Engine.ticks when seen was last reset
+	seen           int   // empty appends
+	redundantCount int   // redundant heartbeats
+	reading        bool  // in the last tick, those came more often than once per lingerTime
 }
 
 // start allows lingering in w's outbox.
@@ -120,12 +120,12 @@ func (c *lingerClock) start(w *worker) {
 }
 
 // admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
-func (c *lingerClock) admit(m *wire.Message, spare bool) bool {
+func (c *lingerClock) admit(m *wire.Message, redundant bool) bool {
 	lingers := false
 	switch {
 	case c.timer == nil || m.Group == wire.MetadataGroup:
-	case spare:
-		c.spares++
+	case redundant:
+		c.redundantCount++
 		lingers = c.reading
 	case m.Type == wire.MsgAppend && len(m.Entries) == 0:
 		c.seen++
@@ -173,8 +173,8 @@ func supersedes(next, m *wire.Message) bool {
 func (o *outbox) endLingering(w *worker) {
 	c := &o.clock
 	if now := w.e.ticks.Load(); now != c.tick {
-		c.reading = c.spares > int(w.e.cfg.Heartbeat/lingerTime)
-		c.tick, c.seen, c.spares = now, 0, 0
+		c.reading = c.redundantCount > int(w.e.cfg.Heartbeat/lingerTime)
+		c.tick, c.seen, c.redundantCount = now, 0, 0
 	}
 	if !c.due && !w.e.closing.Load() {
 		return

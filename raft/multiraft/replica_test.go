@@ -235,7 +235,7 @@ func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		if r := mustProposeSoon(t, n.engine, 1); r.Index > 3 {
-			t.Errorf("the new log goes on at %d", r.Index)
+			t.Errorf("the new log resumes at %d", r.Index)
 		}
 	})
 }

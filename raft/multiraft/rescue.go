@@ -15,12 +15,12 @@ func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte
 		return err
 	}
 	survivors, first := slices.Clone(survivors), packOne(command)
-	stand := func(w *worker) {
+	campaign := func(w *worker) {
 		if !w.halted {
 			w.visit(g, func(core *raft.Core) { core.Rescue(survivors, first) })
 		}
 	}
-	if !g.w.inbox.enqueueTask(stand) {
+	if !g.w.inbox.enqueueTask(campaign) {
 		return g.stopped()
 	}
 	return nil

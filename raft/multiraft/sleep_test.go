@@ -110,10 +110,10 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	d := sleeping(t, *manyGroups)
 	follower := d.on(2).Stats()
 	if visits, frames, messages := d.cost(50); visits != 0 || frames != 2*50 || messages != 2*50 {
-		t.Errorf("50 ticks at rest: %d visits, %d frames, %d messages", visits, frames, messages)
+		t.Errorf("50 ticks while idle: %d visits, %d frames, %d messages", visits, frames, messages)
 	}
 	if now := d.on(2).Stats(); now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
-		t.Errorf("a follower at rest went from %+v to %+v", follower, now)
+		t.Errorf("a follower while idle went from %+v to %+v", follower, now)
 	}
 	d.write(7)
 	// In each tick the group is ticked, sends heartbeats and takes the replies.

@@ -30,7 +30,7 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 					}
 				}
 				time.Sleep(10 * cfg.ElectionTimeout)
-				want(true, "at rest")
+				want(true, "while idle")
 				if c.net.isolate(cfg.Self, true); disturb == "goodbye" {
 					a.HandlePeer(cfg.Self, wire.PeerGoodbye)
 					b.HandlePeer(cfg.Self, wire.PeerGoodbye)

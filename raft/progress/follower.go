@@ -31,8 +31,8 @@ type Follower struct {
 	Unfit bool
 	// QuietNotices says that it accepts commit notices, which it does not acknowledge. Releases up to 0.3 do not ask for that.
 	QuietNotices bool
-	// life is how often the node was removed from the group in this term.
-	life uint64
+	// incarnation is how often the node was removed from the group in this term.
+	incarnation uint64
 
 	match, next wire.Index
 	window      Window
@@ -46,9 +46,9 @@ type Follower struct {
 	moved bool
 	// quiet counts ticks since the follower was last heard.
 	quiet int
-	// told is the commit index that the follower was last sent in an append.
-	told wire.Index
-	// commit is the commit index that it last told in a heartbeat reply.
+	// sentCommit is the commit index that the follower was last sent in an append.
+	sentCommit wire.Index
+	// commit is the commit index that it last reported in a heartbeat reply.
 	commit wire.Index
 	// round is the highest read round it has answered.
 	round uint64
@@ -69,12 +69,12 @@ func (f *Follower) Node() wire.NodeID { return f.node }
 // Kind returns whether the follower is a voter or a learner.
 func (f *Follower) Kind() Kind { return f.kind }
 
-// Life returns how often the node was removed from the group in this term. Appends and their replies carry this number. A reply
-// with an older one is ignored, because the replica that sent it may have been replaced by an empty one.
-func (f *Follower) Life() uint64 { return f.life }
+// Life returns the node's incarnation in the group: how often the node was removed from the group in this term. Appends and their replies
+// carry this number. A reply with an older one is ignored, because the replica that sent it may have been replaced by an empty one.
+func (f *Follower) Life() uint64 { return f.incarnation }
 
 // SetLife sets the number that Life returns.
-func (f *Follower) SetLife(n uint64) { f.life = n }
+func (f *Follower) SetLife(n uint64) { f.incarnation = n }
 
 // SetKind records a promotion or demotion.
 func (f *Follower) SetKind(k Kind) { f.kind = k }
@@ -95,9 +95,9 @@ func (f *Follower) Window() *Window { return &f.window }
 func (f *Follower) Quiet() int { return f.quiet }
 
 // Told returns the commit index last sent to it in an append.
-func (f *Follower) Told() wire.Index { return f.told }
+func (f *Follower) Told() wire.Index { return f.sentCommit }
 
-// Commit returns the commit index that it told last.
+// Commit returns the commit index that it reported last.
 func (f *Follower) Commit() wire.Index { return f.commit }
 
 // Regards records the commit index that the follower reported. A lower one than before is ignored.
@@ -106,7 +106,7 @@ func (f *Follower) Regards(i wire.Index) { f.commit = max(f.commit, i) }
 // Round returns the highest read round it has answered.
 func (f *Follower) Round() uint64 { return f.round }
 
-// Sending returns the index of the snapshot under way to it, 0 for none.
+// Sending returns the index of the snapshot in progress to it, 0 for none.
 func (f *Follower) Sending() wire.Index { return f.sending }
 
 // Silent returns the ticks since the last report on the snapshot being sent.
@@ -135,7 +135,7 @@ func (f *Follower) Probing() bool { return f.state == Probe && !f.waiting }
 // Again reports whether an earlier probe of the same place has had no answer.
 func (f *Follower) Again() bool { return f.again }
 
-// Room returns how many bytes of entries may be sent to it now, 0 for none.
+// Room returns the free space in the window: how many bytes of entries may be sent to it now, 0 for none.
 func (f *Follower) Room() int {
 	switch {
 	case f.state == Probe && !f.waiting:
@@ -148,9 +148,9 @@ func (f *Follower) Room() int {
 
 // Sent records an append: its last index, its size and the commit index that it carried. For an empty append, last is Next()-1. In
 // state Replicate, Next advances without waiting for the reply, so no entry is sent twice.
-func (f *Follower) Sent(last wire.Index, bytes int, told wire.Index) {
+func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 	assert.That(f.state != Snapshot && last+1 >= f.next, "I10: sent what was sent before")
-	f.told = max(f.told, told)
+	f.sentCommit = max(f.sentCommit, sentCommit)
 	switch {
 	case f.state == Probe:
 		assert.That(!f.waiting, "I10: two probes at once")
@@ -162,11 +162,11 @@ func (f *Follower) Sent(last wire.Index, bytes int, told wire.Index) {
 	assert.That(f.match < f.next, "I10: match not below next")
 }
 
-// Acked says that the follower's durable log equals the leader's up to i, and reports whether that was news.
+// Acked says that the follower's durable log equals the leader's up to i, and reports whether Match rose.
 // The caller has checked that i is not beyond the leader's log.
 func (f *Follower) Acked(i wire.Index) bool {
-	news := i > f.match
-	if news {
+	advanced := i > f.match
+	if advanced {
 		f.match, f.moved = i, true
 	}
 	// An acknowledgement that reaches the probed place ends the probe. One below it is late: it says nothing about
@@ -178,7 +178,7 @@ func (f *Follower) Acked(i wire.Index) bool {
 		f.become(Replicate)
 	}
 	assert.That(f.match < f.next, "I10: match not below next")
-	return news
+	return advanced
 }
 
 // Refused records that the follower lacks the entry at prev, and that the logs may agree up to candidate at most. It returns false
@@ -212,7 +212,7 @@ func (f *Follower) Lost() {
 // NeedsSnapshot says that what the follower needs is compacted away.
 func (f *Follower) NeedsSnapshot() { f.become(Snapshot) }
 
-// SendsSnapshot says that a snapshot up to i is under way to it.
+// SendsSnapshot says that a snapshot up to i is in progress to it.
 func (f *Follower) SendsSnapshot(i wire.Index) {
 	assert.That(f.state == Snapshot && i > 0, "I10: a snapshot that nobody needs")
 	f.sending, f.silent = i, 0
@@ -221,7 +221,7 @@ func (f *Follower) SendsSnapshot(i wire.Index) {
 // SnapshotMoves records progress of the snapshot being sent.
 func (f *Follower) SnapshotMoves() { f.silent = 0 }
 
-// SnapshotEnds says that no snapshot is under way any more.
+// SnapshotEnds says that no snapshot is in progress any more.
 func (f *Follower) SnapshotEnds() { f.sending, f.silent = 0, 0 }
 
 // Restored says that the follower's log now begins at index i+1 with the leader's state at i in front of it.
@@ -232,7 +232,7 @@ func (f *Follower) Restored(i wire.Index) {
 
 // Alive says that a heartbeat reply came. It reports whether appends may have been lost: there are some in
 // flight and none was acknowledged since the last heartbeat reply. Then the caller sends an empty append, whose
-// answer tells.
+// answer shows whether they were.
 func (f *Follower) Alive() (stalled bool) {
 	f.waiting, f.again = false, f.again || f.waiting
 	stalled = f.state == Replicate && f.window.count > 0 && !f.moved

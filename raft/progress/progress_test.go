@@ -19,7 +19,7 @@ func check(t *testing.T, f *progress.Follower, state progress.State, match, next
 	}
 }
 
-// One probe at a time; once the place is found, what was sent is not sent again.
+// One probe at a time; once the matching index is found, what was sent is not sent again.
 func TestProbeThenReplicate(t *testing.T) {
 	f := progress.New(2, progress.Voter, 11, limits)
 	check(t, &f, progress.Probe, 0, 11, 0, 0)
@@ -49,7 +49,7 @@ func TestProbeThenReplicate(t *testing.T) {
 	check(t, &f, progress.Replicate, 14, 16, 1, 300)
 }
 
-// Whatever way leaves state Replicate, nothing stays counted as in flight.
+// However state Replicate is left, nothing stays counted as in flight.
 func TestEveryResetEmptiesTheWindow(t *testing.T) {
 	for name, leave := range map[string]func(*progress.Follower){
 		"refused":  func(f *progress.Follower) { f.Refused(6, 3) },
@@ -95,7 +95,7 @@ func TestWindowLimits(t *testing.T) {
 	}
 	f.Acked(4)
 	if got := f.Room(); got != 1000-50 {
-		t.Fatalf("room %d", got)
+		t.Fatalf("free space %d", got)
 	}
 }
 
@@ -140,8 +140,8 @@ func TestLost(t *testing.T) {
 	check(t, &f, progress.Probe, 4, 5, 0, 0)
 }
 
-// Random walks of a leader and a follower that lies about nothing: Match never falls, stays below Next, and the
-// window's sum is what is in it. The assertions of the package watch.
+// Random walks of a leader and a follower that is honest: Match never falls, stays below Next, and the window's
+// sum is what is in it. The assertions of the package check the rest.
 func TestWalk(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for range 200 {

@@ -5,7 +5,7 @@ type State uint8
 
 // The states.
 const (
-	// Probe: where the logs part is not known; one append at a time until it is.
+	// Probe: where the logs diverge is not known; one append at a time until it is.
 	Probe State = iota
 	// Replicate: the follower takes everything; appends are pipelined within the window.
 	Replicate

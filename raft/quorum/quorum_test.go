@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reachedSlowly is the slow twin of Reached: it tries every mark and counts heads.
+// reachedSlowly is a naive reference for Reached: it tries every mark and counts the voters.
 func reachedSlowly(marks []wire.Index) wire.Index {
 	best := wire.Index(0)
 	for _, m := range marks {
@@ -54,7 +54,7 @@ func TestSizeTable(t *testing.T) {
 	}
 }
 
-// Every assignment of marks 0 to 4 to 1 to 5 voters, against the slow twin.
+// Every assignment of marks 0 to 4 to 1 to 5 voters, against the naive reference.
 func TestReachedExhaustively(t *testing.T) {
 	const top = 5
 	for n := 1; n <= 5; n++ {
@@ -113,7 +113,7 @@ func verdictSlowly(granted, refused, voters int) quorum.Verdict {
 	return quorum.Open
 }
 
-// Every split of answers among 0 to 9 voters, against the slow twin.
+// Every split of answers among 0 to 9 voters, against the naive reference.
 func TestVerdictExhaustively(t *testing.T) {
 	for n := range 10 {
 		var voters []wire.NodeID
@@ -137,7 +137,7 @@ func TestVerdictExhaustively(t *testing.T) {
 	}
 }
 
-// Strangers and learners never count, and nobody counts twice or changes its mind.
+// Non-members and learners never count, and nobody counts twice or changes its mind.
 func TestTallyCountsVotersOnce(t *testing.T) {
 	voters := []wire.NodeID{1, 2, 3, 4, 5}
 	var tally quorum.Tally
@@ -147,7 +147,7 @@ func TestTallyCountsVotersOnce(t *testing.T) {
 	tally.Refuse(2)
 	tally.Grant(2)
 	if got := tally.Verdict(voters, nil); got != quorum.Open {
-		t.Fatalf("one vote of five and three of strangers: %s", got)
+		t.Fatalf("one vote of five and three of non-members: %s", got)
 	}
 	tally.Grant(3)
 	tally.Grant(4)
@@ -175,7 +175,7 @@ func BenchmarkReached(b *testing.B) {
 	}
 }
 
-// jointSlowly is the slow twin of Joint: it tries every mark and counts heads in both halves.
+// jointSlowly is a naive reference for Joint: it tries every mark and counts the voters in both halves.
 func jointSlowly(incoming, outgoing []wire.Index) wire.Index {
 	best := wire.Index(0)
 	for _, m := range slices.Concat(incoming, outgoing) {
@@ -246,7 +246,7 @@ func TestJointSizeTable(t *testing.T) {
 	}
 }
 
-// Random marks of random halves, against the slow twin.
+// Random marks of random halves, against the naive reference.
 func TestJointQuick(t *testing.T) {
 	small := func(raw []uint16) []wire.Index {
 		marks := make([]wire.Index, min(len(raw), 9))
@@ -298,7 +298,7 @@ func jointVerdictSlowly(answers map[wire.NodeID]bool, incoming, outgoing []wire.
 	return quorum.Open
 }
 
-// Random answers of halves of up to 5 voters each, that overlap, against the slow twin.
+// Random answers of halves of up to 5 voters each, that overlap, against the naive reference.
 func TestJointVerdictRandomly(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	seen := map[quorum.Verdict]int{}

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Verdict is how a vote stands.
+// Verdict is the result of a vote so far.
 type Verdict uint8
 
 // The verdicts.
@@ -52,17 +52,17 @@ func (t *Tally) answered(n wire.NodeID) bool {
 // Verdict returns how the vote stands among the given voters, which may have changed since the answers came. In a joint
 // configuration the vote is won if it is won in both halves, and lost if it is lost in either.
 func (t *Tally) Verdict(voters, outgoing []wire.NodeID) Verdict {
-	v := t.verdict(voters)
+	v := t.halfResult(voters)
 	if len(outgoing) == 0 || v == Lost {
 		return v
 	}
-	if o := t.verdict(outgoing); o != Won {
+	if o := t.halfResult(outgoing); o != Won {
 		return o
 	}
 	return v
 }
 
-func (t *Tally) verdict(voters []wire.NodeID) Verdict {
+func (t *Tally) halfResult(voters []wire.NodeID) Verdict {
 	granted, refused := 0, 0
 	for _, v := range voters {
 		switch {

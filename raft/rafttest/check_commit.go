@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// termMonotonic: a replica's term never goes back within a life, nor below what its disk holds.
+// termMonotonic: a replica's term never goes back between two restarts, nor below what its disk holds.
 func termMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -20,8 +20,8 @@ func termMonotonic(m *Model, e *Event) error {
 	return nil
 }
 
-// commitMonotonic: a replica's commit index never goes back within a life, and a restart begins no lower than
-// what the disk holds.
+// commitMonotonic: a replica's commit index never goes back between two restarts, and a restart begins no
+// lower than what the disk holds.
 func commitMonotonic(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	switch {
@@ -65,23 +65,23 @@ func commitTerm(m *Model, e *Event) error {
 	return nil
 }
 
-// linearizableRead: a read index is not lower than any commit index known to anyone when the read was asked
-// for (thesis section 6.4), nor higher than any known when it is answered; every answer has its question.
-type linearizableRead map[question]wire.Index
+// linearizableRead: a read index is not lower than any commit index known to anyone when the read was asked for
+// (thesis section 6.4), nor higher than any known when it is answered; every answer belongs to a request.
+type linearizableRead map[readRequest]wire.Index
 
-type question struct {
+type readRequest struct {
 	node    wire.NodeID
 	context uint64
 }
 
-// observe notes a question or checks an answer.
+// observe records a request or checks an answer.
 func (asked linearizableRead) observe(m *Model, e *Event) error {
-	q := question{e.Node, e.Context}
+	q := readRequest{e.Node, e.Context}
 	switch e.Kind {
 	case EventRead:
 		asked[q] = m.MaxCommit()
 	case EventCrash:
-		maps.DeleteFunc(asked, func(old question, _ wire.Index) bool { return old.node == e.Node })
+		maps.DeleteFunc(asked, func(old readRequest, _ wire.Index) bool { return old.node == e.Node })
 	case EventReadDone:
 		floor, ok := asked[q]
 		delete(asked, q)

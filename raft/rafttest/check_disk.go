@@ -6,8 +6,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// said returns the vote that a message tells of: a vote given, or a vote asked for, which is one for oneself.
-func said(e *Event) (ballot, wire.NodeID, bool) {
+// voteIn returns the vote that a message shows: a vote given, or a vote asked for, which is one for oneself.
+func voteIn(e *Event) (ballot, wire.NodeID, bool) {
 	msg := &e.Message
 	switch {
 	case e.Kind != EventSend:
@@ -22,12 +22,12 @@ func said(e *Event) (ballot, wire.NodeID, bool) {
 // voteDurability: a vote is on disk before it is given, and a candidate's own before it asks.
 type voteDurability map[ballot]wire.NodeID
 
-// observe notes durable votes and checks those that are told.
+// observe records durable votes and checks those that are sent.
 func (durable voteDurability) observe(_ *Model, e *Event) error {
 	if e.Kind == EventDurable && e.Update.SetHardState {
 		durable[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
 	}
-	if b, candidate, ok := said(e); ok && durable[b] != candidate {
+	if b, candidate, ok := voteIn(e); ok && durable[b] != candidate {
 		return fmt.Errorf("%s tells %s of its vote for %s in term %d, its disk says %s",
 			e.Node, e.Message.To, candidate, b.term, FormatNode(durable[b]))
 	}
@@ -37,9 +37,9 @@ func (durable voteDurability) observe(_ *Model, e *Event) error {
 // singleVote: a replica votes for one candidate in a term, across crashes (thesis section 3.4).
 type singleVote map[ballot]wire.NodeID
 
-// observe compares a vote that is told with the one told before.
+// observe compares a vote that is sent with the one sent before.
 func (votes singleVote) observe(_ *Model, e *Event) error {
-	b, candidate, ok := said(e)
+	b, candidate, ok := voteIn(e)
 	if !ok {
 		return nil
 	}

@@ -11,10 +11,10 @@ import (
 func isLeader(s State) bool { return s.Role == raft.Leader }
 
 // electionSafety: at most one leader in a term, ever, across crashes (thesis figure 3.2). A replica that leads
-// the same term in two lives counts as two, since it may have lost what it had appended in the first.
-type electionSafety map[wire.Term]life
+// the same term before and after a restart counts as two, since it may have lost what it had appended before.
+type electionSafety map[wire.Term]incarnation
 
-type life struct {
+type incarnation struct {
 	node  wire.NodeID
 	start int
 }
@@ -24,7 +24,7 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 	if !becameLeader(m, e) {
 		return nil
 	}
-	now := life{e.Node, m.Replica(e.Node).Starts}
+	now := incarnation{e.Node, m.Replica(e.Node).Starts}
 	if old, ok := leaders[e.Term]; ok && old != now {
 		return fmt.Errorf("term %d has leader %s (life %d) after leader %s (life %d)", e.Term, now.node, now.start, old.node, old.start)
 	}

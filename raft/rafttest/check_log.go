@@ -54,7 +54,7 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 }
 
 // stateMachineSafety: no two replicas commit or apply different entries at one index, and each replica applies
-// every index once per life, in order (thesis figure 3.2).
+// every index once per start, in order (thesis figure 3.2).
 type stateMachineSafety struct {
 	applied []Mark
 	next    map[wire.NodeID]wire.Index
@@ -128,7 +128,7 @@ func oneChange(m *Model, e *Event) error {
 	if e.Kind != EventWrite || !isLeader(r.Now) {
 		return nil
 	}
-	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write tells of it first
+	commit := max(r.Now.Commit, e.Update.HardState.Commit) // the write shows it first
 	for i := range e.Update.Entries {
 		entry := &e.Update.Entries[i]
 		if entry.Kind != wire.EntryChange || entry.Term != r.Now.Term {

@@ -27,15 +27,15 @@ func (c *membershipChain) observe(_ *Model, e *Event) error {
 	}
 	before, had := c.at[e.Node]
 	c.at[e.Node] = now
-	if e.Kind == EventMembership && had && !seen && now.Index > before.Index && !meet(&before, &now) {
+	if e.Kind == EventMembership && had && !seen && now.Index > before.Index && !majoritiesOverlap(&before, &now) {
 		return fmt.Errorf("%s goes from %s to %s, and not all that decide by one meet all that decide by the other",
 			e.Node, FormatMembership(&before), FormatMembership(&now))
 	}
 	return nil
 }
 
-// meet reports whether all majorities of a and b overlap. It tries every way to split the voters in two.
-func meet(a, b *wire.Membership) bool {
+// majoritiesOverlap reports whether all majorities of a and b overlap. It tries every way to split the voters in two.
+func majoritiesOverlap(a, b *wire.Membership) bool {
 	voters := slices.Concat(a.AllVoters(), b.AllVoters())
 	slices.Sort(voters)
 	voters = slices.Compact(voters)

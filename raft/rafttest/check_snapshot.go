@@ -17,7 +17,7 @@ type snapshotSafety struct {
 	installing  map[wire.NodeID]bool
 }
 
-// observe compares snapshots with what was committed, and watches nodes that take one over.
+// observe compares snapshots with what was committed, and watches nodes that install one.
 func (c *snapshotSafety) observe(m *Model, e *Event) error {
 	busy := c.installing[e.Node]
 	switch e.Kind {
@@ -30,7 +30,7 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 			c.learn(e.Membership)
 		}
 	case EventSnapshot:
-		return c.right(m, e)
+		return c.checkSnapshot(m, e)
 	case EventInstall:
 		c.installing[e.Node] = true
 	case EventInstalled:
@@ -38,7 +38,7 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 		if applied := m.Replica(e.Node).WasApplied; e.Snapshot.Index <= applied {
 			return fmt.Errorf("%s goes back from %d to snapshot %d", e.Node, applied, e.Snapshot.Index)
 		}
-		return c.right(m, e)
+		return c.checkSnapshot(m, e)
 	case EventApply:
 		if busy {
 			return fmt.Errorf("%s applies entry %d while it installs a snapshot", e.Node, e.Entry.Index)
@@ -65,7 +65,7 @@ func (c *snapshotSafety) start(m *Model, e *Event) error {
 	return nil
 }
 
-// learn takes in a membership in effect.
+// learn records a membership in effect.
 func (c *snapshotSafety) learn(ms wire.Membership) {
 	at, found := slices.BinarySearchFunc(c.memberships, ms.Index, func(a wire.Membership, i wire.Index) int { return int(a.Index) - int(i) })
 	if !found {
@@ -73,8 +73,8 @@ func (c *snapshotSafety) learn(ms wire.Membership) {
 	}
 }
 
-// right checks what a snapshot says against what was committed.
-func (c *snapshotSafety) right(m *Model, e *Event) error {
+// checkSnapshot checks what a snapshot says against what was committed.
+func (c *snapshotSafety) checkSnapshot(m *Model, e *Event) error {
 	s := &e.Snapshot
 	sum, ok := c.sum(m, s.Index)
 	if !ok {

@@ -169,7 +169,7 @@ func TestCheckersFindViolations(t *testing.T) {
 			history(all, elected(1, 1), state(2, raft.Leader, 1, 0)), "term 1 has leader 2",
 		},
 		{
-			"one leader of a term in two lives", "I1 election safety",
+			"one leader of a term in two incarnations", "I1 election safety",
 			history(all, elected(1, 1), crash(1), startAt(1, wire.HardState{Term: 1}), state(1, raft.Leader, 2, 0)),
 			history(all, elected(1, 1), crash(1), startAt(1, wire.HardState{Term: 1}), state(1, raft.Leader, 1, 0)), "life 2",
 		},
@@ -463,7 +463,7 @@ func fresh(t *testing.T, name string) Checker {
 	return Checker{}
 }
 
-// watch shows a history to a checker and returns the first complaint and the event that drew it.
+// watch shows a history to a checker and returns the first violation and the event that caused it.
 func watch(c Checker, h []Event) (int, error) {
 	m := NewModel()
 	for i := range h {

@@ -6,10 +6,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Checker watches one invariant. Observe is called after the model has taken in the event and returns what
-// is broken, if anything; after an error it is not called again.
+// Checker watches one invariant. Observe is called after the model has processed the event and returns
+// what is broken, if anything; after an error it is not called again.
 type Checker struct {
-	// Name is the invariant's, as it stands in a report: its number in package raft's comment, then words.
+	// Name is the invariant's, as it appears in a report: its number in package raft's comment, then words.
 	Name    string
 	Observe func(m *Model, e *Event) error
 }

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is the id of the one group that the laboratory runs.
+// Group is the id of the one group that a Cluster runs.
 const Group wire.GroupID = 1
 
 // readyLimit bounds how often in a row a core may have something ready without being called: beyond it the
@@ -20,11 +20,11 @@ const Group wire.GroupID = 1
 const readyLimit = 1000
 
 // Cluster is a group of cores with their disks and state machines. It carries out what the driver orders, one
-// call at a time, and tells the driver of everything that happens.
+// call at a time, and reports to the driver everything that happens.
 type Cluster struct {
-	config raft.Config // what all cores have in common
-	birth  wire.Membership
-	nodes  map[wire.NodeID]*node
+	config  raft.Config // what all cores have in common
+	initial wire.Membership
+	nodes   map[wire.NodeID]*node
 
 	model    *Model
 	checkers []Checker
@@ -45,7 +45,7 @@ type node struct {
 	toApply    []wire.Entry
 	machine    []wire.Entry // the state: data entries applied
 	snaps      []*Snapshot  // durable, oldest first
-	installing *Snapshot    // being taken over
+	installing *Snapshot    // being installed
 	asleep     bool         // as last reported
 	promotable []wire.NodeID
 	seed       uint64
@@ -53,9 +53,9 @@ type node struct {
 
 // NewCluster returns a cluster without nodes. The config's Self, Log and restored state are filled in for each core.
 // observe gets every event during a core's turn, so it must not move the cluster. It may keep the message of an EventSend.
-func NewCluster(config raft.Config, birth wire.Membership, observe func(*Event)) *Cluster {
+func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event)) *Cluster {
 	config.Group = Group
-	return &Cluster{config: config, birth: birth, nodes: map[wire.NodeID]*node{}, model: NewModel(), checkers: Checkers(), observe: observe}
+	return &Cluster{config: config, initial: initial, nodes: map[wire.NodeID]*node{}, model: NewModel(), checkers: Checkers(), observe: observe}
 }
 
 // Err returns the first *Violation, or nil.
@@ -119,7 +119,7 @@ func (c *Cluster) guard(n *node, call func()) {
 // Add makes node n with an empty disk and starts it.
 func (c *Cluster) Add(n wire.NodeID, seed uint64) {
 	assert.That(c.nodes[n] == nil, "node %d exists", n)
-	c.nodes[n] = &node{id: n, disk: NewDisk(c.birth), seed: seed}
+	c.nodes[n] = &node{id: n, disk: NewDisk(c.initial), seed: seed}
 	c.Restart(n)
 }
 

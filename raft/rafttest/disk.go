@@ -29,9 +29,9 @@ type write struct {
 }
 
 // NewDisk returns the disk of a replica that was created with the given membership and has stored nothing yet.
-func NewDisk(birth wire.Membership) *Disk {
+func NewDisk(initial wire.Membership) *Disk {
 	d := &Disk{store: logstoretest.NewMemory()}
-	d.apply(wire.LogUpdate{Create: true, Membership: cloneMembership(birth)})
+	d.apply(wire.LogUpdate{Create: true, Membership: cloneMembership(initial)})
 	return d
 }
 
@@ -41,7 +41,7 @@ func (d *Disk) Restore() (wire.HardState, wire.Membership) {
 	return state.HardState, cloneMembership(state.Membership)
 }
 
-// Break makes every read answer err; nil mends the disk.
+// Break makes every read answer err; nil repairs the disk.
 func (d *Disk) Break(err error) { d.broken = err }
 
 // Bounds returns the first and the last durable index.

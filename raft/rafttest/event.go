@@ -8,7 +8,7 @@ import (
 // EventKind says what happened.
 type EventKind uint8
 
-// The events of a run. Beside each stands which fields of Event it fills, besides Node.
+// The events of a run. The comment of each says which fields of Event it fills, besides Node.
 const (
 	// EventStart: a core was made. HardState, Membership, Index (applied), Sum (of the machine's state).
 	EventStart EventKind = iota + 1
@@ -38,7 +38,8 @@ const (
 	EventNeed
 	// EventSnapshot: a snapshot was made. Snapshot, Sum.
 	EventSnapshot
-	// EventInstall, EventInstalled, EventAbandoned: a snapshot is being taken over, was, was not. Snapshot; Sum for the second.
+	// EventInstall, EventInstalled, EventAbandoned: a snapshot is being installed, was installed, or was abandoned. Snapshot; Sum for the
+	// second.
 	EventInstall
 	EventInstalled
 	EventAbandoned

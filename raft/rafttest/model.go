@@ -53,14 +53,14 @@ type State struct {
 // Replica is what is known of one replica.
 type Replica struct {
 	Alive bool
-	// Starts counts its lives.
+	// Starts counts how often it was started.
 	Starts int
 	// Now is the state after the last event, Was the state before the last EventState.
 	Now, Was State
 	// Membership is the one its core works with.
 	Membership wire.Membership
 	Applied    wire.Index
-	// WasApplied is the applied index before the last snapshot was taken over.
+	// WasApplied is the applied index before the last snapshot was installed.
 	WasApplied wire.Index
 	// Hard and Durable are on the disk; View is the log including the writes on their way.
 	Hard    wire.HardState

@@ -41,7 +41,7 @@ func (n *node) newest() *Snapshot {
 	return n.snaps[len(n.snaps)-1]
 }
 
-// fits reports whether the log on disk goes on where s ends.
+// fits reports whether the log on disk continues where s ends.
 func (d *Disk) fits(s *Snapshot) bool {
 	term, err := d.Term(s.Index)
 	return err == nil && term == s.Term

@@ -48,7 +48,7 @@ func (c *Cluster) report(n *node) {
 	})
 }
 
-// take carries out what a Ready says besides its update, and spoils its buffers so that a core that goes on using them is found out.
+// take carries out what a Ready says besides its update, and overwrites its buffers so that a core that goes on using them is found out.
 func (c *Cluster) take(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]

@@ -14,7 +14,7 @@ const (
 	CodeInternal Code = 1
 	// CodeNotLeader: not applied; Leader names the leader where known.
 	CodeNotLeader Code = 2
-	// CodeNoLeader: not applied; no leader is known, an election is likely under way.
+	// CodeNoLeader: not applied; no leader is known, an election is likely in progress.
 	CodeNoLeader Code = 3
 	// CodeOverloaded: not applied; a queue is full (back-pressure in bytes).
 	CodeOverloaded Code = 4
@@ -38,7 +38,7 @@ const (
 	CodeStorage Code = 13
 	// CodeBadRequest: not applied; the request cannot be understood.
 	CodeBadRequest Code = 14
-	// CodeTimeout: not applied; the deadline passed before the request was taken in.
+	// CodeTimeout: not applied; the deadline passed before the request was accepted.
 	CodeTimeout Code = 15
 	// CodeConflict: not applied; the request was based on a version that is no longer current.
 	CodeConflict Code = 16
@@ -102,7 +102,8 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap returns the local cause. If the request got no answer, a verdict in the cause is not about it, and is hidden.
+// Unwrap returns the local cause. If the request got no answer, an outcome sentinel (NewVerdict) in the cause is not about it, and is
+// hidden.
 func (e *Error) Unwrap() error {
 	if e.Code == CodeUnknownOutcome || e.Code == CodeTimeout {
 		return WithoutVerdicts(e.Cause)

@@ -37,7 +37,7 @@ func good(name string) []byte {
 	panic("no decoder called " + name)
 }
 
-// check holds what every decoder owes: a failure is a DecodeError within the input.
+// check checks what every decoder guarantees: a failure is a DecodeError within the input.
 func check(t *testing.T, r *Reader, size int) (ok bool) {
 	t.Helper()
 	if r.Err() == nil {
@@ -98,8 +98,8 @@ func FuzzReadError(f *testing.F) {
 	fuzzOne(f, ReadError, AppendError)
 }
 
-// fuzzOne holds that a value read is a fixed point: it writes back to no more bytes than it was read from,
-// which read as the same value.
+// fuzzOne checks that a value read is a fixed point: it writes back to no more bytes than it was read
+// from, which read as the same value.
 func fuzzOne[T any](f *testing.F, read func(*Reader) T, write func([]byte, T) []byte) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(in)

@@ -5,7 +5,7 @@ import "strconv"
 // MessageType is the kind of a Message between replicas of one group.
 type MessageType uint8
 
-// Message types. Which fields a type uses is said beside it; unused ones are zero.
+// Message types. Which fields a type uses is stated beside it; unused ones are zero.
 const (
 	// MsgPreVote asks whether a vote would be given (thesis section 9.6). Term is the term the sender would
 	// campaign in; Index and LogTerm are its last entry's.
@@ -112,7 +112,7 @@ func (t MessageType) Lane() Lane {
 	return LaneControl
 }
 
-// PeerEvent is what a transport tells about a peer.
+// PeerEvent is what a transport reports about a peer.
 type PeerEvent uint8
 
 // The events of a peer.

@@ -11,7 +11,7 @@ import (
 var (
 	// ErrShort says that the input ends before the value does, or declares more than is left of it.
 	ErrShort = errors.New("input too short")
-	// ErrKind says that another kind of msgpack value stands where one was expected.
+	// ErrKind says that another kind of msgpack value is where one was expected.
 	ErrKind = errors.New("unexpected kind of value")
 	// ErrLimit says that a count, a length or a number lies over its limit.
 	ErrLimit = errors.New("over the limit")
@@ -45,7 +45,7 @@ func (e *DecodeError) Unwrap() error { return e.Err }
 // The first failure sticks: every later call returns the zero value, so a decoder reads all its fields
 // and looks at Err once. A count is 0 after a failure, so loops over it end.
 //
-// Integers are taken in any width and as non-negative signed ones too, as other encoders write them.
+// Integers are accepted in any width and as non-negative signed ones too, as other encoders write them.
 type Reader struct {
 	buf []byte
 	off int

@@ -97,8 +97,8 @@ func TestUintOfSignedForms(t *testing.T) {
 	}
 }
 
-// bombs declare far more than they hold. The library, asked to decode some of these into typed slices,
-// allocates what they declare.
+// bombs are encodings that declare far more than they hold. The library, asked to decode some of these
+// into typed slices, allocates what they declare.
 var bombs = []struct {
 	name  string
 	bytes []byte
@@ -120,7 +120,7 @@ var bombs = []struct {
 }
 
 // No decoder of this package allocates for a declared count, and each refuses every bomb; wherever in a
-// good encoding it stands, nothing is allocated for it.
+// good encoding it is placed, nothing is allocated for it.
 func TestBombs(t *testing.T) {
 	for _, d := range decoders {
 		for at := range d.good {
@@ -179,10 +179,10 @@ func TestLimitsOfReader(t *testing.T) {
 		{"string over the limit", AppendString(nil, "abc"), func(r *Reader) { r.String(2) }, ErrLimit},
 		{"number over the limit", AppendUint(nil, 9), func(r *Reader) { r.UintMax(8) }, ErrLimit},
 		{"array of another length", []byte{0x92, 0, 0}, func(r *Reader) { r.Array(3) }, ErrInvalid},
-		{"string where bytes stand", AppendBytes(nil, []byte("a")), func(r *Reader) { r.String(9) }, ErrKind},
-		{"bytes where a string stands", AppendString(nil, "a"), func(r *Reader) { r.Bytes() }, ErrKind},
-		{"float where a uint stands", []byte{0xcb, 0, 0, 0, 0, 0, 0, 0, 0}, func(r *Reader) { r.Uint() }, ErrKind},
-		{"nil where a uint stands", AppendNil(nil), func(r *Reader) { r.Uint() }, ErrKind},
+		{"string in place of bytes", AppendBytes(nil, []byte("a")), func(r *Reader) { r.String(9) }, ErrKind},
+		{"bytes in place of a string", AppendString(nil, "a"), func(r *Reader) { r.Bytes() }, ErrKind},
+		{"float in place of a uint", []byte{0xcb, 0, 0, 0, 0, 0, 0, 0, 0}, func(r *Reader) { r.Uint() }, ErrKind},
+		{"nil in place of a uint", AppendNil(nil), func(r *Reader) { r.Uint() }, ErrKind},
 		{"negative fixint", []byte{0xff}, func(r *Reader) { r.Uint() }, ErrKind},
 		{"code that msgpack never uses", []byte{0xc1}, func(r *Reader) { r.Bytes() }, ErrKind},
 		{"half a number", []byte{0xcf, 1, 2}, func(r *Reader) { r.Uint() }, ErrShort},

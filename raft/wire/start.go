@@ -1,6 +1,6 @@
 package wire
 
-// Start is a point in the life of a data directory: one process, and how far its log had come.
+// Start is a point in the history of a data directory: one process, and how far its log had come.
 type Start struct {
 	Generation  Generation
 	Incarnation Incarnation

@@ -47,7 +47,7 @@ func TestTransfer(t *testing.T) {
 				t.Errorf("sender counts %+v, receiver %+v", out, in)
 			}
 			if len(a.Transfers())+len(b.Transfers())+len(b.failed) != 0 {
-				t.Error("a transfer is left in the books")
+				t.Error("a transfer is left in the table")
 			}
 		})
 	}
@@ -81,7 +81,7 @@ func TestNotWanted(t *testing.T) {
 		if s := a.Stats(); s.SentBytes != 0 || s.Refused != 1 || b.Stats().Refused != 1 || len(b.failed) != 0 || len(b.installs()) != 0 {
 			t.Errorf("sender %+v, receiver %+v", s, b.Stats())
 		}
-		b.offer = func(context.Context, wire.Message) error { return errors.New("trouble") }
+		b.offer = func(context.Context, wire.Message) error { return errors.New("failure") }
 		if err := a.deliver(2, 20, 1); wire.CodeOf(err) != wire.CodeInternal {
 			t.Error(err)
 		}

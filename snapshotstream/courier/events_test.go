@@ -123,7 +123,7 @@ func TestCloseEmitsEndEvents(t *testing.T) {
 // follows the last byte.
 func TestTrouble(t *testing.T) {
 	if (TransferEnded{BytesDone: 9, BytesTotal: 9, Err: errors.New("connection is cut")}).Trouble() {
-		t.Error("all has come, and it is trouble")
+		t.Error("a complete transfer counts as a problem")
 	}
 	for _, c := range []struct {
 		err  error

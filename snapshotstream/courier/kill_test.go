@@ -65,9 +65,9 @@ func TestKill(t *testing.T) {
 		}
 		durable, done = runChild(t, dir, durable, rng)
 	}
-	t.Logf("%d lives", runs)
+	t.Logf("%d runs", runs)
 	if runs < 4 {
-		t.Errorf("only %d lives: nobody was killed", runs)
+		t.Errorf("only %d runs: nobody was killed", runs)
 	}
 	to := openDir(t, filepath.Join(dir, "to"))
 	body, err := read(to, h)
@@ -107,7 +107,7 @@ func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable 
 			continue
 		}
 		if first && n < before {
-			t.Errorf("%d bytes were durable, it goes on at %d", before, n)
+			t.Errorf("%d bytes were durable, it resumes at %d", before, n)
 		}
 		first, durable = false, n
 		if more--; more == 0 {

@@ -229,7 +229,7 @@ func TestFramesCarryEpochs(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
 	s := open(t, snapshottest.NewDisk())
 	var written, seen int
-	stale := errors.New("stale authority")
+	stale := errors.New("stale epoch")
 	res := transfer(t.Context(), x, s, sessionConfig{
 		Stamp: func() epoch.Stamp {
 			written++

@@ -4,7 +4,7 @@
  * A few nodes decide by a membership that changes one node at a time and takes effect where it is known to be committed. Node X
  * loses its disk and is taken out and added again: a replica without log, term or vote, under an id that was a member before. A node that
  * has stood still since, a leader or a candidate, still counts it for what was there. The model asks what harm that does under the
- * rule of raft/anew.go: until the replica knows that the change is committed that made it a member, it helps only a node that
+ * rule of raft/rebuilt.go: until the replica knows that the change is committed that made it a member, it helps only a node that
  * shows that it knows.
  *
  *   Agreement         nobody commits at an index what another has not committed there
@@ -81,7 +81,7 @@ bool Agreement = true, OneLeaderPerTerm = true, NoStaleRead = true;
 #define MAJORITY(of, set) (2 * COUNT((of) & (set)) > COUNT(of))
 #define ALIVE(n) ((n) != X || !gone)
 
-/* raft/anew.go */
+/* raft/rebuilt.go */
 #define UNSURE(n) ((n) == X && commit[X] < since)
 #ifdef BUG_ELECT
 #define MAY_ELECT(v, c) true

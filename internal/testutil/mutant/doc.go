@@ -2,7 +2,7 @@
 //
 // Each table_*.go holds the faults of one part of the product. A row names a file, a clean text and its faulty replacement:
 //
-//	{"raft/anew.go", "c.commit < c.cfg.Since", "c.commit < c.cfg.Since && !FAULT"}
+//	{"raft/rebuilt.go", "c.commit < c.cfg.Since", "c.commit < c.cfg.Since && !FAULT"}
 //
 // FAULT is true only in a process that runs with this fault, so one compilation serves all faults.
 // If FAULT is false, the faulty text must behave like the clean text.

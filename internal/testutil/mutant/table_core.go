@@ -26,7 +26,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
-			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.post(reply, 0); return nil }",
+			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0; if FAULT { reply.Term = c.term; c.sendAfter(reply, 0); return nil }",
 		}},
 	},
 	{
@@ -166,7 +166,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
-		Killer: "raft TestLateAnswerOfAnEarlierLife",
+		Killer: "raft TestLateAnswerOfAnEarlierIncarnation",
 		Edits: []Edit{{
 			"raft/replicate.go",
 			"if f == nil || m.Context != f.Life() {",
@@ -175,7 +175,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "stand-before-since", Breaks: "stands for election before it knows that it was made a member again",
-		Killer: "raft TestMadeAnewDoesNotElectItself",
+		Killer: "raft TestRebuiltReplicaDoesNotElectItself",
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"if c.membership.Index < c.cfg.Since {",
@@ -184,11 +184,11 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "help-before-since", Breaks: "a rebuilt replica helps leaders and candidates that do not know that it was rebuilt",
-		Killer: "raft TestOldLeaderIsNotHelpedByAReplicaMadeAnew",
+		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
 		Edits: []Edit{{
-			"raft/anew.go",
-			"func (c *Core) unsure() bool { return c.commit < c.cfg.Since }",
-			"func (c *Core) unsure() bool { return c.commit < c.cfg.Since && !FAULT }",
+			"raft/rebuilt.go",
+			"func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since }",
+			"func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since && !FAULT }",
 		}},
 	},
 	{
@@ -256,7 +256,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "reuse-read-number", Breaks: "numbers reads alike in each incarnation of a node",
-		Killer: "raft TestReadNumbersOfTwoLivesDiffer", Also: ByComparison,
+		Killer: "raft TestReadNumbersOfTwoIncarnationsDiffer", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/core.go",
 			"c.reads.nonce = c.rng.Uint64()",
@@ -268,8 +268,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestRestore",
 		Edits: []Edit{{
 			"raft/core.go",
-			"c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}",
-			"c.apply = application{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}; if FAULT && c.cfg.Applied >= first { c.apply.handed, c.apply.applied = c.cfg.Applied-1, c.cfg.Applied-1 }",
+			"c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}",
+			"c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}; if FAULT && c.cfg.Applied >= first { c.apply.handed, c.apply.applied = c.cfg.Applied-1, c.cfg.Applied-1 }",
 		}},
 	},
 	{
@@ -428,7 +428,7 @@ var coreFaults = []Mutant{
 	{
 		Name: "succession-splits-votes", Breaks: "lets the survivors of a dead leader all stand at once",
 		Killer: "raft TestSuccessionNeedsNoTick",
-		Edits:  []Edit{{"raft/succession.go", "if c.hurry == 0 || c.role != PreCandidate", "if FAULT || c.hurry == 0 || c.role != PreCandidate"}},
+		Edits:  []Edit{{"raft/succession.go", "if c.expediteTicks == 0 || c.role != PreCandidate", "if FAULT || c.expediteTicks == 0 || c.role != PreCandidate"}},
 	},
 	{
 		Name: "succession-without-asking", Breaks: "deposes a leader that one follower takes for dead",

@@ -39,15 +39,15 @@ func (w *Walker) walk(pg Page, depth int) error {
 	if !pg.branch {
 		return w.leaf(pg)
 	}
-	var spare []byte // the buffer of the previous child
+	var reuse []byte // the buffer of the previous child
 	for i := range pg.count {
 		e, err := pg.element(i)
 		var child Page
 		if err == nil {
-			child, err = pg.p.page(e.child, spare)
+			child, err = pg.p.page(e.child, reuse)
 		}
 		if err == nil {
-			spare = child.buf
+			reuse = child.buf
 			err = w.walk(child, depth+1)
 		} else {
 			err = w.report(err)

@@ -286,14 +286,14 @@ func writeErrors(t *trial) {
 	for _, capacity := range []int{0, 1, len(state) / 2, len(state) - 1} {
 		f := t.freeze(m)
 		if err := write(f, &limitedWriter{capacity: capacity}); !errors.Is(err, errFull) {
-			t.Fatalf("there is room for %d bytes of %d, and WriteTo returns: %v", capacity, len(state), err)
+			t.Fatalf("there is space for %d bytes of %d, and WriteTo returns: %v", capacity, len(state), err)
 		}
 		t.must(f.Close(), "close a frozen state that was not written")
 	}
 	t.isState(m, state, "after writes that failed")
 }
 
-var errFull = errors.New("no room")
+var errFull = errors.New("no space")
 
 // limitedWriter is a writer that fails when its capacity is used up.
 type limitedWriter struct{ capacity int }

@@ -40,9 +40,9 @@ func (f field[S, T]) in(s *S) *T {
 	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
 }
 
-// alignClock makes both halves of p campaign at the same tick. Where our clock stands differently, other than after one
-// of the steps that are listed, the run fails.
-func (w *world) alignClock(p *pair, c *cause) {
+// alignClock makes both halves of p campaign at the same tick. Where our clock differs, other than after one of the
+// steps that are listed, the run fails.
+func (w *simulation) alignClock(p *pair, c *cause) {
 	if !p.alive {
 		return
 	}

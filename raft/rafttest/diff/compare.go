@@ -8,7 +8,7 @@ import (
 )
 
 // compareState compares everything that both halves of p know.
-func (w *world) compareState(p *pair) {
+func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
 	if p.pending() && ours.applied != theirs.applied {
@@ -31,7 +31,7 @@ func (w *world) compareState(p *pair) {
 }
 
 // compareLogs compares what was written to either log since the last step.
-func (w *world) compareLogs(p *pair) {
+func (w *simulation) compareLogs(p *pair) {
 	a, b := p.ours.log, p.theirs.log
 	if len(a) != len(b) {
 		w.failf(p, "logs end at %d and %d", len(a), len(b))
@@ -53,7 +53,7 @@ func (w *world) compareLogs(p *pair) {
 }
 
 // verify keeps the harness' own idea of how far p's log was compared with its leader's.
-func (w *world) verify(p *pair) {
+func (w *simulation) verify(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead || p.verified < p.before.commit {
 		p.verified = p.before.commit
 	}
@@ -72,7 +72,7 @@ func (p *pair) verifyAppend(m *message) {
 }
 
 // compareReads compares the ends of reads at the step at which they come.
-func (w *world) compareReads(p *pair, c *cause) {
+func (w *simulation) compareReads(p *pair, c *cause) {
 	for _, a := range p.out[sideOurs].answers {
 		r := p.asked[a.read]
 		switch {
@@ -87,7 +87,7 @@ func (w *world) compareReads(p *pair, c *cause) {
 	}
 	for _, a := range p.out[sideTheirs].answers {
 		r := p.asked[a.read]
-		if r == nil || r.theirsDone { // nil: asked in an earlier life
+		if r == nil || r.theirsDone { // nil: asked before a restart
 			w.note(depReadTwice)
 			continue
 		}
@@ -124,7 +124,7 @@ func (w *world) compareReads(p *pair, c *cause) {
 
 // batched reports whether reads shared a round in the leadership that answers p. Then the first heartbeat of the
 // reference confirms one of them, and of ours all.
-func (w *world) batched(p *pair) bool {
+func (w *simulation) batched(p *pair) bool {
 	if p.now.lead == wire.NoNode {
 		return false
 	}

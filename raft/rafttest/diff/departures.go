@@ -107,7 +107,7 @@ var (
 	depAppendAgain   = depart("append-again", "one side sends entries again, or sooner after a loss, where the other probes or waits", "as empty-append; entries are checked against the leader's log")
 	depProbeLater    = depart("probe-later", "one side starts replicating at another step or place than the other", "as empty-append")
 	depAppendCommit  = depart("append-commit", "the same append with another commit index: of before or after the step", "each is a commit index of this leader, which is checked")
-	depFarewell      = depart("farewell", "a leader that is removed tells the others the commit index before it falls silent", "it is still leader of its term when it says it")
+	depFinalCommit   = depart("final-commit", "a leader that is removed tells the others the commit index before it falls silent", "it is still leader of its term when it says it")
 	depRoundRepeated = depart(
 		"round-repeated", "heartbeats repeat the number of the latest read round; the reference's carry one only while a read waits",
 		"an answer confirms leadership at the time of the heartbeat whether a read waits or not",

@@ -24,7 +24,7 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-// The same seed gives the same schedule, step by step, with every word that is said.
+// The same seed gives the same schedule, step by step, with every message.
 func TestReplay(t *testing.T) {
 	for _, seed := range []uint64{3, 17, 450, 885} {
 		var first, second strings.Builder
@@ -40,7 +40,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// A row without a reason is an excuse.
+// Every departure must give its reason.
 func TestTableIsComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for d, r := range table {

@@ -9,16 +9,16 @@
 //
 //   - their states must be equal: role, term, vote, leader, commit index, every entry of the log, membership, what is
 //     applied, the leader's match indexes, what is durable, the election clock;
-//   - what they say must be equal, message by message, field by field (type, term, index, log term, commit, reject,
-//     hints, entries), after a translation that both sides share (message.go);
+//   - their messages must be equal, message by message, field by field (type, term, index, log term, commit,
+//     reject, hints, entries), after a translation that both sides share (message.go);
 //   - memberships must be equal, joint ones in both halves; the reference leaves those by itself, as ours does;
 //   - reads must get the same index at the same step;
 //   - each must keep the safety invariants by itself (safety.go).
 //
 // One side, drawn by the seed, carries the schedule: its messages go to the network, where they are dropped, repeated, reordered and cut off,
-// and are then delivered to both halves of the receiver. So a difference of taste (when to send an empty append) does
-// not grow into two histories that cannot be compared, and a flow that only works with the other one's messages is
-// seen at the end: the network heals, and the cluster must commit and agree with the carrier's messages alone.
+// and are then delivered to both halves of the receiver. So a harmless difference (when to send an empty append) does not grow into two
+// histories that cannot be compared, and a flow that only works with the other one's messages is seen at the end: the network heals, and the
+// cluster must commit and agree with the carrier's messages alone.
 //
 // # Departures
 //
@@ -34,6 +34,6 @@
 // set to ours (clock.go), since it is drawn from a source that no seed reaches.
 //
 // What the core leaves to its host the harness does for both sides alike: a snapshot is stored by both halves of a pair at
-// the same step, what ours lets go of the reference's storage lets go of as well, and the data of a snapshot is what the
-// side itself has committed.
+// the same step, the reference's storage compacts as far as our core does, and the data of a snapshot is what the side
+// itself has committed.
 package main

@@ -49,13 +49,13 @@ type total struct {
 	steps int
 	// joints counts joint configurations that a leader has entered.
 	joints int
-	// installs counts snapshots that took a log's place.
+	// installs counts snapshots that replaced a log.
 	installs int
 	counts   tally
 }
 
 func (t *total) one(seed uint64, trace io.Writer) error {
-	w := newWorld(seed, t, trace)
+	w := newSimulation(seed, t, trace)
 	w.run()
 	t.steps += w.steps
 	return w.failure

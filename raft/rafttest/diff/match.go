@@ -6,9 +6,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// compareMessages pairs what the two sides say. What only one side says must be a departure, or wait for the disk on
-// the other one.
-func (w *world) compareMessages(p *pair, c *cause) {
+// compareMessages pairs the messages of the two sides. A message that only one side sends must be a departure, or
+// wait for the disk on the other one.
+func (w *simulation) compareMessages(p *pair, c *cause) {
 	if c.kind == doDeliver && c.m.typ == wire.MsgAppend {
 		p.verifyAppend(c.m)
 	}
@@ -21,19 +21,19 @@ func (w *world) compareMessages(p *pair, c *cause) {
 		}
 	}
 	w.explainAll(p, c)
-	for side := range p.owed {
-		if len(p.owed[side]) > 0 && !p.pending() && w.failure == nil {
-			w.failf(p, "said by one side only: %s: %s", sideNames[side], &p.owed[side][0].message)
+	for side := range p.unmatched {
+		if len(p.unmatched[side]) > 0 && !p.pending() && w.failure == nil {
+			w.failf(p, "said by one side only: %s: %s", sideNames[side], &p.unmatched[side][0].message)
 		}
 	}
 }
 
 // offer looks for an equal message of the other side.
-func (w *world) offer(p *pair, side int, m *message) {
+func (w *simulation) offer(p *pair, side int, m *message) {
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
 		p.acked = ackMark{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
 	}
-	other := &p.owed[1-side]
+	other := &p.unmatched[1-side]
 	for i := range *other {
 		o := &(*other)[i]
 		if !o.same(m) || !w.sameRound(side, m, &o.message) {
@@ -45,7 +45,7 @@ func (w *world) offer(p *pair, side int, m *message) {
 		*other = slices.Delete(*other, i, i+1)
 		return
 	}
-	p.owed[side] = append(p.owed[side], promise{message: *m, stamp: w.steps})
+	p.unmatched[side] = append(p.unmatched[side], unmatchedMessage{message: *m, stamp: w.steps})
 }
 
 func (p *pair) ackedBefore(m *message) wire.Index {
@@ -56,7 +56,7 @@ func (p *pair) ackedBefore(m *message) wire.Index {
 }
 
 // sameRound compares the read rounds of two heartbeats or replies. side is that of m.
-func (w *world) sameRound(side int, m, o *message) bool {
+func (w *simulation) sameRound(side int, m, o *message) bool {
 	ours, theirs := m, o
 	if side == sideTheirs {
 		ours, theirs = o, m
@@ -78,11 +78,11 @@ func (w *world) sameRound(side int, m, o *message) bool {
 }
 
 // explainAll removes the unmatched messages that a departure explains.
-func (w *world) explainAll(p *pair, c *cause) {
-	for side := range p.owed {
-		kept := p.owed[side][:0]
-		for i := range p.owed[side] {
-			m := p.owed[side][i]
+func (w *simulation) explainAll(p *pair, c *cause) {
+	for side := range p.unmatched {
+		kept := p.unmatched[side][:0]
+		for i := range p.unmatched[side] {
+			m := p.unmatched[side][i]
 			d, ok := w.explain(p, c, side, &m)
 			if !ok {
 				kept = append(kept, m)
@@ -96,23 +96,23 @@ func (w *world) explainAll(p *pair, c *cause) {
 				w.failed(p, side, &m.message)
 			}
 		}
-		p.owed[side] = kept
+		p.unmatched[side] = kept
 	}
 }
 
-// explain names the departure by which only one side says m, if there is one.
-func (w *world) explain(p *pair, c *cause, side int, m *promise) (departure, bool) {
+// explain names the departure by which only one side sends m, if there is one.
+func (w *simulation) explain(p *pair, c *cause, side int, m *unmatchedMessage) (departure, bool) {
 	switch m.typ {
 	case wire.MsgAppend:
 		return w.explainAppend(p, c, side, &m.message)
 	case wire.MsgSnapshot:
-		return depSnapshotAlone, w.rightSnapshot(p, &m.message)
+		return depSnapshotAlone, w.isValidSnapshot(p, &m.message)
 	case wire.MsgHeartbeat:
 		return explainHeartbeat(p, c, side, &m.message)
 	case wire.MsgHeartbeatReply:
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
-		return depEqualTermPreVote, p.takeOther(side, func(o promise) bool {
+		return depEqualTermPreVote, p.takeOther(side, func(o unmatchedMessage) bool {
 			return o.typ == m.typ && o.to == m.to && o.stamp == m.stamp && o.reject != m.reject && o.term == m.term && m.term == p.now.term
 		})
 	case wire.MsgAppendReply:
@@ -128,7 +128,7 @@ func (w *world) explain(p *pair, c *cause, side int, m *promise) (departure, boo
 }
 
 // explainReadReply: ours refuses reads, and may know earlier that one is confirmed. Index and read must be right all the same.
-func (w *world) explainReadReply(p *pair, side int, m *message) (departure, bool) {
+func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
 		if d, ok := p.early[m.read]; ok {
 			return d, true
@@ -151,24 +151,24 @@ func (w *world) explainReadReply(p *pair, side int, m *message) (departure, bool
 }
 
 // takeOther removes one of the other side's unmatched messages.
-func (p *pair) takeOther(side int, match func(promise) bool) bool {
-	i := slices.IndexFunc(p.owed[1-side], match)
+func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
+	i := slices.IndexFunc(p.unmatched[1-side], match)
 	if i >= 0 {
-		p.owed[1-side] = slices.Delete(p.owed[1-side], i, i+1)
+		p.unmatched[1-side] = slices.Delete(p.unmatched[1-side], i, i+1)
 	}
 	return i >= 0
 }
 
 // explainAppend allows appends to be sent at other times, if what they say is right: it is the leader's log and
 // commit index.
-func (w *world) explainAppend(p *pair, c *cause, side int, m *message) (departure, bool) {
+func (w *simulation) explainAppend(p *pair, c *cause, side int, m *message) (departure, bool) {
 	log := p.ours.log
 	right := m.term == p.now.term && m.commit <= p.now.commit && (m.index == 0 || termAt(log, m.index) == m.logTerm) &&
 		int(m.index)+len(m.entries) <= len(log) && slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
 	switch {
 	case !right:
 		return 0, false
-	case p.takeOther(side, func(o promise) bool {
+	case p.takeOther(side, func(o unmatchedMessage) bool {
 		alike := o.message
 		alike.commit = m.commit
 		return alike.same(m)
@@ -187,23 +187,23 @@ func (w *world) explainAppend(p *pair, c *cause, side int, m *message) (departur
 func explainHeartbeat(p *pair, c *cause, side int, m *message) (departure, bool) {
 	switch {
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
-		return depFarewell, true
+		return depFinalCommit, true
 	case side == sideTheirs && c.kind == doTick && leads(&p.before) && !leads(&p.now):
-		return depQuorumClock, true // said before it was told to check
+		return depQuorumClock, true // sent before it was told to check
 	case side == sideTheirs && m.position != 0 && c.kind != doTick:
 		return depRoundsBatched, true
 	}
 	return 0, false
 }
 
-func explainHeartbeatReply(p *pair, side int, m *promise) (departure, bool) {
+func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
 	switch {
 	case side == sideTheirs:
 		return depLatePromise, m.term < p.now.term
 	case m.reject:
 		return depTransferDeclined, true
 	case m.round == 0:
-		if p.takeOther(side, func(o promise) bool {
+		if p.takeOther(side, func(o unmatchedMessage) bool {
 			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
 		}) {
 			return depNoticeShape, true
@@ -213,7 +213,7 @@ func explainHeartbeatReply(p *pair, side int, m *promise) (departure, bool) {
 	return 0, false
 }
 
-func explainAppendReply(p *pair, side int, m *promise) (departure, bool) {
+func explainAppendReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
 	switch {
 	case side == sideOurs:
 		return 0, false

@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// message is what either side says, in one language. Fields that a type does not use are zero.
+// message is a message of either side, in a common form. Fields that a type does not use are zero.
 type message struct {
 	typ      wire.MessageType
 	from, to wire.NodeID
@@ -29,7 +29,7 @@ type message struct {
 	round    uint64 // heartbeats and replies: our number of the read round
 	position uint64 // heartbeats and replies: the reference's
 	entries  []wire.Entry
-	// advice and adviceTerm are what our messages of elections tell of what is committed (departure commit-advice).
+	// advice and adviceTerm are the commit index and its term in our election messages (departure commit-advice).
 	advice     wire.Index
 	adviceTerm wire.Term
 	// snap goes with a MsgSnapshot.
@@ -122,7 +122,7 @@ func entriesString(entries []wire.Entry) string {
 	return b.String()
 }
 
-// fromOurs translates what our core says. Read numbers are the caller's to fill in.
+// fromOurs translates a message of our core. Read numbers are the caller's to fill in.
 func fromOurs(m *wire.Message) message {
 	c := message{
 		typ: m.Type, from: m.From, to: m.To, term: m.Term, index: m.Index, logTerm: m.LogTerm, commit: m.Commit,
@@ -135,7 +135,7 @@ func fromOurs(m *wire.Message) message {
 		c.commit, c.hintTerm = 0, 0
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		c.round = m.Context
-		c.index = 0 // of a reply: the commit index, which the reference does not tell
+		c.index = 0 // of a reply: the commit index, which the reference does not send
 	}
 	return c
 }
@@ -168,7 +168,7 @@ var toTheirTypes = [...]pb.MessageType{
 	wire.MsgReadIndexReply: pb.MsgReadIndexResp, wire.MsgTimeoutNow: pb.MsgTimeoutNow, wire.MsgSnapshot: pb.MsgSnap,
 }
 
-// fromTheirs translates what the reference says.
+// fromTheirs translates a message of the reference.
 func fromTheirs(m *pb.Message) message {
 	typ := wire.MessageType(max(slices.Index(toTheirTypes[:], m.GetType()), 0))
 	if typ == 0 {

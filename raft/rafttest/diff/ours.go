@@ -10,7 +10,7 @@ import (
 
 // ours is one of our cores with its disk. It is also the core's LogReader.
 type ours struct {
-	ledger
+	replicaLog
 	id         wire.NodeID
 	seed       uint64
 	core       *raft.Core
@@ -45,7 +45,7 @@ func (o *ours) start() {
 
 // crash loses what is not durable.
 func (o *ours) crash() {
-	o.applied = o.ledger.crash(o.applied)
+	o.applied = o.replicaLog.crash(o.applied)
 	o.pending = nil
 }
 
@@ -98,10 +98,10 @@ func (o *ours) drain(stamp int, out *output) {
 			o.pending = append(o.pending, ourWrite{stamp: stamp, token: rd.Token, update: rd.Update})
 			if rd.Update.ResetTo != 0 {
 				o.pending[len(o.pending)-1].snap = o.installed
-				o.ledger.move(&o.installed, o.applied)
+				o.replicaLog.move(&o.installed, o.applied)
 				o.applied = max(o.applied, rd.Update.ResetTo)
 			}
-			o.ledger.write(rd.Update.Entries)
+			o.replicaLog.write(rd.Update.Entries)
 		}
 		o.apply(rd.Committed)
 	}
@@ -117,7 +117,7 @@ func (o *ours) send(n wire.NodeID, out *output) {
 	out.messages = append(out.messages, c)
 }
 
-// install takes a snapshot over that came with a message, if the core wants it.
+// install installs a snapshot that came with a message, if the core wants it.
 func (o *ours) install(s wire.Snapshot) bool {
 	if !o.core.WantsSnapshot(s.Index) {
 		return false
@@ -152,7 +152,7 @@ func (o *ours) sync(stamp int) {
 			o.membership = u.Membership
 		}
 		if u.ResetTo != 0 {
-			o.ledger.moved(&o.pending[n].snap)
+			o.replicaLog.moved(&o.pending[n].snap)
 		}
 		o.first = max(o.first, u.CompactTo+1)
 		o.durable = put(o.durable, u.Entries)

@@ -7,14 +7,14 @@ import (
 
 // pair is one node: a core of ours and a RawNode of the reference.
 type pair struct {
-	id     wire.NodeID
-	ours   *ours
-	theirs *theirs
-	alive  bool
-	life   int
+	id          wire.NodeID
+	ours        *ours
+	theirs      *theirs
+	alive       bool
+	incarnation int
 
-	now, before state        // our state after and before the present step
-	owed        [2][]promise // by side: said by this side, and not (yet) by the other one
+	now, before state                 // our state after and before the present step
+	unmatched   [2][]unmatchedMessage // by side: sent by this side, and not (yet) by the other one
 	out         [2]output
 
 	// verified is what the harness believes of the core's mark of the same name: the log equals the present leader's up to here.
@@ -22,7 +22,7 @@ type pair struct {
 	rounds    map[wire.Term][]mark     // of this node's leaderships
 	reads     map[uint64]uint64        // our number of a forwarded read -> its number in the schedule
 	numbers   map[uint64]uint64        // the other way
-	asked     map[uint64]*read         // reads asked here in this life
+	asked     map[uint64]*read         // reads asked here since the last restart
 	heard     [maxNodes + 1]int        // ticks since a leader heard a peer in its term
 	acked     ackMark                  // the last acknowledgement of ours
 	noticed   [maxNodes + 1]notices    // by node, stale requests for our vote to be answered
@@ -34,7 +34,7 @@ type pair struct {
 	begun     int                      // step in which our latest read round began
 }
 
-// ackMark is the highest acknowledgement that our side has said to a leader.
+// ackMark is the highest acknowledgement that our side has sent to a leader.
 type ackMark struct {
 	to    wire.NodeID
 	term  wire.Term
@@ -47,8 +47,8 @@ type notices struct {
 	count int
 }
 
-// promise is a message that only one side has said yet.
-type promise struct {
+// unmatchedMessage is a message that only one side has sent so far.
+type unmatchedMessage struct {
 	message
 	stamp int
 }
@@ -74,12 +74,12 @@ const (
 
 var sideNames = [...]string{"ours", "reference"}
 
-func (w *world) newPair(id wire.NodeID, birth wire.Membership, seed uint64) *pair {
+func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint64) *pair {
 	p := &pair{
 		id: id, alive: true,
-		ours:   &ours{ledger: newLedger(w.safety[sideOurs].past), id: id, seed: seed, membership: birth},
-		theirs: newTheirs(id, birth, w.safety[sideTheirs].past, w.note),
-		rounds: map[wire.Term][]mark{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a life
+		ours:   &ours{replicaLog: newReplicaLog(w.safety[sideOurs].past), id: id, seed: seed, membership: initial},
+		theirs: newTheirs(id, initial, w.safety[sideTheirs].past, w.note),
+		rounds: map[wire.Term][]mark{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a restart
 	}
 	p.forget()
 	return p
@@ -87,7 +87,7 @@ func (w *world) newPair(id wire.NodeID, birth wire.Membership, seed uint64) *pai
 
 // forget resets the state that a restart loses.
 func (p *pair) forget() {
-	p.owed, p.out = [2][]promise{}, [2]output{}
+	p.unmatched, p.out = [2][]unmatchedMessage{}, [2]output{}
 	p.asked, p.early = map[uint64]*read{}, map[uint64]departure{}
 	p.waiting = 0
 	p.verified = 0
@@ -118,7 +118,7 @@ func (p *pair) markRounds() {
 	}
 }
 
-// markRound takes in one heartbeat. Ours come first: the reference's position in the same step belongs to our round.
+// markRound records one heartbeat. Ours come first: the reference's position in the same step belongs to our round.
 func (p *pair) markRound(term wire.Term, m *message) {
 	list := p.rounds[term]
 	last := mark{}

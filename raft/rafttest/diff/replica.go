@@ -78,8 +78,8 @@ func (s *state) String() string {
 	return b.String()
 }
 
-// ledger is the log of a replica: as it has handed it out, and as much of it as is durable. Entry i is at [i-1].
-type ledger struct {
+// replicaLog is the log of a replica: as it has handed it out, and as much of it as is durable. Entry i is at [i-1].
+type replicaLog struct {
 	log, durable []wire.Entry
 	hard         wire.HardState // durable
 	// low is the lowest index that was written since it was last looked at, 0 for none.
@@ -88,7 +88,7 @@ type ledger struct {
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// moving are snapshots that have taken the log's place and are not durable; before is what the machine had applied
+	// moving are snapshots that have replaced the log and are not durable; before is what the machine had applied
 	// before the first of them.
 	moving int
 	before wire.Index
@@ -96,10 +96,12 @@ type ledger struct {
 	past func(wire.Index) []wire.Entry
 }
 
-func newLedger(past func(wire.Index) []wire.Entry) ledger { return ledger{first: 1, past: past} }
+func newReplicaLog(past func(wire.Index) []wire.Entry) replicaLog {
+	return replicaLog{first: 1, past: past}
+}
 
 // move puts a snapshot in the place of the log that is handed out.
-func (l *ledger) move(s *wire.Snapshot, applied wire.Index) {
+func (l *replicaLog) move(s *wire.Snapshot, applied wire.Index) {
 	if l.moving == 0 {
 		l.before = applied
 	}
@@ -111,7 +113,7 @@ func (l *ledger) move(s *wire.Snapshot, applied wire.Index) {
 }
 
 // moved makes it durable.
-func (l *ledger) moved(s *wire.Snapshot) {
+func (l *replicaLog) moved(s *wire.Snapshot) {
 	l.moving--
 	l.durable = append(l.durable[:0:0], l.past(s.Index)...)
 	l.first, l.snap = s.Index+1, *s
@@ -125,7 +127,7 @@ func put(list, entries []wire.Entry) []wire.Entry {
 	return append(list[:entries[0].Index-1], entries...)
 }
 
-func (l *ledger) write(entries []wire.Entry) {
+func (l *replicaLog) write(entries []wire.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -140,7 +142,7 @@ func (l *ledger) write(entries []wire.Entry) {
 }
 
 // crash returns what the machine is known to have applied of what it had.
-func (l *ledger) crash(applied wire.Index) wire.Index {
+func (l *replicaLog) crash(applied wire.Index) wire.Index {
 	if l.moving > 0 {
 		applied, l.moving = l.before, 0
 	}

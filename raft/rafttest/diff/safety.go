@@ -9,9 +9,9 @@ import (
 )
 
 // safety watches the invariants of one cluster (thesis figure 3.2), whichever side it is made of. It sees each
-// replica after each step, and each message that one says.
+// replica after each step, and each message that one sends.
 type safety struct {
-	leaders   map[wire.Term]lifeOf
+	leaders   map[wire.Term]incarnationOf
 	entries   map[entryID]history
 	committed []wire.Entry // entry i at [i-1]
 	by        []wire.Term  // in which term a leader had it committed, or the lowest term seen
@@ -20,8 +20,8 @@ type safety struct {
 }
 
 type (
-	lifeOf  struct{ node, life uint64 }
-	entryID struct {
+	incarnationOf struct{ node, incarnation uint64 }
+	entryID       struct {
 		index wire.Index
 		term  wire.Term
 	}
@@ -39,13 +39,13 @@ type history struct {
 }
 
 func newSafety() *safety {
-	return &safety{leaders: map[wire.Term]lifeOf{}, entries: map[entryID]history{}, votes: map[ballot]wire.NodeID{}}
+	return &safety{leaders: map[wire.Term]incarnationOf{}, entries: map[entryID]history{}, votes: map[ballot]wire.NodeID{}}
 }
 
 // past returns what is committed up to i.
 func (f *safety) past(i wire.Index) []wire.Entry { return f.committed[:i] }
 
-// restarted says that a replica begins a new life: what it remembers may be less.
+// restarted says that a replica has restarted, and so may remember less.
 func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Index) error {
 	s := &f.seen[id]
 	if v := f.votes[ballot{id, hard.Term}]; v != 0 && v != hard.Vote {
@@ -55,8 +55,8 @@ func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Ind
 	return nil
 }
 
-// observe checks one replica. life counts its restarts.
-func (f *safety) observe(id wire.NodeID, life int, s *state, l *ledger) error {
+// observe checks one replica. incarnation counts its restarts.
+func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
 	was := &f.seen[id]
 	defer func() { *was = *s }()
 	switch {
@@ -78,13 +78,13 @@ func (f *safety) observe(id wire.NodeID, life int, s *state, l *ledger) error {
 		return err
 	}
 	if s.role == raft.Leader && (was.role != raft.Leader || was.term != s.term) {
-		return f.elected(id, life, s, l)
+		return f.elected(id, incarnation, s, l)
 	}
 	return nil
 }
 
-// matching is log matching, entry by entry, for what was written since the last look.
-func (f *safety) matching(id wire.NodeID, l *ledger) error {
+// matching is log matching, entry by entry, for what was written since the last check.
+func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 	if l.low == 0 {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (f *safety) matching(id wire.NodeID, l *ledger) error {
 }
 
 // commits is state machine safety: what one replica has committed, and so applied, all have.
-func (f *safety) commits(id wire.NodeID, s *state, l *ledger, from wire.Index) error {
+func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Index) error {
 	for i := from + 1; i <= s.commit; i++ {
 		e := l.log[i-1]
 		if int(i) > len(f.committed) {
@@ -125,8 +125,8 @@ func (f *safety) commits(id wire.NodeID, s *state, l *ledger, from wire.Index) e
 }
 
 // elected is election safety and leader completeness. A late winner of an old term need not hold what was committed after it.
-func (f *safety) elected(id wire.NodeID, life int, s *state, l *ledger) error {
-	now := lifeOf{uint64(id), uint64(life)}
+func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLog) error {
+	now := incarnationOf{uint64(id), uint64(incarnation)}
 	if old, ok := f.leaders[s.term]; ok && old != now {
 		return fmt.Errorf("election safety: term %d has leaders %d and %d", s.term, old.node, id)
 	}
@@ -139,8 +139,8 @@ func (f *safety) elected(id wire.NodeID, life int, s *state, l *ledger) error {
 	return nil
 }
 
-// said checks that what a message promises is durable, and that a vote is given once.
-func (f *safety) said(m *message, l *ledger) error {
+// checkMessage checks that what a message promises is durable, and that a vote is given once.
+func (f *safety) checkMessage(m *message, l *replicaLog) error {
 	switch {
 	case m.typ == wire.MsgVote:
 		return f.voted(m, l.hard, m.from)

@@ -10,7 +10,7 @@ import (
 // maxFlights bounds the network: more messages, and the oldest are lost.
 const maxFlights = 128
 
-// plan is what a seed draws before the first step: the cluster and how bad its world is.
+// plan is what a seed draws before the first step: the cluster and the rates of its faults.
 type plan struct {
 	nodes, voters int
 	carrier       int // the side whose messages the network carries
@@ -21,7 +21,7 @@ type plan struct {
 	weights       [kinds]int
 }
 
-// syncAlways is a world in which disks are immediate.
+// syncAlways means that disks are immediate.
 func (p *plan) syncAlways() bool { return p.sync >= 1 }
 
 // kind is one kind of choice of a schedule, and of the step that follows from it.
@@ -48,7 +48,7 @@ const (
 	kinds
 )
 
-// base is the weight of each kind in a world where nothing is special.
+// base is the weight of each kind by default.
 var base = [kinds]int{
 	doDeliver: 300, doTick: 20, doTickAll: 12, doSilence: 2, doPropose: 50, doCampaign: 8, doCrash: 5,
 	doRestart: 12, doCut: 5, doHeal: 8, doChange: 24, doTransfer: 8, doRead: 20, doUnreachable: 3, doSync: 30,
@@ -85,7 +85,7 @@ func draw(rng *rand.Rand) plan {
 }
 
 // run plays the schedule to its end, or to the first difference.
-func (w *world) run() {
+func (w *simulation) run() {
 	if w.rng.IntN(4) > 0 {
 		w.campaign(w.nodes[1])
 		w.quiesce(60, wire.NoNode)
@@ -98,7 +98,7 @@ func (w *world) run() {
 	}
 }
 
-func (w *world) choose() {
+func (w *simulation) choose() {
 	total := 0
 	for _, n := range w.plan.weights {
 		total += n
@@ -113,7 +113,7 @@ func (w *world) choose() {
 }
 
 // play plays one choice.
-func (w *world) play(k kind) {
+func (w *simulation) play(k kind) {
 	p := w.anyPair()
 	switch k {
 	case doDeliver:
@@ -174,9 +174,9 @@ func (w *world) play(k kind) {
 	}
 }
 
-// drawChanges draws a set of changes, n's among them: one, or several that go together; mostly such as make sense, and
-// now and then for one membership only.
-func (w *world) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
+// drawChanges draws a set of changes, n's among them: one, or several that go together; mostly sensible ones, and now
+// and then for one membership only.
+func (w *simulation) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 	var set wire.ChangeSet
 	for {
 		set.Changes = append(set.Changes, wire.Change{Kind: w.drawKind(&leader.now, n), Node: n})
@@ -191,7 +191,7 @@ func (w *world) drawChanges(leader *pair, n wire.NodeID) wire.ChangeSet {
 	return set
 }
 
-func (w *world) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
+func (w *simulation) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 	kinds := []wire.ChangeKind{wire.ChangeAddLearner, wire.ChangePromote, wire.ChangeRemove, wire.ChangeDemote}
 	switch {
 	case w.rng.IntN(8) == 0:
@@ -205,24 +205,24 @@ func (w *world) drawKind(s *state, n wire.NodeID) wire.ChangeKind {
 	return kinds[w.rng.IntN(len(kinds))]
 }
 
-func (w *world) anyPair() *pair { return w.nodes[1+w.rng.IntN(w.plan.nodes)] }
+func (w *simulation) anyPair() *pair { return w.nodes[1+w.rng.IntN(w.plan.nodes)] }
 
 // likelyLeader is the leader, and now and then anybody.
-func (w *world) likelyLeader() *pair {
+func (w *simulation) likelyLeader() *pair {
 	if p := w.leader(); p != nil && w.rng.IntN(8) > 0 {
 		return p
 	}
 	return w.anyPair()
 }
 
-func (w *world) tickAll() {
+func (w *simulation) tickAll() {
 	for _, p := range w.pairs() {
 		w.tick(p)
 	}
 }
 
 // cut cuts p off in both directions, or one direction of one link.
-func (w *world) cut(p *pair) {
+func (w *simulation) cut(p *pair) {
 	if w.rng.IntN(2) == 0 {
 		w.blocked[p.id] |= 1 << w.anyPair().id
 		return
@@ -234,7 +234,7 @@ func (w *world) cut(p *pair) {
 }
 
 // transmit takes a message off the network and delivers, loses or repeats it.
-func (w *world) transmit() {
+func (w *simulation) transmit() {
 	if len(w.network) == 0 {
 		return
 	}
@@ -255,7 +255,7 @@ func (w *world) transmit() {
 }
 
 // quiesce delivers everything in order, but to a node that is cut off, and syncs, until nothing is left.
-func (w *world) quiesce(limit int, cutOff wire.NodeID) {
+func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	for n := 0; n < limit && w.failure == nil; n++ {
 		for _, p := range w.pairs() {
 			if p.alive && p.pending() {
@@ -283,29 +283,29 @@ const (
 	proposeAtTicks = 3
 )
 
-// converge heals the world and demands that the cluster elects, commits and agrees by the carrier's messages alone.
-func (w *world) converge() {
+// converge ends all faults and requires that the cluster elects, commits and agrees by the carrier's messages alone.
+func (w *simulation) converge() {
 	w.blocked = [maxNodes + 1]nodeSet{}
 	for _, p := range w.pairs() {
 		if !p.alive {
 			w.restart(p)
 		}
 	}
-	if w.comeToRest() || w.failure != nil {
+	if w.convergesInTime() || w.failure != nil {
 		return
 	}
 	if w.plan.carrier == sideTheirs && w.changeNotHeardOf() {
 		w.note(depStuckWithoutAdvice)
 		w.plan.carrier = sideOurs
-		if w.comeToRest() || w.failure != nil {
+		if w.convergesInTime() || w.failure != nil {
 			return
 		}
 	}
 	w.failf(w.nodes[1], "no agreement %d ticks after the world was healed", maxHealTicks)
 }
 
-// comeToRest reports whether the cluster agrees in time.
-func (w *world) comeToRest() bool {
+// convergesInTime reports whether the cluster agrees in time.
+func (w *simulation) convergesInTime() bool {
 	for n := 1; n <= maxHealTicks && w.failure == nil; n++ {
 		w.quiesce(maxQuiesce, wire.NoNode)
 		if p := w.leader(); p != nil && n%proposeAtTicks == 0 {
@@ -323,7 +323,7 @@ func (w *world) comeToRest() bool {
 
 // changeNotHeardOf reports whether somebody holds a change and does not know that it is committed, and somebody else
 // knows it.
-func (w *world) changeNotHeardOf() bool {
+func (w *simulation) changeNotHeardOf() bool {
 	for _, p := range w.pairs() {
 		for _, e := range p.ours.log[p.now.commit:] {
 			if e.Kind == wire.EntryChange && slices.ContainsFunc(w.pairs(), func(o *pair) bool {
@@ -337,7 +337,7 @@ func (w *world) changeNotHeardOf() bool {
 }
 
 // agreed reports whether every member has applied the whole log of leader p.
-func (w *world) agreed(p *pair) bool {
+func (w *simulation) agreed(p *pair) bool {
 	last := wire.Index(len(p.ours.log))
 	for _, n := range append(p.now.voting().list(), p.now.learners.list()...) {
 		if w.nodes[n].now.applied != last {

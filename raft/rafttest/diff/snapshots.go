@@ -8,7 +8,7 @@ import (
 )
 
 // snapshot lets both halves of p store the same snapshot, if both have applied the same.
-func (w *world) snapshot(p *pair) {
+func (w *simulation) snapshot(p *pair) {
 	w.levelApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
 		return
@@ -23,7 +23,7 @@ func (w *world) snapshot(p *pair) {
 }
 
 // compact discards part of p's log below its snapshot. Our core chooses how much, and the reference's storage follows.
-func (w *world) compact(p *pair) {
+func (w *simulation) compact(p *pair) {
 	w.sync(p, all)
 	if !p.alive || w.failure != nil {
 		return
@@ -43,7 +43,7 @@ func (w *world) compact(p *pair) {
 }
 
 // lag cuts p off while the others go on and compact the entries that it lacks.
-func (w *world) lag(p *pair) {
+func (w *simulation) lag(p *pair) {
 	leader := w.leader()
 	if leader == nil || leader == p {
 		return
@@ -56,7 +56,7 @@ func (w *world) lag(p *pair) {
 }
 
 // missed tells the leader that a snapshot got lost.
-func (w *world) missed(m *message) {
+func (w *simulation) missed(m *message) {
 	if m.typ != wire.MsgSnapshot {
 		return
 	}
@@ -67,7 +67,7 @@ func (w *world) missed(m *message) {
 
 // failed tells one half of p that a snapshot which it sent in this term will not arrive. It has no consequences in this
 // step.
-func (w *world) failed(p *pair, side int, m *message) {
+func (w *simulation) failed(p *pair, side int, m *message) {
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
 	}
@@ -79,7 +79,7 @@ func (w *world) failed(p *pair, side int, m *message) {
 }
 
 // arrived tells the leader that the receiver of a snapshot has the data.
-func (w *world) arrived(m *message) {
+func (w *simulation) arrived(m *message) {
 	p := w.nodes[m.from]
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
@@ -88,10 +88,10 @@ func (w *world) arrived(m *message) {
 	p.theirs.node.ReportSnapshot(uint64(m.to), etcd.SnapshotFinish)
 }
 
-// rightSnapshot reports whether a snapshot is committed and has the membership of its index. Its sender must lead, or have led
-// until this step removed it from the voters.
-func (w *world) rightSnapshot(p *pair, m *message) bool {
-	office := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
-	return office && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&
+// isValidSnapshot reports whether a snapshot is committed and has the membership of its index. Its sender must lead, or have
+// led until this step removed it from the voters.
+func (w *simulation) isValidSnapshot(p *pair, m *message) bool {
+	inOffice := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
+	return inOffice && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&
 		m.snap.Index == p.ours.snap.Index && m.snap.Membership.Equal(&p.ours.snap.Membership)
 }

@@ -12,13 +12,13 @@ import (
 )
 
 // deliver gives message m to both halves of its receiver.
-func (w *world) deliver(f flight) {
+func (w *simulation) deliver(f flight) {
 	p := w.nodes[f.to]
-	stranger := f.typ == wire.MsgSnapshot && !f.snap.Membership.Contains(f.to)
-	if stranger {
+	nonMember := f.typ == wire.MsgSnapshot && !f.snap.Membership.Contains(f.to)
+	if nonMember {
 		w.note(depSnapshotOfOthers)
 	}
-	if !p.alive || stranger {
+	if !p.alive || nonMember {
 		w.missed(&f.message)
 		return
 	}
@@ -51,15 +51,15 @@ func (w *world) deliver(f flight) {
 	}
 }
 
-// context is our number of a forwarded read, or the life that an answer is for.
-func (w *world) context(m *message) uint64 {
+// context is our number of a forwarded read, or the incarnation that an answer is for.
+func (w *simulation) context(m *message) uint64 {
 	switch m.typ {
 	case wire.MsgReadIndex:
 		return w.nodes[m.from].numbers[m.read]
 	case wire.MsgReadIndexReply:
 		return w.nodes[m.to].numbers[m.read]
 	case wire.MsgAppendReply:
-		// Replicas are never made anew here, so an answer counts whatever life its node has as a follower, as in the reference.
+		// Replicas are never rebuilt here, so an answer counts whatever the follower's incarnation is, as in the reference.
 		for _, f := range w.nodes[m.to].ours.core.Status().Followers {
 			if f.Node == m.from {
 				return f.Life
@@ -70,7 +70,7 @@ func (w *world) context(m *message) uint64 {
 }
 
 // deliverTheirs gives the reference m as it has to read it, so that the departures have no consequences.
-func (w *world) deliverTheirs(p *pair, m *message) {
+func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
 	case m.typ == wire.MsgTimeoutNow && m.term >= s.term && (s.lead != m.from || m.term > s.term):
@@ -99,7 +99,7 @@ func (w *world) deliverTheirs(p *pair, m *message) {
 }
 
 // heartbeatCommit is what a heartbeat may move the commit index to: what is known to equal the leader's log.
-func (w *world) heartbeatCommit(p *pair, m *message) wire.Index {
+func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 	s, verified := &p.now, p.verified
 	if m.term > s.term || s.lead != m.from {
 		verified = s.commit
@@ -115,7 +115,7 @@ func (w *world) heartbeatCommit(p *pair, m *message) wire.Index {
 }
 
 // tick lets one tick pass for p.
-func (w *world) tick(p *pair) {
+func (w *simulation) tick(p *pair) {
 	if !p.alive {
 		return
 	}
@@ -141,8 +141,8 @@ func (w *world) tick(p *pair) {
 	})
 }
 
-// campaign lets p stand. While its disk is busy one half may have applied what the other has not; then it has to wait.
-func (w *world) campaign(p *pair) {
+// campaign lets p campaign. While its disk is busy one half may have applied what the other has not; then it has to wait.
+func (w *simulation) campaign(p *pair) {
 	w.levelApplied(p)
 	w.say("campaign %d", p.id)
 	w.act(p, &cause{kind: doCampaign}, func() {
@@ -152,19 +152,19 @@ func (w *world) campaign(p *pair) {
 }
 
 // levelApplied completes the writes of p if one half has applied more than the other, because that decides whether it may campaign.
-func (w *world) levelApplied(p *pair) {
+func (w *simulation) levelApplied(p *pair) {
 	if p.ours.applied != p.theirs.applied || p.ours.moving > 0 || p.theirs.moving > 0 {
 		w.sync(p, all)
 	}
 }
 
-func (w *world) say(format string, args ...any) {
+func (w *simulation) say(format string, args ...any) {
 	w.scripted = fmt.Sprintf(format, args...)
 	w.tracef("%5d %s\n", w.steps, w.scripted)
 }
 
 // propose asks p to append data that nobody proposed before.
-func (w *world) propose(p *pair) {
+func (w *simulation) propose(p *pair) {
 	w.data++
 	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.data))
 	w.say("propose %x to %d", data, p.id)
@@ -177,8 +177,8 @@ func (w *world) propose(p *pair) {
 	})
 }
 
-// change asks p to change the membership. The reference is asked only for what ours takes.
-func (w *world) change(p *pair, set wire.ChangeSet) {
+// change asks p to change the membership. The reference is asked only for what ours accepts.
+func (w *simulation) change(p *pair, set wire.ChangeSet) {
 	w.sync(p, all)
 	w.say("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
 	w.act(p, &cause{kind: doChange}, func() {
@@ -193,7 +193,7 @@ func (w *world) change(p *pair, set wire.ChangeSet) {
 }
 
 // transfer asks p to hand leadership over.
-func (w *world) transfer(p *pair, to wire.NodeID) {
+func (w *simulation) transfer(p *pair, to wire.NodeID) {
 	w.say("transfer from %d to %d", p.id, to)
 	w.act(p, &cause{kind: doTransfer}, func() {
 		if err := p.ours.core.TransferTo(to); err != nil || to == p.id {
@@ -207,7 +207,7 @@ func (w *world) transfer(p *pair, to wire.NodeID) {
 }
 
 // readIndex asks p for a read index.
-func (w *world) readIndex(p *pair) {
+func (w *simulation) readIndex(p *pair) {
 	w.sync(p, all)
 	w.reads++
 	id := w.reads
@@ -220,7 +220,7 @@ func (w *world) readIndex(p *pair) {
 }
 
 // unreachable tells p that messages to peer could not be sent.
-func (w *world) unreachable(p *pair, peer wire.NodeID) {
+func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	w.say("%d cannot reach %d", p.id, peer)
 	w.act(p, &cause{kind: doUnreachable}, func() {
 		p.ours.core.Unreachable(peer)
@@ -231,8 +231,8 @@ func (w *world) unreachable(p *pair, peer wire.NodeID) {
 }
 
 // advise tells the reference what ours has learned from the advice in an election message, if that was right. It reports
-// whether the message itself is not to be delivered: the vote is won, but ours knows now that it must not stand.
-func (w *world) advise(p *pair, m *message) bool {
+// whether the message itself is not to be delivered: the vote is won, but ours knows now that it must not campaign.
+func (w *simulation) advise(p *pair, m *message) bool {
 	if m.advice == 0 {
 		return false
 	}
@@ -256,7 +256,7 @@ func (w *world) advise(p *pair, m *message) bool {
 }
 
 // lose lets the reference lose the election that it holds: all who have not answered refuse.
-func (w *world) lose(p *pair) {
+func (w *simulation) lose(p *pair) {
 	for _, n := range p.now.voting().list() {
 		s := p.theirs.state()
 		typ := pb.MsgPreVoteResp
@@ -273,7 +273,7 @@ func (w *world) lose(p *pair) {
 }
 
 // recount makes the reference count the votes that it has again.
-func (w *world) recount(p *pair) {
+func (w *simulation) recount(p *pair) {
 	s := p.theirs.state()
 	m := &pb.Message{Type: pb.MsgVoteResp.Enum(), From: new(uint64(p.id)), To: new(uint64(p.id)), Term: new(uint64(s.term))}
 	if s.role == raft.PreCandidate {
@@ -283,7 +283,7 @@ func (w *world) recount(p *pair) {
 }
 
 // alignState brings the reference in line where ours departs from it on purpose and a state follows from that.
-func (w *world) alignState(p *pair, c *cause) {
+func (w *simulation) alignState(p *pair, c *cause) {
 	was := &p.before
 	theirs := p.theirs.state()
 	switch {
@@ -309,15 +309,15 @@ func (w *world) alignState(p *pair, c *cause) {
 }
 
 // alignQuorumClock makes the reference step down as ours did, if ours was right.
-func (w *world) alignQuorumClock(p *pair) {
+func (w *simulation) alignQuorumClock(p *pair) {
 	heard := nodeSet(1) << p.id
 	for n := range wire.NodeID(maxNodes + 1) {
 		if p.heard[n] < electionTicks {
 			heard |= 1 << n
 		}
 	}
-	most := func(half nodeSet) bool { return 2*len((half&heard).list()) > len(half.list()) }
-	if s := &p.before; most(s.voters) && (s.outgoing == 0 || most(s.outgoing)) {
+	hasMajority := func(half nodeSet) bool { return 2*len((half&heard).list()) > len(half.list()) }
+	if s := &p.before; hasMajority(s.voters) && (s.outgoing == 0 || hasMajority(s.outgoing)) {
 		w.failf(p, "steps down although %v of voters %v, outgoing %v, were heard within an election timeout", heard.list(), s.voters.list(), s.outgoing.list())
 		return
 	}
@@ -329,7 +329,7 @@ func (w *world) alignQuorumClock(p *pair) {
 }
 
 // alignLeave asks the reference to leave its joint configuration when ours has done so and it has not.
-func (w *world) alignLeave(p *pair) {
+func (w *simulation) alignLeave(p *pair) {
 	ours, theirs := p.ours.log, p.theirs.log
 	if !leads(&p.now) || len(ours) <= len(theirs) || ours[len(theirs)].Kind != wire.EntryChange || p.theirs.conf.GetVotersOutgoing() == nil {
 		return
@@ -348,7 +348,7 @@ func (w *world) alignLeave(p *pair) {
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 }
 
-// hopeless reports whether a transfer to n leads nowhere: n declines, cannot be reached, or needs a snapshot.
+// hopeless reports whether a transfer to n cannot succeed: n declines, cannot be reached, or needs a snapshot.
 func hopeless(p *pair, c *cause, n wire.NodeID) bool {
 	if c.kind == doUnreachable || c.kind == doDeliver && c.m.reject {
 		return true

@@ -17,13 +17,13 @@ import (
 // theirs is one RawNode of the reference with its disk, driven by asynchronous storage writes, which is the way
 // our core works. It is also the RawNode's Storage.
 type theirs struct {
-	ledger
+	replicaLog
 	id      wire.NodeID
 	node    *etcd.RawNode
 	disk    []*pb.Entry // the durable log as the reference wants it back
 	conf    *pb.ConfState
 	applied wire.Index
-	// confBefore goes with ledger.before.
+	// confBefore goes with replicaLog.before.
 	confBefore *pb.ConfState
 	pending    []theirWrite
 	note       func(departure)
@@ -33,13 +33,13 @@ type theirs struct {
 type theirWrite struct {
 	stamp   int
 	message *pb.Message
-	entries []wire.Entry // the same in our words
+	entries []wire.Entry // the same in our types
 	// held are requests for votes: we let them leave when the vote for oneself is durable (departure vote-request-held).
 	held []*pb.Message
 }
 
-func newTheirs(id wire.NodeID, birth wire.Membership, past func(wire.Index) []wire.Entry, note func(departure)) *theirs {
-	return &theirs{ledger: newLedger(past), id: id, conf: &pb.ConfState{Voters: ids[uint64](birth.Voters)}, note: note}
+func newTheirs(id wire.NodeID, initial wire.Membership, past func(wire.Index) []wire.Entry, note func(departure)) *theirs {
+	return &theirs{replicaLog: newReplicaLog(past), id: id, conf: &pb.ConfState{Voters: ids[uint64](initial.Voters)}, note: note}
 }
 
 // start makes a RawNode from what is durable, with a commit index that is durable on both sides.
@@ -49,7 +49,7 @@ func (t *theirs) start(commit wire.Index) {
 		ID: uint64(t.id), ElectionTick: electionTicks, HeartbeatTick: 1, Storage: t, Applied: uint64(t.applied),
 		AsyncStorageWrites: true, MaxSizePerMsg: math.MaxUint64, MaxCommittedSizePerReady: math.MaxUint64,
 		MaxInflightMsgs: raft.DefaultMaxInflightMessages, CheckQuorum: true, PreVote: true, StepDownOnRemoval: true,
-		DisableProposalForwarding: true, Logger: quiet{},
+		DisableProposalForwarding: true, Logger: quietLogger{},
 	})
 	must(err)
 	t.node = node
@@ -59,7 +59,7 @@ func (t *theirs) crash() {
 	if t.moving > 0 {
 		t.conf = t.confBefore
 	}
-	t.applied = t.ledger.crash(t.applied)
+	t.applied = t.replicaLog.crash(t.applied)
 	t.pending = nil
 }
 
@@ -122,15 +122,15 @@ func (t *theirs) drain(stamp int, out *output) {
 			case pb.MsgVote:
 				votes = append(votes, m)
 			default:
-				t.say(m, out)
+				t.send(m, out)
 			}
 		}
 		t.hold(votes, out)
 	}
 }
 
-// say hands out a message. One to the node itself is delivered at once.
-func (t *theirs) say(m *pb.Message, out *output) {
+// send hands out a message. One to the node itself is delivered at once.
+func (t *theirs) send(m *pb.Message, out *output) {
 	if m.GetTo() == uint64(t.id) {
 		t.step(m)
 		return
@@ -148,11 +148,11 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 		return
 	}
 	for _, m := range votes {
-		t.say(m, out)
+		t.send(m, out)
 	}
 }
 
-// write takes in a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no disk
+// write handles a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no disk
 // (departure pre-vote-not-held).
 func (t *theirs) write(stamp int, m *pb.Message, out *output) {
 	if s := m.GetSnapshot(); s != nil {
@@ -160,15 +160,15 @@ func (t *theirs) write(stamp int, m *pb.Message, out *output) {
 		if t.moving == 0 {
 			t.confBefore = t.conf
 		}
-		t.ledger.move(&snap, t.applied)
+		t.replicaLog.move(&snap, t.applied)
 		t.applied, t.conf = snap.Index, s.GetMetadata().GetConfState()
 	}
 	entries := entriesFromTheirs(m.GetEntries())
-	t.ledger.write(entries)
+	t.replicaLog.write(entries)
 	kept := m.Responses[:0:0]
 	for _, r := range m.GetResponses() {
 		if r.GetType() == pb.MsgPreVoteResp {
-			t.say(r, out)
+			t.send(r, out)
 		} else {
 			kept = append(kept, r)
 		}
@@ -221,7 +221,7 @@ func (t *theirs) sync(stamp int, out *output) {
 		}
 		if s := w.message.GetSnapshot(); s != nil {
 			snap := snapshotFromTheirs(s)
-			t.ledger.moved(&snap)
+			t.replicaLog.moved(&snap)
 			t.disk = make([]*pb.Entry, snap.Index) // what lies below is never read
 		}
 		if len(w.entries) > 0 {
@@ -233,7 +233,7 @@ func (t *theirs) sync(stamp int, out *output) {
 			t.disk = append(t.disk, w.message.GetEntries()...)
 		}
 		for _, m := range append(w.held, w.message.GetResponses()...) {
-			t.say(m, out)
+			t.send(m, out)
 		}
 	}
 }
@@ -272,20 +272,20 @@ func (t *theirs) state() state {
 	return s
 }
 
-// quiet is a logger for the reference that says nothing, and panics where it must.
-type quiet struct{}
+// quietLogger is a logger for the reference that says nothing, and panics where it must.
+type quietLogger struct{}
 
-func (quiet) Debug(...any)            {}
-func (quiet) Debugf(string, ...any)   {}
-func (quiet) Error(...any)            {}
-func (quiet) Errorf(string, ...any)   {}
-func (quiet) Info(...any)             {}
-func (quiet) Infof(string, ...any)    {}
-func (quiet) Warning(...any)          {}
-func (quiet) Warningf(string, ...any) {}
-func (quiet) Fatal(v ...any)          { panic(fmt.Sprint(v...)) }
-func (quiet) Fatalf(f string, v ...any) {
+func (quietLogger) Debug(...any)            {}
+func (quietLogger) Debugf(string, ...any)   {}
+func (quietLogger) Error(...any)            {}
+func (quietLogger) Errorf(string, ...any)   {}
+func (quietLogger) Info(...any)             {}
+func (quietLogger) Infof(string, ...any)    {}
+func (quietLogger) Warning(...any)          {}
+func (quietLogger) Warningf(string, ...any) {}
+func (quietLogger) Fatal(v ...any)          { panic(fmt.Sprint(v...)) }
+func (quietLogger) Fatalf(f string, v ...any) {
 	panic(fmt.Sprintf(f, v...))
 }
-func (quiet) Panic(v ...any)            { panic(fmt.Sprint(v...)) }
-func (quiet) Panicf(f string, v ...any) { panic(fmt.Sprintf(f, v...)) }
+func (quietLogger) Panic(v ...any)            { panic(fmt.Sprint(v...)) }
+func (quietLogger) Panicf(f string, v ...any) { panic(fmt.Sprintf(f, v...)) }

@@ -38,26 +38,26 @@ type command struct {
 //	wake N, lost N M      N wakes up; N hears that M has been silent for long
 //	unreachable N M       a send of N to M failed
 //	gone N M              N is told that M has stopped on purpose; "gone" alone: everybody is told so of the
-//	                      leader it knows, as if no leader had been heard lately
+//	                      leader it knows, as if no leader had been heard from lately
 //	deliver/drop/dup/hold/release SELECTION
 //	net                   what is in the network
 //	step type=... from=N to=M ...   hands over a forged message
 //	cut N M | cut N | cut N->M ; heal
 //	settle                deliver, persist and apply until nothing moves
 //	persist N [COUNT]     makes queued writes durable and tells the core
-//	sync N, told N        the two halves of persist
+//	sync N, notify N      the two halves of persist
 //	disk N auto|manual    whether N persists at once
-//	break N, mend N       reads of N's disk fail
+//	break N, repair N     reads of N's disk fail
 //	apply N auto|manual|COUNT
 //	snapshot N            N stores a snapshot of what it has applied
-//	compact N INDEX       N's log lets go of entries up to INDEX, after "snapshot N" if none reaches that far
+//	compact N INDEX       N's log discards entries up to INDEX, after "snapshot N" if none reaches that far
 //	send N M              N sends its newest snapshot to M: it is in transit then
 //	receive M [keep]      the first one in transit to M arrives (and comes once more)
 //	lose M                it does not
-//	begin M, installed M, abandon M     M's machine takes over what arrived
+//	begin M, installed M, abandon M     M's machine installs what arrived
 //	install M             begin and installed
-//	report N M progress|sent|failed     N hears how its transfer to M gets on
-//	crash N, restart N [finish]         finish: the log moves to what the machine had taken over
+//	report N M progress|sent|failed     N gets a report on its transfer to M
+//	crash N, restart N [finish]         finish: the log moves to what the machine had installed
 //	violated              the run has broken an invariant, and that was what this transcript wants to see
 //	status [N], log [N], machine N
 //
@@ -91,10 +91,10 @@ var commands = map[string]command{
 	"settle":      {(*Script).cmdSettle, brief},
 	"persist":     {(*Script).cmdPersist, full},
 	"sync":        {(*Script).cmdSync, full},
-	"told":        {(*Script).cmdTold, full},
+	"notify":      {(*Script).cmdNotify, full},
 	"disk":        {(*Script).cmdDisk, full},
 	"break":       {(*Script).cmdBreak, full},
-	"mend":        {(*Script).cmdMend, full},
+	"repair":      {(*Script).cmdRepair, full},
 	"apply":       {(*Script).cmdApply, full},
 	"snapshot":    {(*Script).cmdSnapshot, full},
 	"compact":     {(*Script).cmdCompact, full},
@@ -131,11 +131,11 @@ func aboutPeer(call func(*raft.Core, wire.NodeID)) func(*Script, arguments) {
 
 func (s *Script) cmdNodes(a arguments) {
 	n := a.count(0, 3)
-	birth := wire.Membership{Voters: a.nodes("voters"), Learners: a.nodes("learners")}
-	if birth.Voters == nil {
+	initial := wire.Membership{Voters: a.nodes("voters"), Learners: a.nodes("learners")}
+	if initial.Voters == nil {
 		for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
-			if !birth.IsLearner(id) {
-				birth.Voters = append(birth.Voters, id)
+			if !initial.IsLearner(id) {
+				initial.Voters = append(initial.Voters, id)
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func (s *Script) cmdNodes(a arguments) {
 		MaxUncommittedBytes: int(a.number("uncommitted", 0)),
 		MaxCommittedBytes:   int(a.number("max-committed", 0)),
 	}
-	s.cluster = rafttest.NewCluster(config, birth, s.observe)
+	s.cluster = rafttest.NewCluster(config, initial, s.observe)
 	s.config = config
 	s.keep = wire.Index(a.number("keep", 10_000))
 	s.auto = a.text("disk", "manual") == "auto"
@@ -254,7 +254,7 @@ func (s *Script) cmdChange(a arguments) {
 	}
 }
 
-// propose asks node n for an entry and reports whether it was taken in. A refusal always shows.
+// propose asks node n for an entry and reports whether it was accepted. A refusal always shows.
 func (s *Script) propose(n wire.NodeID, show bool, ask func(*raft.Core) (wire.Index, wire.Term, error)) bool {
 	var e wire.Entry
 	var err error

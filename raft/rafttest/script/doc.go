@@ -1,5 +1,5 @@
-// Package script runs transcripts: situations of a Raft group told command by command (raft/testdata/*.txt), each
-// about one promise or one defect of the field.
+// Package script runs transcripts: scenarios of a Raft group, written command by command (raft/testdata/*.txt),
+// each about one guarantee or one known bug of Raft implementations.
 //
 // It hides how commands are parsed and how a rafttest.Cluster is moved by hand: nothing happens unless a command says
 // so, so that a transcript shows every message, write and step that matters, and a reader can follow it with the

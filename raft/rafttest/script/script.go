@@ -10,12 +10,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// settleLimit bounds the rounds of one settle: a group that does not come to rest in so many is livelocked.
+// settleLimit bounds the rounds of one settle: a group that does not become idle in so many is livelocked.
 const settleLimit = 2000
 
 // Script runs the commands of one transcript. Nothing moves unless a command says so: messages wait in the
 // network, writes wait at the disks, and only committed entries are applied at once unless a node is told to
-// hold them. The table of commands stands in commands.go.
+// hold them. The table of commands is in commands.go.
 type Script struct {
 	cluster *rafttest.Cluster
 	config  raft.Config
@@ -32,9 +32,9 @@ type Script struct {
 	transit []rafttest.Transfer
 	arrived map[wire.NodeID]rafttest.Transfer
 
-	out   strings.Builder
-	level level
-	told  bool // the violation has been reported
+	out      strings.Builder
+	level    level
+	reported bool // the violation has been reported
 	// expected says that the transcript is about a violation.
 	expected bool
 }
@@ -66,8 +66,8 @@ func New() *Script {
 	}
 }
 
-// Run carries out one command and returns what it has to say. A broken invariant is reported once, in a line
-// that begins with VIOLATION.
+// Run carries out one command and returns its output. A broken invariant is reported once, in a line that
+// begins with VIOLATION.
 func (s *Script) Run(name string, args []Arg) string {
 	s.out.Reset()
 	cmd, ok := commands[name]
@@ -86,8 +86,8 @@ func (s *Script) Run(name string, args []Arg) string {
 	}
 	cmd.run(s, a)
 	s.catchUp()
-	if s.cluster.Err() != nil && !s.told {
-		s.told = true
+	if s.cluster.Err() != nil && !s.reported {
+		s.reported = true
 		fmt.Fprintf(&s.out, "VIOLATION %v\n", s.cluster.Err())
 	}
 	if s.out.Len() == 0 {

@@ -38,7 +38,7 @@ func TestViolationShows(t *testing.T) {
 	}
 }
 
-// Mistakes in a transcript are told, not passed over.
+// Mistakes in a transcript are reported, not ignored.
 func TestMistakes(t *testing.T) {
 	s := New()
 	if out := s.Run("status", nil); !strings.Contains(out, "first command is nodes") {
@@ -60,7 +60,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// Cut links lose messages, held ones wait, both until they are let go.
+// Cut links lose messages, held ones wait, both until they are released.
 func TestNetworkByHand(t *testing.T) {
 	s := New()
 	s.Run("nodes", words("3 disk=auto"))

@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The commands that move the world around the cores: network, disks, state machines, and what can be looked at.
+// The commands that control the environment of the cores: network, disks, state machines, and inspection.
 
 // selected takes the packets of a selection out of the network.
 func (s *Script) selected(a arguments) []packet {
@@ -128,7 +128,7 @@ func (s *Script) cmdSync(a arguments) {
 	s.synced[a.node(0)] = token
 }
 
-func (s *Script) cmdTold(a arguments) {
+func (s *Script) cmdNotify(a arguments) {
 	s.cluster.Call(a.node(0), func(c *raft.Core) { c.Persisted(s.synced[a.node(0)]) })
 }
 
@@ -143,7 +143,7 @@ func (s *Script) cmdBreak(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(errUnreadable)
 }
 
-func (s *Script) cmdMend(a arguments) {
+func (s *Script) cmdRepair(a arguments) {
 	s.cluster.Disk(a.node(0)).Break(nil)
 }
 

@@ -2,7 +2,7 @@ package raft
 
 import "flotilla/raft/wire"
 
-// A replica that is made anew under a former member's id has forgotten that member's votes, terms and entries. A node with an old
+// A replica that is rebuilt under a former member's id has forgotten that member's votes, terms and entries. A node with an old
 // membership still counts it as that member.
 //
 // Example: A leads {A, B, C} and freezes. B and C elect a new leader and commit entries. C is removed, wiped and added again. When
@@ -13,17 +13,17 @@ import "flotilla/raft/wire"
 // only for nodes whose commit index has reached that change. Such a node no longer counts the former member, and every leader of a
 // later term holds the change too. docs/internals/adr/0006 has the full argument.
 
-// unsure reports whether another node might mistake this replica for the former member with its id.
-func (c *Core) unsure() bool { return c.commit < c.cfg.Since }
+// mayBeMistaken reports whether another node might mistake this replica for the former member with its id.
+func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since }
 
 // mayElect reports whether this replica may help the candidate that sent m.
-func (c *Core) mayElect(m *wire.Message) bool { return !c.unsure() || m.Commit >= c.cfg.Since }
+func (c *Core) mayElect(m *wire.Message) bool { return !c.mayBeMistaken() || m.Commit >= c.cfg.Since }
 
 // mayFollow reports whether this replica may help the current leader, which sent m. Once one leader has shown that the change at
 // Config.Since is committed, every later leader holds it.
 func (c *Core) mayFollow(m *wire.Message) bool {
-	if c.unsure() && m.Commit >= c.cfg.Since {
+	if c.mayBeMistaken() && m.Commit >= c.cfg.Since {
 		c.assured = true
 	}
-	return c.assured || !c.unsure()
+	return c.assured || !c.mayBeMistaken()
 }

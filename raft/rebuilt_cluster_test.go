@@ -11,15 +11,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// anewWorld is a small cluster of real cores in which one node loses its disk, is taken out, added again and made anew, for an
-// exploration of all that can happen (anew_explore_test.go): the twin of docs/internals/model/anew.pml. A step is a whole conversation of two
-// nodes, or the beginning of one; all the others stand still meanwhile, and what is said to them is lost.
-type anewWorld struct {
+// exploredCluster is a small cluster of real cores in which one node loses its disk, is removed, added again and rebuilt. It serves an
+// exhaustive exploration (rebuilt_explore_test.go), the counterpart of docs/internals/model/anew.pml. A step is a whole exchange of messages
+// between two nodes, or the beginning of one. All other nodes are paused meanwhile, and messages to them are lost.
+type exploredCluster struct {
 	t     testing.TB
-	nodes map[wire.NodeID]*bench
-	// late are messages that are held up on their way, by receiver and sender.
+	nodes map[wire.NodeID]*testCore
+	// late are delayed messages, by receiver and sender.
 	late map[[2]wire.NodeID][]wire.Message
-	// gone: the disk of anewNode is lost. since is what its replica was made with.
+	// gone: the disk of rebuiltNode is lost. since is what its replica was made with.
 	gone  bool
 	since wire.Index
 
@@ -29,33 +29,33 @@ type anewWorld struct {
 	broken  string
 
 	losses, cuts, restarts int
-	// stood: node 2 has stood. Node 3 has no part before, as the two differ in nothing but their names.
-	stood bool
+	// campaigned says that node 2 has campaigned. Node 3 takes no part before that, because the two are symmetric.
+	campaigned bool
 }
 
-// anewNode is the node that loses its disk.
-const anewNode wire.NodeID = 1
+// rebuiltNode is the node that loses its disk.
+const rebuiltNode wire.NodeID = 1
 
-var anewBirth = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+var initialMembership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
-func newAnewWorld(t testing.TB) *anewWorld {
-	w := &anewWorld{
-		t: t, nodes: map[wire.NodeID]*bench{}, late: map[[2]wire.NodeID][]wire.Message{}, leaders: map[wire.Term]wire.NodeID{},
+func newExploredCluster(t testing.TB) *exploredCluster {
+	w := &exploredCluster{
+		t: t, nodes: map[wire.NodeID]*testCore{}, late: map[[2]wire.NodeID][]wire.Message{}, leaders: map[wire.Term]wire.NodeID{},
 	}
-	for _, n := range anewBirth.Voters {
-		w.open(n, newMemoryLog(), Config{Membership: anewBirth})
+	for _, n := range initialMembership.Voters {
+		w.open(n, newMemoryLog(), Config{Membership: initialMembership})
 	}
 	return w
 }
 
-func (w *anewWorld) open(n wire.NodeID, disk *memoryLog, cfg Config) {
-	cfg.Self, cfg.ElectionTicks = n, 1000 // nobody is ever late: a node that gives up is told so
-	w.nodes[n] = openBench(w.t, cfg, disk)
+func (w *exploredCluster) open(n wire.NodeID, disk *memoryLog, cfg Config) {
+	cfg.Self, cfg.ElectionTicks = n, 1000 // no timeout ever fires; the exploration orders a node to give up
+	w.nodes[n] = openTestCore(w.t, cfg, disk)
 	w.settle(n)
 }
 
-// settle takes what n has to say, with its disk up to date, and holds it against what others have said.
-func (w *anewWorld) settle(n wire.NodeID) {
+// settle takes the output of n, makes its writes durable, and checks it against what the other nodes have done.
+func (w *exploredCluster) settle(n wire.NodeID) {
 	b := w.nodes[n]
 	b.sync()
 	for i := range b.updates {
@@ -88,11 +88,11 @@ func (w *anewWorld) settle(n wire.NodeID) {
 }
 
 // alive reports whether node n is there.
-func (w *anewWorld) alive(n wire.NodeID) bool { return n != anewNode || !w.gone }
+func (w *exploredCluster) alive(n wire.NodeID) bool { return n != rebuiltNode || !w.gone }
 
-// talk carries messages between two nodes, the late ones first, until they fall silent or so many have arrived. Of those that
-// are left then, the ones between the two are late, the others lost.
-func (w *anewWorld) talk(a, b wire.NodeID, most int) {
+// exchange carries messages between two nodes, the late ones first, until they fall silent or so many have arrived. Of those
+// that are left then, the ones between the two are late, the others lost.
+func (w *exploredCluster) exchange(a, b wire.NodeID, most int) {
 	for {
 		var m wire.Message
 		for _, way := range [...][2]wire.NodeID{{a, b}, {b, a}} {
@@ -125,8 +125,8 @@ func (w *anewWorld) talk(a, b wire.NodeID, most int) {
 	}
 }
 
-// tire has node n give up the leader whom it hears, itself if it leads.
-func (w *anewWorld) tire(n wire.NodeID) {
+// forgetLeader makes node n give up its leader, or step down if it leads.
+func (w *exploredCluster) forgetLeader(n wire.NodeID) {
 	if c := w.nodes[n].core; c.leader != wire.NoNode {
 		c.become(c.term, wire.NoNode)
 		w.settle(n)
@@ -134,10 +134,10 @@ func (w *anewWorld) tire(n wire.NodeID) {
 	w.nodes[n].out = nil
 }
 
-// clone returns a world that goes its own way.
-func (w *anewWorld) clone() *anewWorld {
+// clone returns an independent copy of the cluster.
+func (w *exploredCluster) clone() *exploredCluster {
 	n := *w
-	n.nodes, n.late, n.leaders = map[wire.NodeID]*bench{}, map[[2]wire.NodeID][]wire.Message{}, map[wire.Term]wire.NodeID{}
+	n.nodes, n.late, n.leaders = map[wire.NodeID]*testCore{}, map[[2]wire.NodeID][]wire.Message{}, map[wire.Term]wire.NodeID{}
 	n.decided = slices.Clone(w.decided)
 	for id, b := range w.nodes {
 		n.nodes[id] = b.clone()
@@ -152,7 +152,7 @@ func (w *anewWorld) clone() *anewWorld {
 }
 
 // clone copies the core with all that it holds.
-func (b *bench) clone() *bench {
+func (b *testCore) clone() *testCore {
 	n, core, disk := *b, *b.core, *b.disk
 	unshare(reflect.ValueOf(&core).Elem())
 	disk.entries = slices.Clone(disk.entries)
@@ -161,8 +161,8 @@ func (b *bench) clone() *bench {
 	return &n
 }
 
-// unshare gives the slices in v arrays of their own. Entries are never written twice, and neither are bytes: they only lose the
-// room behind them.
+// unshare gives the slices in v arrays of their own. Entries are never written twice, and neither are bytes: they only lose
+// their spare capacity.
 func unshare(v reflect.Value) {
 	v = reflect.NewAt(v.Type(), unsafe.Pointer(v.UnsafeAddr())).Elem()
 	switch v.Kind() {
@@ -192,8 +192,8 @@ func unshare(v reflect.Value) {
 	}
 }
 
-// key is what two worlds have in common that can be told apart by nothing but time and the flow of messages.
-func (w *anewWorld) key() []byte {
+// key identifies a state. It is equal for two clusters that differ only in timers and flow control.
+func (w *exploredCluster) key() []byte {
 	k := make([]byte, 0, 512)
 	add := func(numbers ...uint64) {
 		for _, n := range numbers {
@@ -201,14 +201,14 @@ func (w *anewWorld) key() []byte {
 		}
 	}
 	truth := map[bool]uint64{true: 1}
-	for _, n := range anewBirth.Voters {
+	for _, n := range initialMembership.Voters {
 		b := w.nodes[n]
 		if !w.alive(n) {
 			add(0)
 			continue
 		}
 		c := b.core
-		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified), truth[c.assured], c.life, uint64(c.membership.Index))
+		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified), truth[c.assured], c.incarnation, uint64(c.membership.Index))
 		if c.role == PreCandidate || c.role == Candidate {
 			k = fmt.Appendf(k, "%v", c.votes.tally)
 		}
@@ -229,13 +229,13 @@ func (w *anewWorld) key() []byte {
 			k = append(k, e.Data...)
 		}
 	}
-	for _, a := range anewBirth.Voters {
-		for _, b := range anewBirth.Voters {
+	for _, a := range initialMembership.Voters {
+		for _, b := range initialMembership.Voters {
 			for _, m := range w.late[[2]wire.NodeID{a, b}] {
 				add(uint64(a), uint64(b), uint64(m.Type), uint64(m.Term), uint64(m.Index), uint64(m.LogTerm), uint64(m.Commit), m.Context, truth[m.Reject], uint64(len(m.Entries)))
 			}
 		}
 	}
-	add(uint64(w.since), uint64(w.losses), uint64(w.cuts), uint64(w.restarts), uint64(len(w.decided)), truth[w.stood])
+	add(uint64(w.since), uint64(w.losses), uint64(w.cuts), uint64(w.restarts), uint64(len(w.decided)), truth[w.campaigned])
 	return k
 }

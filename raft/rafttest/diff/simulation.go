@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// world is one schedule being played to a cluster of pairs.
-type world struct {
+// simulation is one schedule being played to a cluster of pairs.
+type simulation struct {
 	seed uint64
 	plan plan
 	rng  *rand.Rand
@@ -35,7 +35,7 @@ type world struct {
 // flight is one message on the network.
 type flight struct {
 	message
-	commit wire.Index // the sender's commit index, which our heartbeat replies tell
+	commit wire.Index // the sender's commit index, which our heartbeat replies carry
 }
 
 // cause is the stimulus of one step: what both halves of a node were given.
@@ -45,17 +45,17 @@ type cause struct {
 	read uint64   // doRead
 }
 
-func newWorld(seed uint64, total *total, trace io.Writer) *world {
+func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {
 	rng := rand.New(rand.NewPCG(seed, 0x6469666665726e63))
-	w := &world{seed: seed, rng: rng, plan: draw(rng), total: total, trace: trace}
+	w := &simulation{seed: seed, rng: rng, plan: draw(rng), total: total, trace: trace}
 	w.safety = [2]*safety{newSafety(), newSafety()}
-	birth := wire.Membership{}
+	initial := wire.Membership{}
 	for n := range w.plan.voters {
-		birth.Voters = append(birth.Voters, wire.NodeID(n+1))
+		initial.Voters = append(initial.Voters, wire.NodeID(n+1))
 	}
 	for n := range w.plan.nodes {
 		id := wire.NodeID(n + 1)
-		p := w.newPair(id, birth, seed*1000+uint64(id)*100)
+		p := w.newPair(id, initial, seed*1000+uint64(id)*100)
 		w.nodes[id] = p
 		w.start(p)
 	}
@@ -63,21 +63,21 @@ func newWorld(seed uint64, total *total, trace io.Writer) *world {
 }
 
 // pairs are the nodes of the schedule.
-func (w *world) pairs() []*pair { return w.nodes[1 : w.plan.nodes+1] }
+func (w *simulation) pairs() []*pair { return w.nodes[1 : w.plan.nodes+1] }
 
-func (w *world) note(d departure) {
+func (w *simulation) note(d departure) {
 	w.total.counts[d]++
 	w.tracef("        (%s)\n", table[d].id)
 }
 
-func (w *world) tracef(format string, args ...any) {
+func (w *simulation) tracef(format string, args ...any) {
 	if w.trace != nil {
 		fmt.Fprintf(w.trace, format, args...)
 	}
 }
 
 // failf ends the run.
-func (w *world) failf(p *pair, format string, args ...any) {
+func (w *simulation) failf(p *pair, format string, args ...any) {
 	if w.failure != nil {
 		return
 	}
@@ -89,11 +89,11 @@ func (w *world) failf(p *pair, format string, args ...any) {
 func (p *pair) report() string {
 	defer func() { _ = recover() }() // a core that broke an invariant may not even answer Status
 	const half = "  %-9s %s\n            log %s%s\n"
-	return fmt.Sprintf(half, "ours", new(p.ours.state()), tail(p.ours.log), owedString(p.owed[sideOurs])) +
-		fmt.Sprintf(half, "reference", new(p.theirs.state()), tail(p.theirs.log), owedString(p.owed[sideTheirs]))
+	return fmt.Sprintf(half, "ours", new(p.ours.state()), tail(p.ours.log), unmatchedString(p.unmatched[sideOurs])) +
+		fmt.Sprintf(half, "reference", new(p.theirs.state()), tail(p.theirs.log), unmatchedString(p.unmatched[sideTheirs]))
 }
 
-func owedString(list []promise) string {
+func unmatchedString(list []unmatchedMessage) string {
 	var s strings.Builder
 	for i := range list {
 		s.WriteString("\n            only here: " + list[i].String())
@@ -108,7 +108,7 @@ func tail(log []wire.Entry) string {
 }
 
 // settle lets both halves of p hand out what the stimulus has made ready, compares, and takes the carrier's messages.
-func (w *world) settle(p *pair, c *cause) {
+func (w *simulation) settle(p *pair, c *cause) {
 	w.steps++
 	p.stepped = w.steps
 	p.before = p.now
@@ -138,7 +138,7 @@ func (w *world) settle(p *pair, c *cause) {
 }
 
 // number gives our messages of reads the numbers of the schedule.
-func (w *world) number(p *pair, c *cause) {
+func (w *simulation) number(p *pair, c *cause) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
 		case wire.MsgReadIndex:
@@ -154,7 +154,7 @@ func (w *world) number(p *pair, c *cause) {
 }
 
 // fillRounds gives heartbeats and replies the other side's number of their read round.
-func (w *world) fillRounds(p *pair) {
+func (w *simulation) fillRounds(p *pair) {
 	for side := range p.out {
 		for i := range p.out[side].messages {
 			m := &p.out[side].messages[i]
@@ -176,7 +176,7 @@ func (w *world) fillRounds(p *pair) {
 }
 
 // post puts the carrier's messages on the network.
-func (w *world) post(p *pair) {
+func (w *simulation) post(p *pair) {
 	for _, m := range p.out[w.plan.carrier].messages {
 		w.tracef("        says %s\n", &m)
 		w.network = append(w.network, flight{message: m, commit: p.now.commit})
@@ -190,17 +190,17 @@ func (w *world) post(p *pair) {
 }
 
 // checkSafety looks at both halves by themselves.
-func (w *world) checkSafety(p *pair) {
+func (w *simulation) checkSafety(p *pair) {
 	theirs := p.theirs.state()
 	for side, s := range [2]*state{&p.now, &theirs} {
-		l := &p.ours.ledger
+		l := &p.ours.replicaLog
 		if side == sideTheirs {
-			l = &p.theirs.ledger
+			l = &p.theirs.replicaLog
 		}
-		err := w.safety[side].observe(p.id, p.life, s, l)
+		err := w.safety[side].observe(p.id, p.incarnation, s, l)
 		for i := range p.out[side].messages {
 			if err == nil {
-				err = w.safety[side].said(&p.out[side].messages[i], l)
+				err = w.safety[side].checkMessage(&p.out[side].messages[i], l)
 			}
 		}
 		if err != nil {
@@ -211,9 +211,9 @@ func (w *world) checkSafety(p *pair) {
 
 // sync makes writes of p durable, in the order in which they were handed out: at most so many, or all and those that
 // follow from them.
-func (w *world) sync(p *pair, most int) {
-	for ; most != 0 && p.alive && p.pending() && w.failure == nil; most-- {
-		// One write is one step: the reference moves its commit index with each, ours once for all that are vouched for together.
+func (w *simulation) sync(p *pair, maxWrites int) {
+	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
+		// One write is one step: the reference moves its commit index with each, ours once for all that are reported durable together.
 		stamp := p.oldest()
 		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stamp)
 		w.guard(p, func() {
@@ -233,8 +233,8 @@ func (w *world) sync(p *pair, most int) {
 const all = -1
 
 // compareDisks compares what a crash would leave.
-func (w *world) compareDisks(p *pair) {
-	a, b := &p.ours.ledger, &p.theirs.ledger
+func (w *simulation) compareDisks(p *pair) {
+	a, b := &p.ours.replicaLog, &p.theirs.replicaLog
 	if a.hard.Term != b.hard.Term || a.hard.Vote != b.hard.Vote || len(a.durable) != len(b.durable) {
 		w.failf(p, "on disk: term %d vote %d last %d, reference term %d vote %d last %d",
 			a.hard.Term, a.hard.Vote, len(a.durable), b.hard.Term, b.hard.Vote, len(b.durable))
@@ -242,7 +242,7 @@ func (w *world) compareDisks(p *pair) {
 }
 
 // guard turns a panic of either side into a difference.
-func (w *world) guard(p *pair, f func()) {
+func (w *simulation) guard(p *pair, f func()) {
 	defer func() {
 		if r := recover(); r != nil {
 			w.failf(p, "panic: %v%s", r, where())
@@ -259,7 +259,7 @@ func must(err error) {
 }
 
 // act gives both halves of p one stimulus.
-func (w *world) act(p *pair, c *cause, f func()) {
+func (w *simulation) act(p *pair, c *cause, f func()) {
 	if w.failure != nil || !p.alive {
 		return
 	}
@@ -272,11 +272,11 @@ func (w *world) act(p *pair, c *cause, f func()) {
 	}
 }
 
-// crash ends a life of p; what is not durable is lost.
-func (w *world) crash(p *pair) {
+// crash stops p; what is not durable is lost.
+func (w *simulation) crash(p *pair) {
 	w.tracef("%5d crash %d\n", w.steps, p.id)
-	for side := range p.owed {
-		for range p.owed[side] {
+	for side := range p.unmatched {
+		for range p.unmatched[side] {
 			w.note(depLostWithCrash)
 		}
 	}
@@ -285,17 +285,17 @@ func (w *world) crash(p *pair) {
 	p.theirs.crash()
 }
 
-// restart begins a new life of p.
-func (w *world) restart(p *pair) {
+// restart starts p again.
+func (w *simulation) restart(p *pair) {
 	p.alive = true
-	p.life++
+	p.incarnation++
 	p.forget()
 	w.say("restart %d", p.id)
 	w.start(p)
 }
 
 // start makes both halves of p from their disks. They know the same commit index then: that which ours has on disk.
-func (w *world) start(p *pair) {
+func (w *simulation) start(p *pair) {
 	w.guard(p, func() {
 		p.ours.start()
 		p.now = p.ours.state()
@@ -309,8 +309,8 @@ func (w *world) start(p *pair) {
 	})
 }
 
-// leader returns the living leader of the highest term, nil if there is none.
-func (w *world) leader() *pair {
+// leader returns the running leader of the highest term, nil if there is none.
+func (w *simulation) leader() *pair {
 	var best *pair
 	for _, p := range w.pairs() {
 		if p.alive && p.now.role == raft.Leader && (best == nil || p.now.term > best.now.term) {

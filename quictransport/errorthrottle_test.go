@@ -61,8 +61,8 @@ func TestRefusalsAreReportedOnce(t *testing.T) {
 		for i := range uint64(200) {
 			version(WireMax + 2 + i)
 		}
-		if got, maxSeen := len(log.take()), maxReportedErrors+int(time.Since(start)/errorReportInterval); got > maxSeen || got < maxReportedErrors-2 {
-			t.Errorf("200 reasons that read differently were reported %d times, %d at most", got, maxSeen)
+		if got, limit := len(log.take()), maxReportedErrors+int(time.Since(start)/errorReportInterval); got > limit || got < maxReportedErrors-2 {
+			t.Errorf("200 reasons that read differently were reported %d times, %d at most", got, limit)
 		}
 		qc := r.mustDial(a)
 		r.join(qc, a)

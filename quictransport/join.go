@@ -47,9 +47,9 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, maxSeen := 0, perIdentity // joiners with the same name, and their limit
+	same, limit := 0, perIdentity // joiners with the same name, and their limit
 	if from.anonymous() {
-		maxSeen = maxAnonymousJoiners
+		limit = maxAnonymousJoiners
 	}
 	for _, j := range t.joiners {
 		if j.Name == from.Name {
@@ -61,7 +61,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.cfg.Join == nil:
 		return &CloseError{Reason: ReasonRefused, Text: "this node takes nobody in"}
-	case len(t.joiners) >= maxJoiners, same >= maxSeen:
+	case len(t.joiners) >= maxJoiners, same >= limit:
 		return &CloseError{Reason: ReasonOverload, Text: "too many nodes are joining"}
 	}
 	t.joiners[qc] = from

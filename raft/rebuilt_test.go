@@ -41,9 +41,9 @@ func exchange(t *testing.T, a, b *testCore) {
 // added again with an empty replica. By the old leader's membership, the two of them are a majority. It must not confirm a read,
 // commit an entry or be elected again with that majority.
 func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
-	for name, oldLeader := range map[string]func(*testCore) *testCore{"who has ruled": (*testCore).leadAndCommit, "who has just been elected": (*testCore).lead} {
+	for name, makeLeader := range map[string]func(*testCore) *testCore{"who has committed": (*testCore).leadAndCommit, "who has just been elected": (*testCore).lead} {
 		t.Run(name, func(t *testing.T) {
-			old := oldLeader(openTestCore(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 3, 4}}}, newMemoryLog()))
+			old := makeLeader(openTestCore(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 3, 4}}}, newMemoryLog()))
 			before := old.core.commit
 			rebuilt := openRebuilt(t, newMemoryLog(), wire.HardState{})
 			old.propose("lost")

@@ -34,17 +34,17 @@ func TestScrub(t *testing.T) {
 				}
 			}
 		}
-		corrupt := s.List(g)[rng.IntN(2)]
-		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, corrupt.Index, corrupt.Term)
+		victim := s.List(g)[rng.IntN(2)]
+		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, victim.Index, corrupt.Term)
 		bit := rng.IntN(8 * disk.Size(path))
 		if err := disk.Flip(path, bit); err != nil {
 			t.Fatal(err)
 		}
 		res, err := s.Scrub(t.Context(), unpaced)
-		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != corrupt.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
+		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != victim.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("flip %d, bit %d of %s: %+v, %v", flips, bit, path, res, err)
 		}
-		if got := indexes(s, g); len(got) != 1 || slices.Contains(got, corrupt.Index) {
+		if got := indexes(s, g); len(got) != 1 || slices.Contains(got, victim.Index) {
 			t.Fatalf("flip %d: %v is held still", flips, got)
 		}
 		if res, err := s.Scrub(t.Context(), unpaced); err != nil || len(res.Damaged) != 0 || res.Snapshots != 5 {

@@ -56,7 +56,7 @@ func NewJoinToken(c *Credentials) (*JoinToken, error) {
 func ParseJoinToken(text string) (*JoinToken, error) {
 	malformed := errors.New("join token: want flotilla-join-1.SECRET.AUTHORITY, as 'flotilla member token' prints it")
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
-	secret, caHash, ok2 := strings.Cut(rest, ".")
+	secret, hashText, ok2 := strings.Cut(rest, ".")
 	if !ok || !ok2 {
 		return nil, malformed
 	}
@@ -65,7 +65,7 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 	if t.secret, err = base64.RawURLEncoding.Strict().DecodeString(secret); err != nil || len(t.secret) != secretBytes {
 		return nil, malformed
 	}
-	hash, err := hex.DecodeString(caHash)
+	hash, err := hex.DecodeString(hashText)
 	if copy(t.caHash[:], hash); err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
 		return nil, malformed
 	}
@@ -167,12 +167,12 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 
 // WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the certificate matches the request
 // and that t names the CA, because the node will trust that CA.
-func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caHash []byte) error {
+func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caPEM []byte) error {
 	leaf, err := oneCertificate(certificate)
 	if err != nil {
 		return err
 	}
-	ca, err := oneCertificate(caHash)
+	ca, err := oneCertificate(caPEM)
 	if err != nil {
 		return err
 	}

@@ -171,9 +171,9 @@ func TestKillBeforePowerCut(t *testing.T) {
 	files.Unsynced(path, meta, before[meta:meta+4096])
 
 	s = opened(t, o)
-	acked, _ := s.State(1)
-	if acked.Last != 2 || acked.HardState.Vote != 3 {
-		t.Fatalf("after the kill: %+v", acked)
+	reported, _ := s.State(1)
+	if reported.Last != 2 || reported.HardState.Vote != 3 {
+		t.Fatalf("after the kill: %+v", reported)
 	}
 	for name, b := range survivors(t, files, dir) {
 		if err := os.WriteFile(filepath.Join(after, name), b, 0o600); err != nil {
@@ -181,8 +181,8 @@ func TestKillBeforePowerCut(t *testing.T) {
 		}
 	}
 	s = opened(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
-	if left, _ := s.State(1); left.Err != nil || left.Last != acked.Last || left.HardState != acked.HardState {
-		t.Errorf("the start reported %+v, the power cut leaves %+v", acked, left)
+	if left, _ := s.State(1); left.Err != nil || left.Last != reported.Last || left.HardState != reported.HardState {
+		t.Errorf("the start reported %+v, the power cut leaves %+v", reported, left)
 	}
 }
 

@@ -318,17 +318,17 @@ func TestQuarantineStays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mark := []byte("the entry that will be damaged, a long and unmistakable one")
+	marker := []byte("the entry that will be damaged, a long and unmistakable one")
 	for g := range wire.GroupID(4) {
 		u := wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}
 		u.SetHardState, u.HardState = true, wire.HardState{Term: 1}
-		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: fmt.Appendf(nil, "%d %s", g, mark)}}
+		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: fmt.Appendf(nil, "%d %s", g, marker)}}
 		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.Close()
-	corruptText(t, segmentFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", mark))
+	corruptText(t, segmentFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", marker))
 	for run := range 3 {
 		if s, err = logstore.Open(logstore.Options{Dir: dir}); err != nil {
 			t.Fatal(err)
@@ -472,9 +472,9 @@ func TestLostEnd(t *testing.T) {
 	name := segmentFiles(t, dir)[0]
 	root, meta := logstore.BlobsRoot(t, name)
 	for what, at := range map[string]int64{"page count": root + 10, "meta page": meta + 40} {
-		inflict := t.TempDir()
-		copyDir(t, dir, inflict)
-		name := filepath.Join(inflict, filepath.Base(name))
+		damagedDir := t.TempDir()
+		copyDir(t, dir, damagedDir)
+		name := filepath.Join(damagedDir, filepath.Base(name))
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -483,7 +483,7 @@ func TestLostEnd(t *testing.T) {
 		if err := os.WriteFile(name, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, err := logstore.Open(logstore.Options{Dir: inflict})
+		s, err := logstore.Open(logstore.Options{Dir: damagedDir})
 		var damage *logstore.CorruptionError
 		if !errors.As(err, &damage) || len(damage.Groups) != 0 {
 			t.Errorf("%s: opened with %v", what, err)

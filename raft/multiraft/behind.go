@@ -55,8 +55,8 @@ func (g *group) compactedPastFollower() wire.Index {
 // isBehind reports whether this replica's machine lacks the due index.
 func (g *group) isBehind() bool { return wire.Index(g.applied.Load()) < g.due.index }
 
-// whoIsBehind returns the members that this replica knows to be behind.
-func (g *group) whoIsBehind() (nodes []wire.NodeID) {
+// membersBehind returns the members that this replica knows to be behind.
+func (g *group) membersBehind() (nodes []wire.NodeID) {
 	if g.isBehind() {
 		nodes = append(nodes, g.e.cfg.Self)
 	}
@@ -71,7 +71,7 @@ func (g *group) whoIsBehind() (nodes []wire.NodeID) {
 }
 
 func (g *group) publishBehind() {
-	if now, published := g.whoIsBehind(), g.unhealthyPeers(); !slices.Equal(now, published.behind) {
+	if now, published := g.membersBehind(), g.unhealthyPeers(); !slices.Equal(now, published.behind) {
 		published.behind = now
 		g.publishUnhealthy(published)
 	}

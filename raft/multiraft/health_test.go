@@ -59,9 +59,9 @@ func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 
 func TestBadDiskReadEndsIfTheLeaderRefuses(t *testing.T) {
 	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
-		hasSpace := int64(leader.engine.cfg.NodeBytes)
-		leader.engine.bytes.Add(hasSpace)
-		defer leader.engine.bytes.Add(-hasSpace)
+		capacity := int64(leader.engine.cfg.NodeBytes)
+		leader.engine.bytes.Add(capacity)
+		defer leader.engine.bytes.Add(-capacity)
 		_, err := sick.engine.Query(within(time.Minute), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
 	})

@@ -222,11 +222,11 @@ func (g *group) leaderFallback() *wire.Error {
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
 		return nil
 	}
-	localCondition := g.localCondition()
-	if localCondition.Serves() {
+	condition := g.localCondition()
+	if condition.Serves() {
 		return nil
 	}
-	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", localCondition))
+	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", condition))
 	return &wire.Error{
 		Code: wire.CodeNotLeader, Group: g.id, Leader: leader, Cause: errReadAtLeader,
 		Detail: fmt.Sprintf("on node %d %v", g.e.cfg.Self, why),

@@ -16,8 +16,8 @@ import (
 
 // Every call that comes before, during or after Close returns, with an error code that is true to its outcome.
 func TestCloseMissesNobody(t *testing.T) {
-	for _, closeTimeout := range []string{"close", "kill"} {
-		t.Run(closeTimeout, func(t *testing.T) {
+	for _, how := range []string{"close", "kill"} {
+		t.Run(how, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1, 2)
 				c.net.delay = time.Millisecond
@@ -50,7 +50,7 @@ func TestCloseMissesNobody(t *testing.T) {
 					forever <- w.Wait(context.Background(), 1<<40)
 				}()
 				time.Sleep(20 * time.Millisecond)
-				stop(t, leader.engine, closeTimeout)
+				stop(t, leader.engine, how)
 				time.Sleep(20 * time.Millisecond)
 				over.Store(true)
 				callers.Wait()
@@ -66,9 +66,9 @@ func TestCloseMissesNobody(t *testing.T) {
 	}
 }
 
-func stop(t *testing.T, e *Engine, closeTimeout string) {
+func stop(t *testing.T, e *Engine, how string) {
 	t.Helper()
-	if closeTimeout == "kill" {
+	if how == "kill" {
 		e.Kill()
 		return
 	}

@@ -8,12 +8,12 @@ import (
 )
 
 func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
-	for _, disturb := range []string{"silence while asleep", "silence while awake", "goodbye"} {
-		t.Run(disturb, func(t *testing.T) {
+	for _, scenario := range []string{"silence while asleep", "silence while awake", "goodbye"} {
+		t.Run(scenario, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1)
 				defer c.killAll()
-				c.config = func(cfg *Config) { cfg.NoSleep = disturb == "silence while awake" }
+				c.config = func(cfg *Config) { cfg.NoSleep = scenario == "silence while awake" }
 				for id := range wire.NodeID(3) {
 					c.start(id + 1)
 					time.Sleep(7 * time.Millisecond) // nodes that start at the same instant would tick together anyway
@@ -31,7 +31,7 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 				}
 				time.Sleep(10 * cfg.ElectionTimeout)
 				want(true, "while idle")
-				if c.net.isolate(cfg.Self, true); disturb == "goodbye" {
+				if c.net.isolate(cfg.Self, true); scenario == "goodbye" {
 					a.HandlePeer(cfg.Self, wire.PeerGoodbye)
 					b.HandlePeer(cfg.Self, wire.PeerGoodbye)
 				} else {

@@ -50,7 +50,7 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 		t.answer(outcome{err: g.fault.Load()})
 		return
 	}
-	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.whoIsBehind(), t.to) { // proposals would wait for it
+	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) { // proposals would wait for it
 		t.answer(outcome{err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to)})
 		return
 	}

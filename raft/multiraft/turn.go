@@ -319,7 +319,7 @@ func (w *worker) collectGroup(g *group) {
 			w.answers = append(w.answers, readAnswer{g: g, read: r})
 		}
 		for _, node := range rd.Promotable {
-			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.whoIsBehind(), node) {
+			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
 				g.learner = node
 				break
 			}

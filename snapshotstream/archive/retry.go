@@ -26,8 +26,8 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	length := f.out.n
 	h, err := f.Writer.Add(r)
 	if err != nil && f.out.err == nil {
-		if rollBack := f.rollBack(length, sum); rollBack != nil {
-			f.err = fmt.Errorf("save to %s: %w", f.path, rollBack)
+		if rollbackErr := f.rollBack(length, sum); rollbackErr != nil {
+			f.err = fmt.Errorf("save to %s: %w", f.path, rollbackErr)
 			return h, errors.Join(err, f.err)
 		}
 	}

@@ -173,7 +173,7 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: (&survived{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root), left: -1, capacity: d.capacity}
+	return &Disk{root: (&survivorTree{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root), left: -1, capacity: d.capacity}
 }
 
 // Kill returns the disk as the next process finds it: everything is there, and what was not synced can still be lost.
@@ -203,14 +203,14 @@ func (n *node) copy(copies map[*node]*node) *node {
 	return c
 }
 
-// the survival function decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
-type survived struct {
+// survivorTree decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
+type survivorTree struct {
 	survives Survival
 	copies   map[*node]*node
 	moved    map[*node]bool
 }
 
-func (f *survived) of(n *node) *node {
+func (f *survivorTree) of(n *node) *node {
 	if found, ok := f.copies[n]; ok {
 		return found // a file that was moved may be under both names
 	}
@@ -235,7 +235,7 @@ func (f *survived) of(n *node) *node {
 	return left
 }
 
-func (f *survived) happened(n *node) bool {
+func (f *survivorTree) happened(n *node) bool {
 	if _, ok := f.moved[n]; !ok {
 		f.moved[n] = f.survives()
 	}

@@ -28,14 +28,14 @@ var (
 	)
 	depAdvisedNotToStand = depart(
 		"advised-not-to-stand", "any node that learns by such advice of a change that has not taken effect gives the election up (here: the reference loses it)",
-		"not standing is always safe; with the older membership it could win a majority that decides nothing",
+		"not campaigning is always safe; with the older membership it could win a majority that decides nothing",
 	)
 	depLearnerForgets = depart(
 		"learner-forgets", "a node that is no voter forgets a silent leader at its election timeout; the reference keeps it (here: it is told to forget)",
 		"a restart forgets the leader too",
 	)
-	depRemovedYields = depart("removed-yields", "a candidate that learns that it is no voter any more becomes follower; the reference stands on (here: it loses)", "not standing is always safe")
-	depCountAtChange = depart("count-at-change", "a change of the voters counts a candidate's votes anew at once; the reference at the next answer (here: counts again)", "the votes are counted by the membership in effect, and electable is asked again")
+	depRemovedYields = depart("removed-yields", "a candidate that learns that it is no voter any more becomes follower; the reference keeps campaigning (here: it loses)", "not campaigning is always safe")
+	depCountAtChange = depart("count-at-change", "a change of the voters counts a candidate's votes again at once; the reference at the next answer (here: counts again)", "the votes are counted by the membership in effect, and electable is asked again")
 	depHeldLonger    = depart(
 		"held-longer", "one side says at an earlier step what the other holds until a later write is durable",
 		"each promise waits for what it vouches for; the reference waits for its newest write, ours for the one that matters",
@@ -118,7 +118,7 @@ var (
 	depReadRefused   = depart("read-refused", "a read ends with a reason after an election timeout or a change of role or leader; the reference may answer it later or never", "a refused read tells nothing")
 	depReadSoleVoter = depart("read-sole-voter", "a sole voter answers reads after an entry of its term is committed; the reference at once", "waiting is always safe")
 	depReadAtChange  = depart("read-at-change", "a change of the voters may confirm reads at once; in the reference the next heartbeat reply does", "a majority of the voters in effect has answered")
-	depReadOfRemoved = depart("read-of-removed", "the answer of a leader that is removed meanwhile counts while nobody else is known to lead; the reference drops answers of strangers", "the index was confirmed by a majority while it led")
+	depReadOfRemoved = depart("read-of-removed", "the answer of a leader that is removed meanwhile counts while nobody else is known to lead; the reference drops answers of non-members", "the index was confirmed by a majority while it led")
 	depReadTwice     = depart("read-twice", "a repeated forwarded read is answered once; by the reference each time", "the first answer stands")
 	depSnapshotAlone = depart(
 		"snapshot-alone", "one side sends a snapshot at another step: ours once per election timeout after a failure and not to a node that is silent, the reference at the next sign of life, it probes behind the snapshot as soon as the host says that it arrived, and sends one in the step that takes it out of office",

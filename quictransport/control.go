@@ -38,7 +38,7 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	}
 	err := c.flushControl(len(msgs))
 	l.used = err == nil
-	c.tail.noteWrite()
+	c.tail.recordWrite()
 	return err
 }
 

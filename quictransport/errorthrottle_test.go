@@ -44,7 +44,7 @@ func TestRefusalsAreReportedOnce(t *testing.T) {
 			change(&p)
 			r.write(qc, p.Append(nil))
 			wantEnd(t, qc, want)
-			after(10 * time.Millisecond) // the throttle's state
+			after(10 * time.Millisecond) // lets the node record the refusal
 		}
 		cluster := func() { refused(func(p *framing.Preface) { p.Cluster[0]++ }, ReasonWrongCluster) }
 		version := func(v uint64) {

@@ -40,8 +40,8 @@ func (c *conn) updateLossy(now clock) {
 	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossyPeriod)
 }
 
-// noteWrite follows each write of something that a peer waits for.
-func (t *tail) noteWrite() {
+// recordWrite follows each write of something that a peer waits for.
+func (t *tail) recordWrite() {
 	if t.lossy.Load() {
 		syncutil.Notify(t.wrote)
 	}

@@ -29,7 +29,7 @@ func (c *conn) write(s *quic.SendStream, w *stallWatch, b []byte) bool {
 		}
 		b = b[n:]
 	}
-	c.tail.noteWrite()
+	c.tail.recordWrite()
 	return true
 }
 

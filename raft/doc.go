@@ -68,7 +68,7 @@
 //
 //	I1   A term has at most one leader*; a leader was elected in its term.
 //	I2   Term and vote are on disk before a vote is asked for or given. What waits for the disk waits for a write that
-//	     is on its way or comes with the next Ready.
+//	     is in flight or comes with the next Ready.
 //	I3   A leader only appends to its log, entries of its own term.
 //	I4   A log has no gaps, and terms never fall along it.
 //	I5   The commit index never falls and never passes the end of the log.

@@ -163,7 +163,7 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 // handleVote answers a vote request of the current term: one vote per term, for a log at least as up to date as ours (thesis
 // section 3.6.1). The reply is held until the vote is on disk.
 //
-// Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C, and A dies before C hears of it.
+// Membership is not checked, so even a learner votes. Example: A and B commit the promotion of C, and A dies before C learns of it.
 // B now needs C's vote, and C can learn of its promotion only from a leader.
 func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)

@@ -107,7 +107,7 @@ func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	return &l
 }
 
-// The same index is written, overwritten and written again while writes are on their way; a token makes
+// The same index is written, overwritten and written again while writes are in flight; a token makes
 // only those entries durable that nothing has superseded since.
 func TestPersistedAfterOverwrite(t *testing.T) {
 	disk := newMemoryLog(1, 1)

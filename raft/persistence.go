@@ -87,7 +87,7 @@ func (c *Core) hardState() wire.HardState {
 // a sleep.
 func (c *Core) StoreCommit() { c.persist.commit = true }
 
-// diskHangs reports whether nothing became durable for an election timeout although something is on its way.
+// diskHangs reports whether nothing became durable for an election timeout although something is in flight.
 // Such a node neither leads nor tries to.
 func (c *Core) diskHangs() bool { return c.persist.waiting >= c.cfg.ElectionTicks }
 

@@ -23,7 +23,7 @@ type exploredCluster struct {
 	gone  bool
 	since wire.Index
 
-	// decided is what was committed anywhere, as it was applied first; leaders who was elected in each term.
+	// decided is what was committed anywhere, as it was applied first; leaders records who was elected in each term.
 	decided []wire.Entry
 	leaders map[wire.Term]wire.NodeID
 	broken  string
@@ -90,9 +90,9 @@ func (w *exploredCluster) settle(n wire.NodeID) {
 // alive reports whether node n is there.
 func (w *exploredCluster) alive(n wire.NodeID) bool { return n != rebuiltNode || !w.gone }
 
-// exchange carries messages between two nodes, the late ones first, until they fall silent or so many have arrived. Of those
+// exchange carries messages between two nodes, the late ones first, until they fall silent or maxMessages have arrived. Of those
 // that are left then, the ones between the two are late, the others lost.
-func (w *exploredCluster) exchange(a, b wire.NodeID, most int) {
+func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 	for {
 		var m wire.Message
 		for _, way := range [...][2]wire.NodeID{{a, b}, {b, a}} {
@@ -112,12 +112,12 @@ func (w *exploredCluster) exchange(a, b wire.NodeID, most int) {
 		if m.To == wire.NoNode {
 			return
 		}
-		if most == 0 {
+		if maxMessages == 0 {
 			way := [2]wire.NodeID{m.From, m.To}
 			w.late[way] = append([]wire.Message{m}, w.late[way]...)
 			return
 		}
-		most--
+		maxMessages--
 		if err := w.nodes[m.To].core.Step(m); err != nil && w.broken == "" {
 			w.broken = "Agreement: " + err.Error()
 		}

@@ -252,7 +252,7 @@ func TestUnreachable(t *testing.T) {
 }
 
 // A follower that needs what is compacted away is named for a snapshot, sent nothing, named again each
-// election timeout, and goes on from where the snapshot put it.
+// election timeout, and continues from where the snapshot put it.
 func TestNeedSnapshot(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 20 {

@@ -68,7 +68,7 @@ func TestWhatWakes(t *testing.T) {
 		if b.wantRole(Leader, 1, 1); len(b.out) != 0 || !b.core.Asleep() {
 			t.Fatalf("time passes: %+v", b.out)
 		}
-		b.core.Unreachable(2) // nothing is on its way
+		b.core.Unreachable(2) // nothing is in flight
 		b.core.PeerLost(2)    // And 2 leads nothing
 		if !b.core.Asleep() {
 			t.Fatal("woken by the loss of a follower")

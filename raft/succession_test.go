@@ -35,7 +35,7 @@ func exchangeAll(all map[wire.NodeID]*testCore) {
 	}
 }
 
-// The survivors elect a leader in one term and without a tick, no matter which hears of the death first, or which has the longer log.
+// The survivors elect a leader in one term and without a tick, no matter which learns of the death first, or which has the longer log.
 func TestSuccessionNeedsNoTick(t *testing.T) {
 	won := map[wire.NodeID]int{}
 	for term := wire.Term(1); term <= 10; term++ {

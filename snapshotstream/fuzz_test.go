@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// FuzzMark: parseCheckpoint never panics, and accepts only the canonical encoding.
-func FuzzMark(f *testing.F) {
+// FuzzCheckpoint: parseCheckpoint never panics, and accepts only the canonical encoding.
+func FuzzCheckpoint(f *testing.F) {
 	f.Add(appendCheckpoint(nil, &checkpoint{id: ID{1}, seq: 7, offset: 4096, state: sealed}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= 4 {

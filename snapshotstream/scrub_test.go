@@ -35,7 +35,7 @@ func TestScrub(t *testing.T) {
 			}
 		}
 		victim := s.List(g)[rng.IntN(2)]
-		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, victim.Index, corrupt.Term)
+		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, victim.Index, victim.Term)
 		bit := rng.IntN(8 * disk.Size(path))
 		if err := disk.Flip(path, bit); err != nil {
 			t.Fatal(err)

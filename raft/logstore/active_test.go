@@ -100,7 +100,7 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 	}
 }
 
-// TestSlowBbolt: while a transaction hangs, commits go on until the journal is full, and then wait. Reads go on throughout.
+// TestSlowBbolt: while a transaction hangs, commits continue until the journal is full, and then wait. Reads continue throughout.
 func TestSlowBbolt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		resume := make(chan struct{})

@@ -311,7 +311,7 @@ func TestGarbageFiles(t *testing.T) {
 }
 
 // TestQuarantineStays: a group found corrupt stays so through restarts and rotations until it is dropped, and
-// accepts no updates meanwhile; the others go on.
+// accepts no updates meanwhile; the others continue.
 func TestQuarantineStays(t *testing.T) {
 	dir := t.TempDir()
 	s, err := logstore.Open(logstore.Options{Dir: dir})

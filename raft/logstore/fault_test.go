@@ -85,7 +85,7 @@ func failWrites(t *testing.T, path string) (repair func()) {
 	return nil
 }
 
-// After a failed commit, the store refuses all later ones, even when the disk works again. Reads go on, and show only what the
+// After a failed commit, the store refuses all later ones, even when the disk works again. Reads continue, and show only what the
 // disk was known to hold.
 func TestFailedCommitHaltsTheStore(t *testing.T) {
 	var events []logstore.Event

@@ -154,7 +154,7 @@ func TestJournalsAreRemoved(t *testing.T) {
 	}
 }
 
-// TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and goes on in it.
+// TestFormat1 opens a directory that version 0.1 wrote, with 12 entries of appendOne, and continues in it.
 func TestFormat1(t *testing.T) {
 	s := open(t, Options{Dir: copyOf(t, "testdata/format1"), RotateBytes: 1 << 20})
 	if wantEntries(t, s, 12); s.Commits() != 13 {

@@ -87,7 +87,7 @@ func (o *Options) journalBytes() int64 {
 //   - The index changes only after the disk has, so readers see only durable data.
 //   - The index of a group is changed only with both writing and mu held, so the holder of either may read it.
 //   - Segments are removed oldest first, and only when the index points to nothing in them.
-//   - After a write with an unknown outcome, the store has halted: it takes no more commits, and reads go on.
+//   - After a write with an unknown outcome, the store has halted: it takes no more commits, and reads continue.
 type Store struct {
 	opts Options
 	lock *os.File // keeps other processes out of the directory

@@ -120,7 +120,7 @@ type span struct {
 }
 
 // run serves everything queued for g: first committed entries, in as few Apply calls as the limit allows, then the reads that are
-// due. If the machine has no space, entries are held back, but reads of the applied state go on.
+// due. If the machine has no space, entries are held back, but reads of the applied state continue.
 func (a *applier) run(g *group) {
 	a.done = 0
 	noSpace := a.handleError(g, a.resume(g))
@@ -231,10 +231,10 @@ func (a *applier) flush(g *group) error {
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	if mark := (appliedNotice{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
-		g.w.inbox.appliedNoWake(mark)
+	if notice := (appliedNotice{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
+		g.w.inbox.appliedNoWake(notice)
 	} else {
-		g.w.inbox.applied(mark)
+		g.w.inbox.applied(notice)
 	}
 	a.clear()
 	return nil

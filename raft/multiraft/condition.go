@@ -121,9 +121,9 @@ func (w *worker) handleCondition(g *group) {
 		g.lastCondition = now
 		g.changed()
 	}
-	if now, told := g.core.UnfitFollowers(), g.unhealthyPeers(); !slices.Equal(now, told.unfit) {
-		told.unfit = now
-		g.publishUnhealthy(told)
+	if now, published := g.core.UnfitFollowers(), g.unhealthyPeers(); !slices.Equal(now, published.unfit) {
+		published.unfit = now
+		g.publishUnhealthy(published)
 	}
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)

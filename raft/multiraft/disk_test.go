@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A leader whose disk hangs stops heartbeating and loses its groups; the others go on; when the disk comes back it
+// A leader whose disk hangs stops heartbeating and loses its groups; the others continue; when the disk comes back it
 // follows, catches up, and can lead again.
 func TestHungDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -137,7 +137,7 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 	})
 }
 
-// Without space, writes are refused with a typed error and stale reads go on. When space returns, the node recovers without a
+// Without space, writes are refused with a typed error and stale reads continue. When space returns, the node recovers without a
 // restart.
 func TestNoSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

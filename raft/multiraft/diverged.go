@@ -47,7 +47,7 @@ func (w *worker) stepCore(g *group, m *wire.Message) bool {
 	return false
 }
 
-// observeHeartbeat inspects a message for g, which is out of service. A heartbeat proves that the group goes on under another
+// observeHeartbeat inspects a message for g, which is out of service. A heartbeat proves that the group continues under another
 // leader, which GroupStatus.LeftBehind and Outvoted report.
 func (g *group) observeHeartbeat(m *wire.Message) {
 	if m.Type != wire.MsgHeartbeat {

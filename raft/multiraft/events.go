@@ -53,7 +53,7 @@ type DiskStalled struct{ Led int }
 // DiskSlow says that one log commit after another is slow: groups are handed to nodes that are not. DiskRecovered ends it.
 type DiskSlow struct{}
 
-// DiskRecovered says that commits go on after DiskStalled, or are quick again after DiskSlow.
+// DiskRecovered says that commits continue after DiskStalled, or are quick again after DiskSlow.
 type DiskRecovered struct{}
 
 // DiskFull says that the log had no space for a commit, which is tried again. DiskFreed ends it.

@@ -304,7 +304,7 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 		return nil
 	}
 	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
-	s.r.tell = s.answered
+	s.r.callback = s.answered
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.r.begin(e, nil)

@@ -169,23 +169,23 @@ func (b *inbox) deliver(inbound []inboundMessage) (dropped int) {
 // for silent.
 func (b *inbox) tick() { b.put(func(in *inboxItems) { in.ticks = 1 }) }
 
-// persisted tells the worker that so many of its log batches are durable, and which updates were in them.
-func (b *inbox) persisted(marks []durableNotice, turns int) {
+// persisted tells the worker that the given number of its log batches are durable, and which updates were in them.
+func (b *inbox) persisted(notices []durableNotice, turns int) {
 	b.put(func(in *inboxItems) {
-		in.durable = append(in.durable, marks...)
+		in.durable = append(in.durable, notices...)
 		in.batches += turns
 	})
 }
 
 // applied reports how far a machine got.
-func (b *inbox) applied(mark appliedNotice) {
-	b.put(func(in *inboxItems) { in.applied = append(in.applied, mark) })
+func (b *inbox) applied(notice appliedNotice) {
+	b.put(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
 // appliedNoWake is applied, but leaves the notice for the worker's next turn. That comes within a tick, because a group is ticked
 // until its worker knows that all is applied.
-func (b *inbox) appliedNoWake(mark appliedNotice) {
-	b.putNoWake(func(in *inboxItems) { in.applied = append(in.applied, mark) })
+func (b *inbox) appliedNoWake(notice appliedNotice) {
+	b.putNoWake(func(in *inboxItems) { in.applied = append(in.applied, notice) })
 }
 
 // swap hands the pending items to the worker in exchange for empty, which is filled next. awaited is how many of the worker's

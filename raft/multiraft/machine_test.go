@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A panic or an error of one group's machine on every node takes that group out of service; 99 others go on.
+// A panic or an error of one group's machine on every node takes that group out of service; 99 others continue.
 func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		var groups []wire.GroupID

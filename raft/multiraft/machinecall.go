@@ -53,7 +53,7 @@ func (g *group) progressed() uint64 {
 const (
 	methodVet             = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
-	methodFlush           = "the flush for a snapshot" // FreezeBeside, after it has let the group go on
+	methodFlush           = "the flush for a snapshot" // FreezeBeside, after it has let the group continue
 	methodWriteTo         = "Frozen.WriteTo"
 	methodCloseFrozen     = "Frozen.Close"
 )
@@ -209,7 +209,7 @@ func (e *Engine) watchMachines() {
 	e.calls.stuck.Store(&stuck)
 	var waiting int64
 	for id, event := range stuck {
-		if _, told := before[id]; !told {
+		if _, reported := before[id]; !reported {
 			e.emit(event)
 			e.wakeGroup(id)
 		}

@@ -71,7 +71,7 @@ func (r *request) beginProposal() error {
 		r.change.Changes = slices.Clone(r.change.Changes)
 	}
 	p := g.e.newProposal(g, r.data, r.change)
-	p.empty, p.callback = r.op == opBarrier, r.tell
+	p.empty, p.callback = r.op == opBarrier, r.callback
 	if r.op == opPropose && g.vet != nil {
 		if err := p.vet(); err != nil {
 			return err

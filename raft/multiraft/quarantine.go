@@ -3,7 +3,7 @@ package multiraft
 import "flotilla/raft/wire"
 
 // quarantine takes the replica out of service until RestartGroup or the next start. Callers get CodeQuarantined, peers get a
-// refusal, and core and machine are not called again. Any goroutine may call it; the first cause is kept. Other groups go on.
+// refusal, and core and machine are not called again. Any goroutine may call it; the first cause is kept. Other groups continue.
 func (g *group) quarantine(cause error) {
 	fault := &wire.Error{
 		Code: wire.CodeQuarantined, Group: g.id, Cause: cause,

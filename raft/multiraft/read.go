@@ -72,7 +72,7 @@ func (r *request) beginRead() error {
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	if err := g.reserveBytes(cost); err != nil { // not reserve: reads go on when the disk is full
+	if err := g.reserveBytes(cost); err != nil { // not reserve: reads continue when the disk is full
 		return err
 	}
 	return r.queueRead(cost)
@@ -85,9 +85,9 @@ func (r *request) queueRead(cost int) error {
 	if !ok {
 		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
-	rd.g, rd.op, rd.index, rd.cost, rd.callback = g, r.op, r.index, cost, r.tell
+	rd.g, rd.op, rd.index, rd.cost, rd.callback = g, r.op, r.index, cost, r.callback
 	rd.request = bytes.Clone(r.data) // the caller may leave while the machine reads it
-	rd.concurrent = g.readers != nil && r.op != opWait && r.tell == nil
+	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
 	} else {

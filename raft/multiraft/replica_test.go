@@ -193,7 +193,7 @@ func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 	})
 }
 
-// If a machine panics in Close, its replica is still removed, and the other groups go on.
+// If a machine panics in Close, its replica is still removed, and the other groups continue.
 func TestMachinePanicsInClose(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)

@@ -29,7 +29,7 @@ type request struct {
 	applied  wire.Index      // for an opQueryStale from a peer: how far the replica was before it
 	fromPeer bool            // another node forwarded it
 	onlyHere bool            // it must not be forwarded
-	tell     func(outcome)   // the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
+	callback func(outcome)   // the callback of a Call or a forwardedProposal for the local answer; nil if wait is used
 
 	g         *group
 	local     *caller     // not nil while the request waits here

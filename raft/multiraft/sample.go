@@ -49,7 +49,7 @@ func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 }
 
 // Sample has the state of group id at its first entry without commands after the index after written to w, by another goroutine and
-// while the machine goes on. ctx ends the wait for that entry, and an error of w ends the writing. It wakes no group.
+// while the machine continues. ctx ends the wait for that entry, and an error of w ends the writing. It wakes no group.
 func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
 	g, err := e.receiver(id)
 	if err != nil {

@@ -95,7 +95,7 @@ func (d sleepCluster) write(g wire.GroupID) {
 	}
 }
 
-// cost returns what node 1 does in so many ticks.
+// cost returns what node 1 does in the given number of ticks.
 func (d sleepCluster) cost(ticks int) (visits uint64, frames, messages int) {
 	port, before := d.c.nodes[1].port, d.on(1).Stats().Visits
 	port.mu.record, port.mu.sends = true, nil

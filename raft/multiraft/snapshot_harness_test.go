@@ -85,7 +85,7 @@ func (m *memSnaps) receive(g wire.GroupID, x memSnap) {
 	m.hold(g, x)
 }
 
-// get returns the newest of g at minIndex or later.
+// get returns the newest snapshot of g.
 func (m *memSnaps) get(g wire.GroupID) (memSnap, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -286,7 +286,7 @@ func (f *frozenLog) WriteTo(w io.Writer) (int64, error) {
 
 func (f *frozenLog) Close() error { return nil }
 
-// withSnapshots gives every node of c a store and a courier; a snapshot is due every so many bytes of log.
+// withSnapshots gives every node of c a store and a courier; a snapshot is due after each interval of bytes of log.
 func withSnapshots(c *cluster, interval int64) *cluster {
 	for id, n := range c.nodes {
 		n.snaps = newMemSnaps()

@@ -404,7 +404,7 @@ func TestLogMarks(t *testing.T) {
 	}
 }
 
-// A snapshot that could not be written is tried again, whether or not the group goes on.
+// A snapshot that could not be written is tried again, whether or not the group continues.
 func TestSnapshotIsTriedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// shortReader is a machine whose Restore reads so many bytes, and returns nil whatever happens.
+// shortReader is a machine whose Restore reads the given number of bytes, and returns nil whatever happens.
 type shortReader struct {
 	Snapshotter
 	bytes int

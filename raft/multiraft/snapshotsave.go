@@ -106,7 +106,7 @@ type concurrentFreezer interface {
 	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
-// freeze has the machine freeze its state, which is then written while the machine goes on.
+// freeze has the machine freeze its state, which is then written while the machine continues.
 func (a *applier) freeze(g *group, order *freezeRequest) error {
 	e := a.e
 	order.given = g.run.given.Load()

@@ -133,8 +133,8 @@ func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
 // Otherwise the leader would compact its log during a long install, and a follower under load would need one snapshot after
 // another.
 func (g *group) stillInstalling(err error) bool {
-	said, ok := errors.AsType[*wire.Error](err)
-	return ok && said.Code == wire.CodeOverloaded && said.Group == g.id
+	refusal, ok := errors.AsType[*wire.Error](err)
+	return ok && refusal.Code == wire.CodeOverloaded && refusal.Group == g.id
 }
 
 // cancelUnawaited cancels the transfers that the core no longer waits for, and allows the compaction that they held back.

@@ -50,7 +50,7 @@ type GroupStatus struct {
 	Stuck error
 	// Condition says whether the replica can serve and lead.
 	Condition Condition
-	// LeftBehind is set while the replica is out of service and its group goes on under a leader on another node.
+	// LeftBehind is set while the replica is out of service and its group continues under a leader on another node.
 	LeftBehind bool
 	// Asleep is set while the replica sleeps. It then has a leader and has applied everything.
 	Asleep bool

@@ -189,7 +189,7 @@ type Call struct {
 // start is Engine.do with a callback.
 func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	c := &Call{s: s, r: r, done: done}
-	c.r.tell = func(out outcome) {
+	c.r.callback = func(out outcome) {
 		if c.done != nil {
 			c.r.answered(out)
 			c.proceed()

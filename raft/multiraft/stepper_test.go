@@ -116,7 +116,7 @@ func (c *steppedCluster) lead() *steppedNode {
 func TestStepper(t *testing.T) {
 	c := newStepped(t)
 	reported := map[string]int{}
-	tell := func(what string) func(Result, error) {
+	callback := func(what string) func(Result, error) {
 		return func(r Result, err error) {
 			reported[what]++
 			if err != nil || string(r.Value) != what {
@@ -132,19 +132,19 @@ func TestStepper(t *testing.T) {
 	})
 	c.settle()
 	leader := c.lead()
-	leader.s.Propose(1, []byte("a"), tell("a"))
+	leader.s.Propose(1, []byte("a"), callback("a"))
 	c.settle()
-	c.nodes[1].s.Propose(1, []byte("b"), tell("b")) // forwarded
+	c.nodes[1].s.Propose(1, []byte("b"), callback("b")) // forwarded
 	c.settle()
-	c.nodes[2].s.Query(1, nil, func(value []byte, err error) { tell("a b")(Result{Value: value}, err) })
-	c.nodes[2].s.Wait(1, 4, func(err error) { tell("")(Result{}, err) }) // beyond what is there
+	c.nodes[2].s.Query(1, nil, func(value []byte, err error) { callback("a b")(Result{Value: value}, err) })
+	c.nodes[2].s.Wait(1, 4, func(err error) { callback("")(Result{}, err) }) // beyond what is there
 	c.settle()
 	if reported[""] != 0 {
 		t.Error("a wait ended early")
 	}
 	leader.s.Tick()
 	c.settle()
-	c.nodes[1].s.Transfer(1, 3, func(err error) { reported["transfer"]++; tell("")(Result{}, err) }) // its no-op is entry 4
+	c.nodes[1].s.Transfer(1, 3, func(err error) { reported["transfer"]++; callback("")(Result{}, err) }) // its no-op is entry 4
 	c.settle()
 	for what, want := range map[string]int{"early": 1, "a": 1, "b": 1, "a b": 1, "transfer": 1, "": 2} {
 		if reported[what] != want {
@@ -158,17 +158,17 @@ func TestStepperLeave(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()
 	var codes []wire.Code
-	tell := func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) }
+	callback := func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) }
 	gone := errors.New("gone")
 
-	leader.s.Propose(1, []byte("a"), tell).Leave(gone) // before a turn has taken it
-	taken := leader.s.Propose(1, []byte("b"), tell)
+	leader.s.Propose(1, []byte("a"), callback).Leave(gone) // before a turn has taken it
+	taken := leader.s.Propose(1, []byte("b"), callback)
 	leader.s.Turn()
 	taken.Leave(gone)
 	taken.Leave(gone)
-	forwarded := c.nodes[1].s.Propose(1, []byte("c"), tell)
+	forwarded := c.nodes[1].s.Propose(1, []byte("c"), callback)
 	forwarded.Leave(gone)
-	c.nodes[1].s.Query(1, nil, func(_ []byte, err error) { tell(Result{}, err) }).Leave(gone)
+	c.nodes[1].s.Query(1, nil, func(_ []byte, err error) { callback(Result{}, err) }).Leave(gone)
 	c.settle()
 	want := []wire.Code{wire.CodeTimeout, wire.CodeUnknownOutcome, wire.CodeUnknownOutcome, wire.CodeTimeout}
 	if !slices.Equal(codes, want) {

@@ -16,7 +16,7 @@ type workTracker struct {
 	listed map[wire.GroupID]struct{}
 }
 
-// countWork counts requests that were served here, with so many bytes in all.
+// countWork counts requests that were served here, with the given number of bytes in all.
 func (g *group) countWork(requests, bytes int) {
 	work := uint32(requests + bytes/bytesPerWork)
 	if g.id == wire.MetadataGroup || g.work.Add(work) != work {

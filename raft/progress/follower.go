@@ -123,7 +123,7 @@ func (f *Follower) Tick() {
 // Heard says that something came from it in this term.
 func (f *Follower) Heard() { f.quiet = 0 }
 
-// Unheard says that nothing came from it for at least so many ticks.
+// Unheard says that nothing came from it for at least the given number of ticks.
 func (f *Follower) Unheard(ticks int) { f.quiet = max(f.quiet, ticks) }
 
 // AnsweredRound says that it answered read round r.

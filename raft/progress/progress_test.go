@@ -121,7 +121,7 @@ func TestStallIsFound(t *testing.T) {
 }
 
 // A follower that cannot be reached gets no appends until it is heard; then one probe, without what may
-// still be on its way.
+// still be in flight.
 func TestLost(t *testing.T) {
 	f := progress.New(2, progress.Voter, 5, limits)
 	f.Lost()

@@ -51,7 +51,7 @@ func (votes singleVote) observe(_ *Model, e *Event) error {
 }
 
 // ackDurability: what a follower acknowledges is on its disk and is what the leader of that term holds: nothing
-// that is still on its way, and nothing the leader has not verified.
+// that is still in flight, and nothing the leader has not verified.
 func ackDurability(m *Model, e *Event) error {
 	msg := &e.Message
 	if e.Kind != EventSend || msg.Type != wire.MsgAppendReply || msg.Reject || msg.Index == 0 {

@@ -62,7 +62,7 @@ type Replica struct {
 	Applied    wire.Index
 	// WasApplied is the applied index before the last snapshot was installed.
 	WasApplied wire.Index
-	// Hard and Durable are on the disk; View is the log including the writes on their way.
+	// Hard and Durable are on the disk; View is the log including the writes in flight.
 	Hard    wire.HardState
 	Durable Log
 	View    Log

@@ -22,7 +22,7 @@ type Transfer struct {
 	Data    *Snapshot
 }
 
-// keptSnapshots is how many a node keeps, as hosts do: one may be on its way while the next is made.
+// keptSnapshots is how many a node keeps, as hosts do: one may be in flight while the next is made.
 const keptSnapshots = 2
 
 // store puts a snapshot that is durable beside those that node n has.

@@ -252,10 +252,10 @@ func TestClose(t *testing.T) {
 			}
 			err := <-x.ended
 			w.served.Wait()
-			var said *quictransport.CloseError
+			var closeErr *quictransport.CloseError
 			switch {
 			case !receiver && !errors.Is(err, errClosed),
-				receiver && (!errors.As(err, &said) || said.Reason != quictransport.ReasonShutdown),
+				receiver && (!errors.As(err, &closeErr) || closeErr.Reason != quictransport.ReasonShutdown),
 				*why != quictransport.ReasonShutdown:
 				t.Errorf("receiver closes %v: %v, said %v", receiver, err, *why)
 			}

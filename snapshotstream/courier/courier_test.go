@@ -162,10 +162,10 @@ func (h *host) refer(index wire.Index, state []byte) {
 }
 
 // send sends the snapshot at index from node 1's identity to node 2, and returns the result.
-func (h *host) send(index, least wire.Index) error {
+func (h *host) send(index, minIndex wire.Index) error {
 	done := make(chan error, 1)
 	m := wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: index, LogTerm: 3}
-	h.c.Send(context.Background(), m, least, func() {}, func(err error) { done <- err })
+	h.c.Send(context.Background(), m, minIndex, func() {}, func(err error) { done <- err })
 	return <-done
 }
 
@@ -247,7 +247,7 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// cuttingStream ends a stream after so many bytes of writing.
+// cuttingStream ends a stream after the given number of bytes was written.
 type cuttingStream struct {
 	net.Conn
 	left int

@@ -71,8 +71,8 @@ func TestTransfersEmitEvents(t *testing.T) {
 		if before < part || before > limit {
 			t.Errorf("%d bytes were there, %d when it was cut", before, part)
 		}
-		same(t, "sender goes on", out, began(2, Out, before, size), ended(2, Out, before, size, size, nil))
-		same(t, "receiver goes on", in, began(1, In, before, size), ended(1, In, before, size, size, nil))
+		same(t, "sender resumes", out, began(2, Out, before, size), ended(2, Out, before, size, size, nil))
+		same(t, "receiver resumes", in, began(1, In, before, size), ended(1, In, before, size, size, nil))
 		for _, e := range []Event{out[1], in[1]} {
 			if took := e.(TransferEnded).Took; took < 2*time.Second || took > 5*time.Second {
 				t.Errorf("%d bytes at 1 MiB/s took %v", size-before, took)
@@ -113,7 +113,7 @@ func TestCloseEmitsEndEvents(t *testing.T) {
 		}
 		done := out[1].(TransferEnded).BytesDone
 		same(t, "sender", out, began(2, Out, 0, 4<<20), ended(2, Out, 0, done, 4<<20, errClosed))
-		if said := (*quictransport.CloseError)(nil); len(in) != 2 || !errors.As(in[1].(TransferEnded).Err, &said) {
+		if closeErr := (*quictransport.CloseError)(nil); len(in) != 2 || !errors.As(in[1].(TransferEnded).Err, &closeErr) {
 			t.Errorf("receiver: %+v", in)
 		}
 	})
@@ -140,7 +140,7 @@ func TestTrouble(t *testing.T) {
 		{&snapshotstream.RefusedError{Reason: snapshotstream.ReasonNoSpace}, true},
 	} {
 		if got := (TransferEnded{BytesDone: 1, BytesTotal: 2, Err: c.err}).Trouble(); got != c.want {
-			t.Errorf("%v is trouble: %t", c.err, got)
+			t.Errorf("%v: Trouble() = %t", c.err, got)
 		}
 	}
 }

@@ -225,16 +225,16 @@ type sendResult struct {
 }
 
 // send begins a transfer.
-func (n *node) send(to wire.NodeID, i, least wire.Index) *sendResult {
+func (n *node) send(to wire.NodeID, i, minIndex wire.Index) *sendResult {
 	ctx, cancel := context.WithCancel(context.Background())
 	t := &sendResult{ended: make(chan error, 2), end: cancel}
-	n.Send(ctx, announce(n.id, to, i), least, func() { t.moved++ }, func(err error) { t.ended <- err })
+	n.Send(ctx, announce(n.id, to, i), minIndex, func() { t.moved++ }, func(err error) { t.ended <- err })
 	return t
 }
 
 // deliver carries a snapshot and returns how that ended.
-func (n *node) deliver(to wire.NodeID, i, least wire.Index) error {
-	t := n.send(to, i, least)
+func (n *node) deliver(to wire.NodeID, i, minIndex wire.Index) error {
+	t := n.send(to, i, minIndex)
 	defer t.end()
 	return <-t.ended
 }

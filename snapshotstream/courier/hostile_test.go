@@ -147,16 +147,16 @@ func TestOneInstallAtATime(t *testing.T) {
 
 // A complete snapshot is installed although the connection broke before the last answer.
 func TestLastAnswerIsLost(t *testing.T) {
-	said := 0
+	answered := 0
 	for _, cut := range []bool{false, true} {
 		bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 			a.make(20, 5*chunk)
 			w.serve = func(receiver *pipe) {
 				if cut {
-					receiver.limit = said
+					receiver.limit = answered
 				}
 				b.Serve(context.Background(), 1, receiver)
-				said = receiver.written
+				answered = receiver.written
 			}
 			if err := a.deliver(2, 20, 1); (err != nil) != cut {
 				t.Errorf("cut %v: %v", cut, err)
@@ -299,7 +299,7 @@ func TestOtherThanAgreed(t *testing.T) {
 
 // A receiver that violates the protocol causes ErrPeer, and is not mistaken for a damaged local file.
 func TestHostileReceivers(t *testing.T) {
-	said := func(p reply) []byte {
+	encode := func(p reply) []byte {
 		p.stamp = epoch.Stamp{Observed: 5, Applied: 5}
 		var b bytes.Buffer
 		writeReply(&b, &p)
@@ -307,10 +307,10 @@ func TestHostileReceivers(t *testing.T) {
 	}
 	for name, says := range map[string][]byte{
 		"noise":                {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20},
-		"another snapshot":     said(reply{index: 19}),
-		"neither yes nor no":   said(reply{}),
-		"yes and no":           said(reply{index: 20, no: &wire.Error{Code: wire.CodeOverloaded}}),
-		"noise in the session": append(said(reply{index: 20}), bytes.Repeat([]byte{1}, 100)...),
+		"another snapshot":     encode(reply{index: 19}),
+		"neither yes nor no":   encode(reply{}),
+		"yes and no":           encode(reply{index: 20, no: &wire.Error{Code: wire.CodeOverloaded}}),
+		"noise in the session": append(encode(reply{index: 20}), bytes.Repeat([]byte{1}, 100)...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {

@@ -195,7 +195,7 @@ func (m *member) HandleMessages(wire.NodeID, []wire.Message) {}
 // HandleForward has nothing to serve.
 func (m *member) HandleForward(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, nil }
 
-// countingStream calls then once, when so many bytes have been written.
+// countingStream calls then once, when the given number of bytes have been written.
 type countingStream struct {
 	Stream
 	left int

@@ -19,7 +19,7 @@ const greetingTimeout = 10 * time.Second
 
 // Send implements multiraft.Courier. Neither moved nor done may wait for Close. done gets an ErrCorrupt if the local file is
 // damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
-func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error)) {
+func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
 		return
@@ -27,16 +27,16 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.bound(ctx)
-		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, least, moved) })
+		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, minIndex, moved) })
 		cancel(nil)
 		done(err)
 	})
 }
 
-func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
+func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func()) error {
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
-	referred, err := c.cfg.Store.OpenReferences(m.Group, least, m.Index, func(bytes int) error {
+	referred, err := c.cfg.Store.OpenReferences(m.Group, minIndex, m.Index, func(bytes int) error {
 		moved()
 		duty.Record(ctx, bytes)
 		return cmp.Or(context.Cause(ctx), pacer.Wait(ctx, bytes))
@@ -52,7 +52,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
 	defer c.finish(stream)
-	x, err := c.negotiate(ctx, stream, m, least, referred)
+	x, err := c.negotiate(ctx, stream, m, minIndex, referred)
 	if err != nil {
 		return err
 	}
@@ -95,23 +95,23 @@ func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) 
 
 // negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of referred, or a file
 // that it opens.
-func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, least wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
-	say := call{m: m}
+func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, minIndex wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
+	greeting := call{m: m}
 	for _, x := range referred {
-		say.offers = append(say.offers, offer{index: x.Header().Index, id: x.Header().ID})
+		greeting.offers = append(greeting.offers, offer{index: x.Header().Index, id: x.Header().ID})
 	}
 	for _, h := range c.cfg.Store.List(m.Group) {
-		if h.Index >= least && h.Index <= m.Index && len(say.offers) < maxOffers {
-			say.offers = append(say.offers, offer{index: h.Index, id: h.ID})
+		if h.Index >= minIndex && h.Index <= m.Index && len(greeting.offers) < maxOffers {
+			greeting.offers = append(greeting.offers, offer{index: h.Index, id: h.ID})
 		}
 	}
-	if len(say.offers) == 0 {
+	if len(greeting.offers) == 0 {
 		return nil, fmt.Errorf("send snapshot %d of group %d: %w", m.Index, m.Group, snapshotstream.ErrNotHeld)
 	}
 	var answer reply
 	err := withGreetingTimeout(ctx, stream, func() error {
-		say.stamp = c.cfg.Fence.Stamp()
-		if _, err := stream.Write(byteio.AppendFrame(nil, appendCall(nil, &say))); err != nil {
+		greeting.stamp = c.cfg.Fence.Stamp()
+		if _, err := stream.Write(byteio.AppendFrame(nil, appendCall(nil, &greeting))); err != nil {
 			return err
 		}
 		b, err := readFrame(stream)
@@ -132,7 +132,7 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 		c.stats.refused.Add(1)
 		return nil, answer.no
 	}
-	for i, o := range say.offers {
+	for i, o := range greeting.offers {
 		if o.index == answer.index && i < len(referred) {
 			return referred[i], nil
 		} else if o.index == answer.index {
@@ -296,8 +296,8 @@ func (s *sending) preferRefusal(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}
-	if _, said := s.answer(0); errors.As(said, new(*snapshotstream.RefusedError)) {
-		return said
+	if _, answerErr := s.answer(0); errors.As(answerErr, new(*snapshotstream.RefusedError)) {
+		return answerErr
 	}
 	return err
 }

@@ -190,13 +190,13 @@ func receiveSnapshot(ctx context.Context, conn link, store *snapshotstream.Store
 	defer r.release()
 	h, err := r.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
-		if told := r.say(answer{outcome: outcomeHeld}); told != nil {
-			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, told)
+		if writeErr := r.sendAnswer(answer{outcome: outcomeHeld}); writeErr != nil {
+			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, writeErr)
 		}
 		return h, err
 	}
 	if reason := reasonOf(err); reason != 0 {
-		_ = r.say(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
+		_ = r.sendAnswer(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
 	}
 	return h, err
 }
@@ -240,7 +240,7 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
 			s.cfg.Progress(durable)
-			if err := s.say(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
+			if err := s.sendAnswer(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
 				return err
 			}
 		}
@@ -268,7 +268,7 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	}
 }
 
-func (s *session) say(a answer) error {
+func (s *session) sendAnswer(a answer) error {
 	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
 }
 

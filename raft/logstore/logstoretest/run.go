@@ -295,7 +295,7 @@ func testMembership(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testCompactAll: a log compacted to its last entry remembers its place and term, and goes on.
+// testCompactAll: a log compacted to its last entry remembers its place and term, and continues.
 func testCompactAll(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 3})

@@ -96,7 +96,7 @@ func (p *pair) forget() {
 
 func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.pending) > 0 }
 
-// oldest returns the step of the oldest write that is on its way on either side.
+// oldest returns the step of the oldest write that is in flight on either side.
 func (p *pair) oldest() int {
 	switch {
 	case len(p.ours.pending) == 0:

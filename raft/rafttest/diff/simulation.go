@@ -290,7 +290,7 @@ func (w *simulation) restart(p *pair) {
 	p.alive = true
 	p.incarnation++
 	p.forget()
-	w.say("restart %d", p.id)
+	w.describe("restart %d", p.id)
 	w.start(p)
 }
 

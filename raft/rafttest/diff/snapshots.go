@@ -38,11 +38,11 @@ func (w *simulation) compact(p *pair) {
 	if n := w.rng.IntN(8); w.rng.IntN(2) == 0 && wire.Index(n) < to {
 		to -= wire.Index(n)
 	}
-	w.say("compact %d to %d", p.id, to)
+	w.describe("compact %d to %d", p.id, to)
 	w.act(p, &cause{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
 }
 
-// lag cuts p off while the others go on and compact the entries that it lacks.
+// lag cuts p off while the others continue and compact the entries that it lacks.
 func (w *simulation) lag(p *pair) {
 	leader := w.leader()
 	if leader == nil || leader == p {

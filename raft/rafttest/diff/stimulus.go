@@ -125,7 +125,7 @@ func (w *simulation) tick(p *pair) {
 	if !p.pending() {
 		p.waiting = 0
 	}
-	w.say("tick %d", p.id)
+	w.describe("tick %d", p.id)
 	w.levelApplied(p)
 	for n := range p.heard {
 		p.heard[n]++
@@ -144,7 +144,7 @@ func (w *simulation) tick(p *pair) {
 // campaign lets p campaign. While its disk is busy one half may have applied what the other has not; then it has to wait.
 func (w *simulation) campaign(p *pair) {
 	w.levelApplied(p)
-	w.say("campaign %d", p.id)
+	w.describe("campaign %d", p.id)
 	w.act(p, &cause{kind: doCampaign}, func() {
 		p.ours.core.Campaign()
 		_ = p.theirs.node.Campaign()
@@ -158,7 +158,7 @@ func (w *simulation) levelApplied(p *pair) {
 	}
 }
 
-func (w *simulation) say(format string, args ...any) {
+func (w *simulation) describe(format string, args ...any) {
 	w.scripted = fmt.Sprintf(format, args...)
 	w.tracef("%5d %s\n", w.steps, w.scripted)
 }
@@ -167,7 +167,7 @@ func (w *simulation) say(format string, args ...any) {
 func (w *simulation) propose(p *pair) {
 	w.data++
 	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.data))
-	w.say("propose %x to %d", data, p.id)
+	w.describe("propose %x to %d", data, p.id)
 	w.act(p, &cause{kind: doPropose}, func() {
 		_, _, err := p.ours.core.Propose(data)
 		theirErr := p.theirs.node.Propose(data)
@@ -180,7 +180,7 @@ func (w *simulation) propose(p *pair) {
 // change asks p to change the membership. The reference is asked only for what ours accepts.
 func (w *simulation) change(p *pair, set wire.ChangeSet) {
 	w.sync(p, all)
-	w.say("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
+	w.describe("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
 	w.act(p, &cause{kind: doChange}, func() {
 		if _, _, err := p.ours.core.ProposeChange(set); err != nil {
 			w.note(depChangeRefused)
@@ -194,7 +194,7 @@ func (w *simulation) change(p *pair, set wire.ChangeSet) {
 
 // transfer asks p to hand leadership over.
 func (w *simulation) transfer(p *pair, to wire.NodeID) {
-	w.say("transfer from %d to %d", p.id, to)
+	w.describe("transfer from %d to %d", p.id, to)
 	w.act(p, &cause{kind: doTransfer}, func() {
 		if err := p.ours.core.TransferTo(to); err != nil || to == p.id {
 			w.note(depTransferRefused)
@@ -211,7 +211,7 @@ func (w *simulation) readIndex(p *pair) {
 	w.sync(p, all)
 	w.reads++
 	id := w.reads
-	w.say("read %d at %d", id, p.id)
+	w.describe("read %d at %d", id, p.id)
 	p.asked[id] = &read{floor: w.top}
 	w.act(p, &cause{kind: doRead, read: id}, func() {
 		p.ours.core.ReadIndex(id)
@@ -221,7 +221,7 @@ func (w *simulation) readIndex(p *pair) {
 
 // unreachable tells p that messages to peer could not be sent.
 func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
-	w.say("%d cannot reach %d", p.id, peer)
+	w.describe("%d cannot reach %d", p.id, peer)
 	w.act(p, &cause{kind: doUnreachable}, func() {
 		p.ours.core.Unreachable(peer)
 		if p.now.role == raft.Leader {

@@ -14,4 +14,12 @@
 //
 //	dec, err := snapshotstream.NewDecoder(r)
 //	_, err = io.Copy(machine, dec)                   // nil only if every byte up to the end of r was right
+//
+// # Files
+//
+//   - The format: header.go, chunk.go, encode.go, decode.go; errors.go, limits.go.
+//   - The store: store.go, names.go, files.go, snapshot.go (reading), reference.go (no file), shelf.go (the engine's adapter).
+//   - Writing: create.go, import.go, draft.go (the temporary file of both).
+//   - Receiving: staging.go (a partial snapshot), receiver.go, checkpoint.go (how much of it is durable).
+//   - Start: scan.go, plan.go. Checking: scrub.go, list.go.
 package snapshotstream

@@ -10,8 +10,8 @@ import (
 // ErrCompacted says that the log no longer has the entries that were asked for, because a snapshot has taken their place.
 var ErrCompacted = wire.ErrCompacted
 
-// Commands returns the committed commands that this node's replica has after the index after, up to through at most. It stops early once it has about
-// maxBytes, and last says how far it came. It does not wake the group. The commands must not be changed.
+// Commands returns the committed commands that this node's replica has after the index after, up to through at most. It stops early once it
+// has about maxBytes, and last says how far it came. It does not wake the group. The commands must not be changed.
 //
 // Errors are ErrCompacted, an *Error with CodeUnknownGroup if no replica serves here, and those of the disk.
 func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {

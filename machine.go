@@ -22,9 +22,9 @@ import (
 // deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
 // Snapshotter lets the log be shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check each other.
 //
-// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that node until its next start. So does a panic or runtime.Goexit in any
-// method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an invalid command in
-// its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
+// An error from Apply, but for ErrNoSpace and ErrReopen, takes the group out of service on that node until its next start. So does a panic
+// or runtime.Goexit in any method but a query. All nodes apply the same log, so one bad command stops the group everywhere. Report an
+// invalid command in its result, and use Config.Vet to keep malformed ones out of the log. A corrected program replays the log and recovers
 // everything that was acknowledged.
 type StateMachine interface {
 	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be nil.

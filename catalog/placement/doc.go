@@ -7,9 +7,9 @@
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-// members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead (docs/internals/adr/0022).
-// load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by them (docs/internals/adr/0023).
-// The first members of a new group come from a Chooser, and those of a new cluster from package birth.
+// members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead
+// (docs/internals/adr/0022). load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by
+// them (docs/internals/adr/0023). The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:
 //   - A step changes at most one voter, and applies only to the membership that it was decided on.

@@ -50,8 +50,8 @@ const (
 	minShedBytes = 64 << 10
 	// minFreeBytes is the free space below which any node is filling.
 	minFreeBytes = 256 << 20
-	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for garbage
-	// and a rewrite.
+	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for
+	// garbage and a rewrite.
 	footprint = 3
 	// maxReliefLeaders bounds the leaderships that one Relieve moves.
 	maxReliefLeaders = 16

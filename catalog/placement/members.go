@@ -58,8 +58,8 @@ func one(condition bool) int {
 // replicasOn is the number of replicas of s, as far as it matters to g. Group 0 has a replica on every node anyway.
 func (g *placed) replicasOn(s *nodeLoad) int { return s.replicas * one(!g.meta) }
 
-// bestCandidate returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns nil
-// if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
+// bestCandidate returns the best eligible node outside members to join them in g, in the place of without if that is not NoNode. It returns
+// nil if there is none. The lowest id wins a tie. A read replica is taken only if that spreads the group better.
 func (p *planner) bestCandidate(g *placed, members []wire.NodeID, without wire.NodeID) (best *nodeLoad) {
 	var lowest rank
 	for i := range p.nodeTable {

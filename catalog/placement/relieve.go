@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens out their numbers, and so would move others back
-// for each move made here. That is prevented by the shifts, which say by how much the numbers differ on purpose.
+// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens out their numbers, and so would move
+// others back for each move made here. That is prevented by the shifts, which say by how much the numbers differ on purpose.
 //
 // With a constant load, all moves end:
 //
@@ -48,8 +48,8 @@ func (m measure) uneven(high, low int64) bool {
 	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > noise
 }
 
-// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes, so its
-// fields keep their order.
+// Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes,
+// so its fields keep their order.
 type Shift struct {
 	Node     wire.NodeID
 	Replicas int `max:"any"`

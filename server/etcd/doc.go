@@ -48,7 +48,7 @@
 // # Who decides that a request waits for memory
 //
 // Each keyspace has an account in the node's memory budget. Reservation.fits (internal/tenant/budget/budget.go) decides whether it gets
-// more memory now, and Reservation.Take (hold.go) is where a request waits if not; a large one also waits behind earlier ones of its
+// more memory now, and Reservation.Take (reservation.go) is where a request waits if not; a large one also waits behind earlier ones of its
 // keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.

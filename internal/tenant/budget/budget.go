@@ -84,7 +84,7 @@ type Account struct {
 	overdrawn int64
 	// queued counts its large reservations that wait. Later large ones line up behind them, or the largest would never be served.
 	queued int
-	// blocked says that the running call of grant has found no space for one of those.
+	// blocked says that the running call of grant has found no free memory for one of those.
 	blocked bool
 }
 
@@ -167,7 +167,7 @@ func (h *Reservation) setOverdrawn(n int64) {
 	h.overdrawn = n
 }
 
-// waiter is a call of Reservation.Take that has found no space.
+// waiter is a call of Reservation.Take that has found no free memory.
 type waiter struct {
 	reservation *Reservation
 	bytes       int64

@@ -36,7 +36,7 @@ const (
 )
 
 const (
-	// firstSession is what an account may hold for Session while there is any space: two connections and a stream.
+	// firstSession is what an account may hold for Session while there is any free memory: two connections and a stream.
 	firstSession = 240 << 10
 	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
 	nextClient = 96 << 10
@@ -86,7 +86,7 @@ func (a *Account) cause(n int64) Shortage {
 // noteRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
 func (a *Account) noteRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
-// Shortage reports whether the account has no space for another client, or a request of it has just been refused.
+// Shortage reports whether the account has no free memory for another client, or a request of it has just been refused.
 func (a *Account) Shortage() (s Shortage) {
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()

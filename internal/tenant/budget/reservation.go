@@ -50,7 +50,7 @@ func (h *Reservation) Size() int64 {
 	return h.size
 }
 
-// TryTake adds n bytes to h if there is space now. Otherwise it returns an *Error.
+// TryTake adds n bytes to h if there is free memory now. Otherwise it returns an *Error.
 func (h *Reservation) TryTake(n int64) error {
 	b := h.account.budget
 	b.mu.Lock()
@@ -120,7 +120,7 @@ func (h *Reservation) refusal(n int64) *Error {
 	return e
 }
 
-// Take adds n bytes to h, and waits for space until ctx ends. It is the only place where anything waits for the budget, and fits
+// Take adds n bytes to h, and waits for free memory until ctx ends. It is the only place where anything waits for the budget, and fits
 // has the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
 func (h *Reservation) Take(ctx context.Context, n int64) error {
 	b := h.account.budget

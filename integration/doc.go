@@ -2,9 +2,9 @@
 // files, kill -9 and SIGSTOP. It hides how a process is started, found ready and killed; the tests
 // say what must come of it. Everything a cluster makes lives in one directory that the caller owns.
 //
-// Each test has a small size for `go test ./...` and takes flags for the long runs:
+// Each test has a small size and takes flags for the long runs. All but TestLeaderKilled have the build tag e2e:
 //
-//	go test ./integration -run TestKillAllAtOnce -rounds 50 -timeout 1h -v
+//	go test -tags e2e ./integration -run TestKillAllAtOnce -rounds 50 -timeout 1h -v
 //
 // By default the tests overlap and assert nothing about the machine's speed. With -timing they run one at a time and also enforce
 // their time bounds. If TMPDIR is not set, the nodes' data may be in memory.

@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"sync"
 	"testing"
 	"time"
+
+	"flotilla/internal/util/latency"
 )
 
 var stateMiB = flag.Int("state-mib", 4, "what is written while a node is down in TestCatchUpBySnapshot; 1024 is the long run, which checks the limits")
@@ -85,9 +86,9 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		}
 	}
 	t.Logf("writes: p99 %v of %d before, %v of %d during; memory of the sender at most %d MiB more, of the receiver %d to %d MiB while receiving",
-		quantile(quiet, 0.99), len(quiet), quantile(during, 0.99), len(during), sender.most>>20, receiver.least>>20, receiver.most>>20)
+		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during), sender.most>>20, receiver.least>>20, receiver.most>>20)
 	if long {
-		if quantile(during, 0.99) > 2*quantile(quiet, 0.99) {
+		if latency.Quantile(during, 0.99) > 2*latency.Quantile(quiet, 0.99) {
 			missedTiming(t, "p99 of writes more than doubled")
 		}
 		if sender.most > 64<<20 || receiver.most-receiver.least > 64<<20 {
@@ -231,15 +232,6 @@ func (l *steadyLoad) take() []time.Duration {
 func (l *steadyLoad) stop() {
 	l.end()
 	l.wg.Wait()
-}
-
-// quantile returns the q-quantile of what was measured, rounded.
-func quantile(took []time.Duration, q float64) time.Duration {
-	if len(took) == 0 {
-		return 0
-	}
-	slices.Sort(took)
-	return took[min(len(took)-1, int(q*float64(len(took))))].Round(10 * time.Microsecond)
 }
 
 // peak keeps the least and the most of what it was given.

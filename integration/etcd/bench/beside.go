@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -27,11 +28,6 @@ var (
 
 // With -auth, the load runs as loadUser, whose keys are those below loadPrefix. Root has the same password.
 const loadUser, loadPassword, loadPrefix = "load", "not a secret", "/registry/"
-
-// pool is the instances of etcd's client that the clients of a load share.
-type pool []*clientv3.Client
-
-func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
 
 func beside(ctx context.Context, both pair) error {
 	return both.compareShapes(ctx, subject{Scenario: "beside", Setting: setting()}, *shapeList)
@@ -96,20 +92,17 @@ func (c *cluster) measureShape(ctx context.Context, shape string) (r result, err
 	if err != nil {
 		return r, err
 	}
-	warming, stop := context.WithTimeout(ctx, *duration/10)
-	defer stop()
-	if _, err := l.run(ctx, warming); err != nil {
+	if l.err != nil {
+		return r, l.err
+	}
+	defer l.Close()
+	if _, err := l.play(ctx, sleepFor(*duration/10)); err != nil {
 		return r, err
 	}
 	if r, err = c.measure(ctx, shape, l, c.compacting); err != nil {
 		return r, err
 	}
-	if l.tidy != nil {
-		if err := inParallel(l.clients, 64, func(client int) error { return l.tidy(ctx, client) }); err != nil {
-			return r, err
-		}
-	}
-	if err := c.compactAll(ctx); err != nil {
+	if err := errors.Join(l.RevokeLeases(ctx), c.compactAll(ctx)); err != nil {
 		return r, err
 	}
 	cancel()
@@ -131,83 +124,42 @@ func (c *cluster) calm() error {
 	return nil
 }
 
-// load prepares a shape. Its watches and streams end with ctx.
-func (p pool) load(ctx context.Context, shape string) (load, error) {
+// load prepares a shape. Its watches end with ctx.
+func (p pool) load(ctx context.Context, shape string) (*load, error) {
 	parts := strings.Split(shape+"/1/1", "/")
 	clients, _ := strconv.Atoi(parts[1])
 	size, _ := strconv.Atoi(parts[2])
 	switch kind := parts[0]; {
 	case min(clients, size) < 1 || max(clients, size) > *storedKeys:
 	case kind == "put":
-		return p.puts(clients, *storedKeys, 0), nil
+		return p.shared(clients, *storedKeys, workload.Request{Kind: workload.Put}), nil
 	case kind == "txn":
-		return p.updates(clients), nil
+		return p.separate(clients, 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
 	case kind == "keepalive":
-		return p.keepAlives(ctx, clients)
-	case kind == "range":
-		return p.ranges(clients, size), nil
-	case kind == "stale":
-		return p.ranges(clients, size, clientv3.WithSerializable()), nil
+		return p.separate(clients, 0, workload.Mix{Leases: 1}, keepAlive), nil
+	case kind == "range" || kind == "stale":
+		return p.shared(clients, *storedKeys, workload.Request{Kind: workload.Get, Span: size, Serializable: kind == "stale"}), nil
 	case kind == "watch" && size >= clients:
 		return p.watched(ctx, clients, size/clients, 1)
 	case kind == "fanout" && size >= clients:
 		return p.watched(ctx, clients, 1, size/clients)
 	}
-	return load{}, errors.New("no such shape, or larger than -stored")
-}
-
-func (p pool) puts(clients, keys int, interval time.Duration) load {
-	value := randomValue(*valueBytes)
-	return load{clients: clients, interval: interval, op: func(ctx context.Context, client int) error {
-		_, err := p.of(client).Put(ctx, key(rand.N(keys)), value)
-		return err
-	}}
-}
-
-// updates writes as Kubernetes does: put if the key is unchanged, else read it.
-func (p pool) updates(clients int) load {
-	value, known := randomValue(*valueBytes), make([]int64, clients)
-	return load{clients: clients, op: func(ctx context.Context, client int) error {
-		k := key(client)
-		r, err := p.of(client).Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(k), "=", known[client])).
-			Then(clientv3.OpPut(k, value)).Else(clientv3.OpGet(k)).Commit()
-		if err != nil {
-			return err
-		}
-		if known[client] = r.Header.Revision; !r.Succeeded {
-			known[client] = r.Responses[0].GetResponseRange().Kvs[0].ModRevision
-		}
-		return nil
-	}}
-}
-
-func (p pool) ranges(clients, size int, more ...clientv3.OpOption) load {
-	return load{clients: clients, op: func(ctx context.Context, client int) error {
-		first, end := rand.N(*storedKeys-size+1), ""
-		if size > 1 {
-			end = key(first + size)
-		}
-		r, err := p.of(client).Get(ctx, key(first), append([]clientv3.OpOption{clientv3.WithRange(end)}, more...)...)
-		if err == nil && len(r.Kvs) != size {
-			return fmt.Errorf("%d keys in place of %d", len(r.Kvs), size)
-		}
-		return err
-	}}
+	return nil, errors.New("no such shape, or larger than -stored")
 }
 
 // watched has each client write one of its keys, and wait until all watches of that key have the event.
-func (p pool) watched(ctx context.Context, clients, keysEach, watchesEach int) (load, error) {
+func (p pool) watched(ctx context.Context, clients, keysEach, watchesEach int) (*load, error) {
 	value, watches := randomValue(*valueBytes), make([][]clientv3.WatchChan, clients*keysEach)
 	for k := range watches {
 		for i := range watchesEach {
 			w := p.of(k+i).Watch(ctx, key(k), clientv3.WithCreatedNotify())
 			if r := <-w; !r.Created {
-				return load{}, fmt.Errorf("a watch was not created: %v", r.Err())
+				return nil, fmt.Errorf("a watch was not created: %v", r.Err())
 			}
 			watches[k] = append(watches[k], w)
 		}
 	}
-	return load{clients: clients, op: func(ctx context.Context, client int) error {
+	return p.repeat(clients, 0, func(ctx context.Context, client int) error {
 		k := client*keysEach + rand.N(keysEach)
 		put, err := p.of(client).Put(ctx, key(k), value)
 		if err != nil {
@@ -224,5 +176,5 @@ func (p pool) watched(ctx context.Context, clients, keysEach, watchesEach int) (
 			}
 		}
 		return nil
-	}}, nil
+	}), nil
 }

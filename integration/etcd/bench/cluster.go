@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"flotilla/integration/etcd/rig"
 
@@ -66,9 +65,13 @@ func (c *cluster) close() error {
 }
 
 // connect returns a client for each of the keyspaces. Each has one connection, to the nodes in turn.
-func (c *cluster) connect(keyspaces ...string) (clients []*clientv3.Client, err error) {
+func (c *cluster) connect(keyspaces ...string) ([]*clientv3.Client, error) {
+	return c.connectTo(c.Members, keyspaces...)
+}
+
+func (c *cluster) connectTo(nodes []*rig.Member, keyspaces ...string) (clients []*clientv3.Client, err error) {
 	for _, name := range keyspaces {
-		client, err := c.Connect("", "", name, c.Members[len(c.clients)%c.Nodes].Addr)
+		client, err := c.Connect("", "", name, nodes[len(c.clients)%len(nodes)].Addr)
 		if err != nil {
 			return nil, err
 		}
@@ -82,18 +85,6 @@ func (c *cluster) disconnect() {
 		_ = client.Close()
 	}
 	c.clients = nil
-}
-
-// populate creates n keyspaces with so many keys each.
-func (c *cluster) populate(ctx context.Context, n, keys int) (names []string, err error) {
-	began := time.Now()
-	if names, err = c.createTenants(ctx, n); err != nil {
-		return nil, err
-	}
-	created := time.Now()
-	err = inParallel(n, 8, func(i int) error { return c.fillTenant(ctx, i, keys) })
-	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n", n, created.Sub(began).Seconds(), keys, time.Since(created).Seconds())
-	return names, err
 }
 
 func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
@@ -128,7 +119,10 @@ func inParallel(n, atOnce int, f func(int) error) error {
 	return g.Wait()
 }
 
-func key(i int) string { return fmt.Sprintf("/registry/objects/%08d", i) }
+const keyPrefix = loadPrefix + "objects/"
+
+// key is the name that a workload with a single resource gives to its key i.
+func key(i int) string { return fmt.Sprintf(keyPrefix+"000/%08d", i) }
 
 func randomValue(size int) string {
 	value := make([]byte, size)

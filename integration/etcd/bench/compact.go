@@ -26,7 +26,7 @@ func (c *cluster) compacting(ctx context.Context) error {
 			return fmt.Errorf("compact: %w", err)
 		}
 	}
-	return lasting(*duration - time.Since(began))(ctx)
+	return sleepFor(*duration - time.Since(began))(ctx)
 }
 
 func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {

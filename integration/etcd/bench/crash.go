@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/util/latency"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -49,7 +50,7 @@ func crash(ctx context.Context) error {
 		if err := record(subject{Scenario: "crash", System: system.Name}, samples...); err != nil {
 			return err
 		}
-		fmt.Printf("| %s | %.0f | %.0f | %.0f | %.0f |\n", system.Name, quantile(ms, 0.5), quantile(ms, 0), quantile(ms, 1), ms)
+		fmt.Printf("| %s | %.0f | %.0f | %.0f | %.0f |\n", system.Name, latency.Quantile(ms, 0.5), latency.Quantile(ms, 0), latency.Quantile(ms, 1), ms)
 	}
 	return nil
 }

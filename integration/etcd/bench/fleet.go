@@ -2,13 +2,12 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -24,62 +23,64 @@ var (
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
-// tenants creates n keyspaces, and returns their clients and their steady writes.
-func (c *cluster) tenants(ctx context.Context, n int) (pool, load, error) {
-	names, err := c.populate(ctx, n, *fleetKeys)
+// tenants creates n keyspaces with the keys and watches of mix. In the load that it returns, each sends r at a rate per second.
+func (c *cluster) tenants(
+	ctx context.Context, n int, connect func(...string) ([]*clientv3.Client, error), rate float64, mix workload.Mix, r workload.Request,
+) (*load, error) {
+	began := time.Now()
+	names, err := c.createTenants(ctx, n)
 	if err != nil {
-		return nil, load{}, err
+		return nil, err
 	}
-	clients, err := c.connect(names...)
+	created := time.Now()
+	clients, err := connect(names...)
 	if err != nil {
-		return nil, load{}, err
+		return nil, err
 	}
-	l := pool(clients).puts(n, *fleetKeys, time.Second/time.Duration(*fleetRate))
-	return clients, l, errors.Join(inParallel(n, 8, func(i int) error { return l.op(ctx, i) }), c.calm())
+	l := pool(clients).separate(n, rate, mix, r)
+	if l.err != nil {
+		return nil, l.err
+	}
+	if err := l.Prepare(ctx); err != nil {
+		l.Close()
+		return nil, err
+	}
+	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n",
+		n, created.Sub(began).Seconds(), mix.Keys, time.Since(created).Seconds())
+	return l, c.calm()
+}
+
+// quietTenants creates n keyspaces, and returns their steady writes.
+func (c *cluster) quietTenants(ctx context.Context, n, watches int) (*load, error) {
+	mix := workload.Mix{Keys: *fleetKeys, Watches: watches}
+	return c.tenants(ctx, n, c.connect, float64(*fleetRate), mix, workload.Request{Kind: workload.Put})
 }
 
 // steady plays l for -settle, and then returns the medians of -rounds measurements of -window each.
-func (c *cluster) steady(ctx context.Context, name string, l load) (result, error) {
-	if _, err := c.measure(ctx, name+"-settling", l, lasting(*settle)); err != nil {
+func (c *cluster) steady(ctx context.Context, name string, l *load) (result, error) {
+	if _, err := c.measure(ctx, name+"-settling", l, sleepFor(*settle)); err != nil {
 		return result{}, err
 	}
 	var results []result
 	var figures []sample
 	for round := range *rounds {
-		r, err := c.measure(ctx, name, l, lasting(*window))
+		r, err := c.measure(ctx, name, l, sleepFor(*window))
 		if err != nil {
 			return result{}, err
 		}
 		fmt.Printf("round %d: %s, %s\n", round+1, r.speed(), r.cost())
 		results, figures = append(results, r), append(figures, r.sample())
 	}
-	return median(results), record(subject{Scenario: name, Tenants: l.clients, System: c.Server.Name}, figures...)
+	return median(results), record(subject{Scenario: name, Tenants: *fleetSize, System: c.Server.Name}, figures...)
 }
 
 // fleet measures what many quiet control planes cost.
 func fleet(ctx context.Context, c *cluster) error {
-	clients, l, err := c.tenants(ctx, *fleetSize)
+	l, err := c.quietTenants(ctx, *fleetSize, *fleetWatches)
 	if err != nil {
 		return err
 	}
-	var writes, events atomic.Int64
-	err = inParallel(len(clients)**fleetWatches, 8, func(i int) error {
-		bound := func(part int) string { return key(part * *fleetKeys / *fleetWatches) }
-		part := i / len(clients)
-		w := clients.of(i).Watch(clientv3.WithRequireLeader(ctx), bound(part), clientv3.WithRange(bound(part+1)), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
-		created := <-w
-		go func() {
-			for r := range w {
-				events.Add(int64(len(r.Events)))
-			}
-		}()
-		return created.Err()
-	})
-	if err != nil {
-		return err
-	}
-	put := l.op
-	l.op = func(ctx context.Context, client int) error { writes.Add(1); return put(ctx, client) }
+	defer l.Close()
 	const syncs = "flotilla_log_fdatasyncs_total"
 	before, err := c.Metric(ctx, syncs)
 	if err != nil {
@@ -94,13 +95,9 @@ func fleet(ctx context.Context, c *cluster) error {
 		return err
 	}
 	fmt.Printf("%d watches each: %s\n%s, %.0f µs of CPU per write\n", *fleetWatches, r.speed(), r.cost(), r[cpuPerOp])
-	fmt.Printf("%.2f syncs of the logs per write, with those of the settling\n", (after-before)/float64(writes.Load()))
-	return rig.Eventually(ctx, func(context.Context) error {
-		if *fleetWatches > 0 && events.Load() != writes.Load() {
-			return fmt.Errorf("%d events for %d writes", events.Load(), writes.Load())
-		}
-		return nil
-	})
+	fmt.Printf("%.2f syncs of the logs per write, with those of the settling\n", (after-before)/float64(l.succeeded))
+	_, err = l.Check(ctx)
+	return err
 }
 
 // first connects to a keyspace and makes one request.

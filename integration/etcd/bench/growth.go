@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/util/latency"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -95,7 +96,7 @@ func growthCell(samples []sample, name string) string {
 		}
 		values = append(values, value)
 	}
-	return fmt.Sprintf("%.1f", quantile(values, 0.5))
+	return fmt.Sprintf("%.1f", latency.Quantile(values, 0.5))
 }
 
 func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
@@ -182,24 +183,14 @@ func (g *growing) put(ctx context.Context, client int) error {
 
 // putUntil puts at full speed while it polls done, and returns the longest latency in milliseconds.
 func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
-	running, stop := context.WithCancel(ctx)
-	polled := make(chan error, 1)
-	go func() {
-		defer stop()
+	r, err := g.pool.repeat(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
 		for {
-			if enough, err := done(); enough || err != nil || !rig.Pause(running, 20*time.Millisecond) {
-				polled <- err
-				return
+			if enough, err := done(); enough || err != nil || !rig.Pause(ctx, 20*time.Millisecond) {
+				return errors.Join(err, ctx.Err())
 			}
 		}
-	}()
-	ms, err := load{clients: *growthClients, op: func(ctx context.Context, client int) error {
-		ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
-		defer cancel()
-		return g.put(ctx, client)
-	}}.run(ctx, running)
-	stop()
-	return quantile(ms, 1), errors.Join(err, <-polled, ctx.Err())
+	})
+	return inMs(r.All.Max), err
 }
 
 // timeRestart kills a follower just before its next flush is expected, when it has most log to replay. It returns the

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/util/latency"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -52,7 +53,7 @@ func (g *growing) timePage(ctx context.Context, s sample) error {
 			return fmt.Errorf("a page has %d keys and counts %d of %d", len(page.Kvs), page.Count, g.keys.Load())
 		}
 	}
-	s[grownFirstPage], s[grownPage] = ms[0], quantile(ms[1:], 0.5)
+	s[grownFirstPage], s[grownPage] = ms[0], latency.Quantile(ms[1:], 0.5)
 	return nil
 }
 
@@ -65,7 +66,7 @@ func (g *growing) timeLists(ctx context.Context, s sample) error {
 	defer conn.Close()
 	keys, kv := uint64(g.keys.Load()), pb.NewKVClient(conn)
 	list := &pb.RangeRequest{Key: []byte(growthKey(0)), RangeEnd: []byte(growthKey(math.MaxUint64 / keys * min(keys, uint64(*growthListed))))}
-	_, err = g.measure(ctx, "", load{clients: 10, interval: 10 * time.Millisecond, op: g.put}, func(ctx context.Context) error {
+	_, err = g.measure(ctx, "", g.pool.repeat(10, 100, g.put), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*rig.Timeout)
 		defer cancel()
 		// A count of the range here would spare the first page its own, which belongs to the time of the list.

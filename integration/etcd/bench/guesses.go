@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"time"
 
 	"flotilla/integration/etcd/rig"
 
@@ -15,13 +14,13 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// loginInterval is the time between the logins of the tenant that knows its password.
-const loginInterval = 250 * time.Millisecond
+// loginRate is the logins per second of the tenant that knows its password.
+const loginRate = 4
 
 // guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node gets a flood of wrong
 // passwords. For comparison the same flood goes to an etcd of its own, which shares only the machine with them.
 func guesses(ctx context.Context, c *cluster) (err error) {
-	_, quiet, err := c.tenants(ctx, *neighbours)
+	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
 	}
@@ -42,10 +41,10 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 			return err
 		}
 	}
-	logins := load{clients: 1, interval: loginInterval, op: func(ctx context.Context, _ int) error {
+	logins := pool{honest}.repeat(1, loginRate, func(ctx context.Context, _ int) error {
 		_, err := honest.Authenticate(ctx, "root", loadPassword)
 		return err
-	}}
+	})
 	for range *rounds {
 		for _, flooded := range []*cluster{nil, c, apart} {
 			if err := c.measureGuesses(ctx, quiet, logins, flooded); err != nil {
@@ -67,8 +66,8 @@ func (c *cluster) protect(ctx context.Context, keyspace string) (*clientv3.Clien
 }
 
 // measureGuesses prints one measurement of c, with a flood at flooded or, if that is nil, without one.
-func (c *cluster) measureGuesses(ctx context.Context, quiet, logins load, flooded *cluster) error {
-	what, flood := "no flood", lasting(*duration)
+func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flooded *cluster) error {
+	what, flood := "no flood", sleepFor(*duration)
 	if flooded != nil {
 		flood = func(ctx context.Context) error {
 			rate, err := noiseFromOutside(ctx, "guesser", flooded.Members[0].Addr)
@@ -89,8 +88,8 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins load, floode
 }
 
 // guessPasswords is clients that log in as root with ever new wrong passwords. Being turned away is what they expect.
-func guessPasswords(client *clientv3.Client, clients int) load {
-	return load{clients: clients, op: func(ctx context.Context, _ int) error {
+func guessPasswords(client *clientv3.Client, clients int) *load {
+	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {
 		case err == nil:
 			return errors.New("a wrong password was accepted")
@@ -99,5 +98,5 @@ func guessPasswords(client *clientv3.Client, clients int) load {
 		default:
 			return err
 		}
-	}}
+	})
 }

@@ -110,7 +110,7 @@ func (h *hosting) prepareLoad(ctx context.Context, mix workload.Mix) (err error)
 func (h *hosting) play(ctx context.Context, d time.Duration) (workload.Result, error) {
 	h.warm = true
 	if h.load == nil {
-		return workload.Result{}, lasting(d)(ctx)
+		return workload.Result{}, sleepFor(d)(ctx)
 	}
 	return h.load.Play(ctx, d)
 }

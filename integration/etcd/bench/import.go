@@ -38,7 +38,7 @@ func importFile(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	_, quiet, err := c.tenants(ctx, *neighbours)
+	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func importFile(ctx context.Context, c *cluster) error {
 		name string
 		do   func(context.Context) error
 	}{
-		{"nothing", lasting(*duration)},
+		{"nothing", sleepFor(*duration)},
 		{"import", func(ctx context.Context) error { return c.importAndRead(ctx, file, int(keys)) }},
 		// The copies come last. When their pages are freed, a virtual machine may stall its disk.
 		{"one-copy", func(context.Context) error { return copyAndSync(file, copied) }},

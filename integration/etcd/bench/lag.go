@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/util/latency"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -76,20 +77,14 @@ func (c *cluster) measureLag(ctx context.Context) (r result, err error) {
 		go ch.follow(w)
 	}
 	r, err = c.measure(ctx, "lag", ch.writes(), func(measuring context.Context) error {
-		running, stop := context.WithTimeout(measuring, *duration)
-		defer stop()
-		passed := make(chan error, 1)
-		go func() {
-			_, err := ch.passingWatches(ctx).run(measuring, running)
-			passed <- err
-		}()
-		return errors.Join(c.compacting(measuring), <-passed)
+		_, err := ch.passingWatches(ctx).play(measuring, c.compacting)
+		return err
 	})
 	if err != nil {
 		return r, err
 	}
 	ms, err := ch.allLags(ctx)
-	r[p50], r[p99], r[p999] = quantile(ms, 0.5), quantile(ms, 0.99), quantile(ms, 0.999)
+	r[p50], r[p99], r[p999] = latency.Quantile(ms, 0.5), latency.Quantile(ms, 0.99), latency.Quantile(ms, 0.999)
 	if err := errors.Join(err, c.compactAll(ctx)); err != nil {
 		return r, err
 	}
@@ -122,9 +117,9 @@ func (ch *churn) follow(w clientv3.WatchChan) {
 }
 
 // writes has each client delete its key and put a new one, in a transaction.
-func (ch *churn) writes() load {
+func (ch *churn) writes() *load {
 	padding, made := randomValue(max(0, *valueBytes-8)), make([]int, lagWriters)
-	return load{clients: lagWriters, interval: lagWriters * time.Second / time.Duration(*lagRate), op: func(ctx context.Context, client int) error {
+	return ch.repeat(lagWriters, float64(*lagRate)/lagWriters, func(ctx context.Context, client int) error {
 		name := func(n int) string { return fmt.Sprint(lagPrefix(client), client, "/", n) }
 		made[client]++
 		value := string(binary.BigEndian.AppendUint64(nil, uint64(time.Since(ch.began)))) + padding
@@ -134,22 +129,22 @@ func (ch *churn) writes() load {
 			ch.due.Add(ch.watches[client%lagParts])
 		}
 		return err
-	}}
+	})
 }
 
-// passingWatches has each client replace its watch twice a second. The last ones end with lasting.
-func (ch *churn) passingWatches(lasting context.Context) load {
+// passingWatches has each client replace its watch twice a second. The last ones end with measurement.
+func (ch *churn) passingWatches(measurement context.Context) *load {
 	ends := make([]context.CancelFunc, (*lagChurn+1)/2)
-	return load{clients: len(ends), interval: time.Second / 2, op: func(ctx context.Context, client int) error {
+	return ch.repeat(len(ends), 2, func(ctx context.Context, client int) error {
 		if ends[client] != nil {
 			ends[client]()
 		}
-		watching, end := context.WithCancel(lasting)
+		watching, end := context.WithCancel(measurement)
 		ends[client] = end
 		defer context.AfterFunc(ctx, end)()
 		_, err := ch.watch(watching, rand.N(lagParts*len(ch.pool)), max(ch.first+1, ch.revision.Load()-lagReplay))
 		return err
-	}}
+	})
 }
 
 // allLags waits until every put has reached each of its watches.

@@ -1,4 +1,5 @@
-// Command bench measures keyspaces on three processes on this machine, with syncs on and etcd's client. It needs Linux.
+// Command bench measures keyspaces on three processes on this machine, with syncs on. Package workload sends the load, over
+// connections of etcd's client. It needs Linux.
 //
 //	go run ./bench [flags] [SCENARIO]...
 //

@@ -14,6 +14,8 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/util/latency"
 )
 
 var (
@@ -28,7 +30,7 @@ const listedKeys = 10_000
 // noisy measures quiet keyspaces alone, and beside a busy tenant: in a keyspace, or in an etcd of its own.
 // The latter shares only the machine with them.
 func noisy(ctx context.Context, c *cluster) (err error) {
-	_, quiet, err := c.tenants(ctx, *neighbours)
+	quiet, err := c.quietTenants(ctx, *neighbours, 0)
 	if err != nil {
 		return err
 	}
@@ -37,7 +39,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, apart.close()) }()
-	alone, err := c.measure(ctx, "noisy-alone", quiet, lasting(*duration))
+	alone, err := c.measure(ctx, "noisy-alone", quiet, sleepFor(*duration))
 	if err != nil {
 		return err
 	}
@@ -63,10 +65,10 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 			results[i] = append(results[i], r)
 		}
 		for i, at := range places {
-			fmt.Printf("beside a %s at %s, %.0f a second: %s\n", kind, at.Server.Name, quantile(rates[i], 0.5), median(results[i]).speed())
+			fmt.Printf("beside a %s at %s, %.0f a second: %s\n", kind, at.Server.Name, latency.Quantile(rates[i], 0.5), median(results[i]).speed())
 		}
 		fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
-			median(results[0])[p99]/median(results[1])[p99], quantile(rates[0], 0.5)/quantile(rates[1], 0.5))
+			median(results[0])[p99]/median(results[1])[p99], latency.Quantile(rates[0], 0.5)/latency.Quantile(rates[1], 0.5))
 	}
 	return nil
 }
@@ -136,20 +138,14 @@ func makeNoise(ctx context.Context, order string) error {
 		return err
 	}
 	defer client.Close()
-	ctx, abort := context.WithTimeout(ctx, *duration+rig.Timeout)
-	defer abort()
-	running, stop := context.WithTimeout(ctx, *duration)
-	defer stop()
-	l := pool{client}.puts(*noisyClients, *fleetKeys, 0)
+	l := pool{client}.shared(*noisyClients, *fleetKeys, workload.Request{Kind: workload.Put})
 	switch kind {
 	case "lister":
-		*storedKeys = listedKeys
-		l = pool{client}.ranges(max(*noisyClients/10, 1), listedKeys)
+		l = pool{client}.shared(max(*noisyClients/10, 1), listedKeys, workload.Request{Kind: workload.Get, Span: listedKeys})
 	case "guesser":
 		l = guessPasswords(client, *noisyClients)
 	}
-	began := time.Now()
-	ms, err := l.run(ctx, running)
-	fmt.Print(float64(len(ms)) / time.Since(began).Seconds())
+	r, err := l.play(ctx, sleepFor(*duration))
+	fmt.Print(r.Rate())
 	return err
 }

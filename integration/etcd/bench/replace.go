@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 var (
@@ -53,24 +56,15 @@ func replacement(ctx context.Context, c *cluster) error {
 }
 
 func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
-	names, err := c.populate(ctx, 10, *fleetKeys)
+	connect := func(names ...string) ([]*clientv3.Client, error) { return c.connectTo(c.Members[1:], names...) } // the first node will go
+	l, err := c.tenants(ctx, 10, connect, float64(*replaceRate), workload.Mix{Keys: *fleetKeys}, workload.Request{Kind: workload.Put})
 	if err != nil {
 		return err
 	}
-	var clients pool
-	for i, name := range names {
-		client, err := c.Connect("", "", name, c.Members[1+i%2].Addr) // the first node is the one to go
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-		clients = append(clients, client)
-	}
-	l := clients.puts(len(clients), *fleetKeys, time.Second/time.Duration(*replaceRate))
-	if _, err := c.measure(ctx, "replace-settling", l, lasting(*duration/4)); err != nil {
+	if _, err := c.measure(ctx, "replace-settling", l, sleepFor(*duration/4)); err != nil {
 		return err
 	}
-	alone, err := c.measure(ctx, "replace-alone", l, lasting(*duration))
+	alone, err := c.measure(ctx, "replace-alone", l, sleepFor(*duration))
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"flotilla/integration/etcd/bench/bars"
+	"flotilla/internal/util/latency"
 )
 
 var jsonFile = flag.String("json", "", "`file` for the figures of beside, fleet, fleets, leases, crash, disk, lag, loss and large; its rows of other loads stay")
@@ -46,7 +47,7 @@ func newRow(of subject, samples []sample) row {
 			values = append(values, s[name])
 			r.Mean[name] += s[name] / float64(len(samples))
 		}
-		r.Median[name] = quantile(values, 0.5)
+		r.Median[name] = latency.Quantile(values, 0.5)
 	}
 	return r
 }

@@ -11,6 +11,7 @@ import (
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/integration/etcd/rig/syncs"
+	"flotilla/internal/util/latency"
 )
 
 var (
@@ -101,7 +102,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		}
 		took[n] = float64(time.Since(began))
 	}
-	return time.Duration(quantile(took, 0.5)), nil
+	return time.Duration(latency.Quantile(took, 0.5)), nil
 }
 
 // options describes a cluster at the site whose nodes are children of parent.

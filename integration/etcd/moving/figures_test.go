@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/util/latency"
 
 	"github.com/prometheus/procfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -49,15 +50,15 @@ func TestFiguresUnderLoad(t *testing.T) {
 		cores := w.coresDuring(span, w.target, w.source, twin)
 		must(t, group.Wait())
 		t.Logf("round %d: p99 of the lag %v, of a put %v followed and %v watched; cores: the target %.2f, etcd %.2f followed and %.2f watched",
-			round, quantileOf(a.lags(), 0.99), quantileOf(a.took, 0.99), quantileOf(b.took, 0.99), cores[0], cores[1], cores[2])
+			round, latency.Quantile(a.lags(), 0.99), latency.Quantile(a.took, 0.99), latency.Quantile(b.took, 0.99), cores[0], cores[1], cores[2])
 		lag, followed, watched = append(lag, a.lags()...), append(followed, a.took...), append(watched, b.took...)
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
 		w.source, twin = twin, w.source
 	}
-	t.Logf("lag of %d puts: p50 %v, max %v", len(lag), quantileOf(lag, 0.5), quantileOf(lag, 1))
-	t.Logf("p99 of a put: %v followed, %v watched", quantileOf(followed, 0.99), quantileOf(watched, 0.99))
-	reportFigure(t, "p99 of the lag in seconds", quantileOf(lag, 0.99).Seconds(), 1)
-	reportFigure(t, "p99 of a put, followed over watched", float64(quantileOf(followed, 0.99))/float64(quantileOf(watched, 0.99)), 1.2)
+	t.Logf("lag of %d puts: p50 %v, max %v", len(lag), latency.Quantile(lag, 0.5), latency.Quantile(lag, 1))
+	t.Logf("p99 of a put: %v followed, %v watched", latency.Quantile(followed, 0.99), latency.Quantile(watched, 0.99))
+	reportFigure(t, "p99 of the lag in seconds", latency.Quantile(lag, 0.99).Seconds(), 1)
+	reportFigure(t, "p99 of a put, followed over watched", float64(latency.Quantile(followed, 0.99))/float64(latency.Quantile(watched, 0.99)), 1.2)
 }
 
 // TestFiguresAtRest has each of 200 keyspaces follow a keyspace of another cluster over mTLS.
@@ -104,10 +105,6 @@ func reportFigure(t *testing.T, what string, got, limit float64) {
 	if t.Logf("%s: %.3f (limit %v)", what, got, limit); got > limit {
 		t.Fail()
 	}
-}
-
-func quantileOf(times []time.Duration, q float64) time.Duration {
-	return slices.Sorted(slices.Values(times))[int(q*float64(len(times)-1))].Round(10 * time.Microsecond)
 }
 
 // coresDuring waits for span, and returns how many cores the nodes of each site have used together.

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/integration/peers/system"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/latency"
 )
 
 func TestShapes(t *testing.T) {
@@ -97,7 +98,7 @@ func TestLatenciesAreSampledFromTheWholeRun(t *testing.T) {
 	for ms := range 100_000 {
 		c.record(float64(ms))
 	}
-	if middle := quantile(c.took, 0.5); len(c.took) != 1000 || c.requests != 100_000 || middle < 35_000 || middle > 65_000 {
+	if middle := latency.Quantile(c.took, 0.5); len(c.took) != 1000 || c.requests != 100_000 || middle < 35_000 || middle > 65_000 {
 		t.Errorf("%d of %d latencies are kept, with a median of %.0f; want 1000 of 100000, and about 50000", len(c.took), c.requests, middle)
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/integration/peers/system"
+	"flotilla/internal/util/latency"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -147,7 +147,7 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		ops += float64(c.requests)
 		result["retries"] += float64(c.retries)
 	}
-	result[rate], result[median], result[tail] = ops/seconds, quantile(took, 0.5), quantile(took, 0.99)
+	result[rate], result[median], result[tail] = ops/seconds, latency.Quantile(took, 0.5), latency.Quantile(took, 0.99)
 	for name, n := range costs {
 		result[name] = n / ops
 	}
@@ -166,7 +166,7 @@ func (j *job) wake(ctx context.Context, s shape) (sample, error) {
 		}
 		first, second = append(first, c.took[0]), append(second, c.took[1])
 	}
-	asleep, awake := quantile(first, 0.5), quantile(second, 0.5)
+	asleep, awake := latency.Quantile(first, 0.5), latency.Quantile(second, 0.5)
 	return sample{"first p50 ms": asleep, "second p50 ms": awake, "ratio": asleep / awake}, nil
 }
 
@@ -207,12 +207,4 @@ func usage() sample {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for invalid arguments
 	return sample{"CPU µs": float64(u.Utime.Nano()+u.Stime.Nano()) / 1000, "allocs": float64(m.Mallocs), "alloc B": float64(m.TotalAlloc)}
-}
-
-// quantile sorts values and returns their q-quantile, interpolated between two neighbours.
-func quantile(values []float64, q float64) float64 {
-	slices.Sort(values)
-	at := q * float64(len(values)-1)
-	low := int(at)
-	return values[low] + (at-float64(low))*(values[min(low+1, len(values)-1)]-values[low])
 }

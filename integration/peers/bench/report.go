@@ -9,6 +9,7 @@ import (
 	"text/tabwriter"
 
 	"flotilla/integration/etcd/bench/bars"
+	"flotilla/internal/util/latency"
 )
 
 // report is the outcome of all rounds, and the content of the JSON file.
@@ -63,7 +64,7 @@ func (r *row) quantile(name string, q float64) float64 {
 	for _, s := range r.Samples {
 		values = append(values, s[name])
 	}
-	return quantile(values, q)
+	return latency.Quantile(values, q)
 }
 
 // summarize puts the rows of a shape together, and fills in medians and ratios.

@@ -16,9 +16,10 @@
 //	kubernetes.go the mixes of an API server
 //	load.go       Load: preparing, playing and checking for all tenants
 //	pace.go       sending by a schedule
-//	tenant.go     one tenant, and what it was told about its writes
+//	tenant.go     one tenant, and its acknowledged writes
 //	requests.go   the request of each kind
 //	watch.go      the watches of a connection
+//	lease.go      the leases that a tenant keeps alive
 //	check.go      comparing keys and events with the acknowledged writes
 //	result.go     Result, and the counters behind it
 //	histogram.go  quantiles in constant memory

@@ -44,6 +44,7 @@ type Config struct {
 	// Prefix begins every key. Nothing else may be stored below it.
 	Prefix string
 	// Paced sends at the rates of the mix. Otherwise each client sends its next request when it has the answer to the last.
+	// At full speed, each of as many clients as there are tenants stays with one tenant.
 	Paced bool
 	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a paced load. Zero means 64.
 	Clients int
@@ -62,7 +63,7 @@ type Load struct {
 	tally    atomic.Pointer[tally]
 	stored   atomic.Int64
 
-	life     context.Context // of the watches
+	life     context.Context // of the streams
 	end      context.CancelFunc
 	watching sync.WaitGroup
 }
@@ -94,7 +95,8 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	return l, nil
 }
 
-// Prepare uses every connection once, stores the keys and opens the watches.
+// Prepare uses every connection once, stores the keys and opens the watches. A load needs that for its watches and for Check.
+// Otherwise it may also play on keys that are there already.
 func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
 
 // Play sends requests for d, and waits for their answers. A further call goes on in the schedule, so a first one can warm up.
@@ -113,13 +115,13 @@ func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	return play(ctx), context.Cause(ctx)
 }
 
-// Counts returns the keys that Prepare has stored, and the requests of the latest Play so far.
+// Counts returns the keys that Prepare has stored plus the leases that KeepAlive has granted, and the requests of the latest Play so far.
 func (l *Load) Counts() (stored, succeeded, failed int64) {
 	t := l.tally.Load()
 	return l.stored.Load(), t.succeeded.Load(), t.failed.Load()
 }
 
-// Close ends the watches.
+// Close ends the streams of watches and leases.
 func (l *Load) Close() {
 	l.end()
 	l.watching.Wait()

@@ -129,6 +129,33 @@ func TestEveryKindIsSentAtItsRate(t *testing.T) {
 	})
 }
 
+func TestLeasesAreGrantedAndThenRenewed(t *testing.T) {
+	simulate(t, func(b *bed) {
+		cfg := paced(10, workload.KeepAlive)
+		cfg.Mix.Leases = 3
+		r, _, err := b.play(cfg, b.tenant(failNth(2, func(*pb.LeaseKeepAliveResponse) error { return errors.New("lost") })))
+		if err != nil || r.Kinds[workload.Grant].Count != 3 || r.Kinds[workload.KeepAlive].Count != 6 || r.Causes["lost"] != 1 {
+			b.Errorf("%+v, %v", r, err)
+		}
+		if _, _, err := b.play(cfg, b.tenant(atNth(1, func(r *pb.LeaseKeepAliveResponse) { r.TTL = 0 }))); !errors.Is(err, workload.ErrWrong) {
+			b.Errorf("an expired lease gave %v", err)
+		}
+	})
+}
+
+func TestRangesAndCustomRequests(t *testing.T) {
+	simulate(t, func(b *bed) {
+		var calls [2]atomic.Int64
+		cfg := paced(5, workload.Get, workload.Custom)
+		cfg.Mix.Requests[0].Span = 3
+		cfg.Mix.Requests[1].Do = func(_ context.Context, tenant int) error { calls[tenant].Add(1); return nil }
+		r, _, err := b.play(cfg, b.tenant(untouched), b.tenant(atNth(2, func(r *pb.RangeResponse) { r.Kvs = r.Kvs[1:] })))
+		if !strings.Contains(fmt.Sprint(err), "2 keys in place of 3") || r.Failed != 1 || calls[0].Load() != 5 || calls[1].Load() != 5 {
+			b.Errorf("%+v, %v", r, err)
+		}
+	})
+}
+
 func TestClientsAtFullSpeedMayWriteTheSameKey(t *testing.T) {
 	simulate(t, func(b *bed) {
 		cfg := paced(1, workload.Put, workload.Update, workload.Get)

@@ -1,6 +1,8 @@
 package workload
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,23 +12,27 @@ import (
 // Kind is a kind of request.
 type Kind uint8
 
-// All reads are linearizable. Update, Create and Delete are the transactions of a Kubernetes API server.
+// Reads are linearizable by default. Update, Create and Delete are the transactions of a Kubernetes API server.
 const (
-	Put      Kind = iota // overwrites a stored key
-	Get                  // reads a stored key
-	Update               // overwrites a stored key if its revision is the known one, and else reads it and tries again
-	Create               // writes a new key if it does not exist
-	Delete               // removes the oldest key that Create made; if there is none, a Create is sent in its place
-	List                 // reads a resource in pages, all at one revision
-	Count                // counts the keys of a resource
-	Grant                // grants a lease, which gets no keys and expires
-	Progress             // asks a stream of watches for its revision; it is not timed, because a server need not answer
-	Status               // asks for the status of the member
-	Compact              // discards the history of all keys of the tenant, up to its revision at the Compact before
+	Put       Kind = iota // overwrites a stored key
+	Get                   // reads a stored key, or a range of them
+	Update                // overwrites a stored key if its revision is the known one, and else reads it and tries again
+	Create                // writes a new key if it does not exist
+	Delete                // removes the oldest key that Create made; if there is none, a Create is sent in its place
+	List                  // reads a resource in pages, all at one revision
+	Count                 // counts the keys of a resource
+	Grant                 // grants a lease, which gets no keys and expires
+	Progress              // asks a stream of watches for its revision; it is not timed, because a server need not answer
+	Status                // asks for the status of the member
+	Compact               // discards the history of all keys of the tenant, up to its revision at the Compact before
+	KeepAlive             // renews the next of Mix.Leases; until all of them exist, a Grant is sent in its place
+	Custom                // calls Request.Do
 	kinds
 )
 
-var kindNames = [kinds]string{"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact"}
+var kindNames = [kinds]string{
+	"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact", "keepalive", "custom",
+}
 
 // String returns the name in lower case.
 func (k Kind) String() string { return kindNames[k] }
@@ -42,8 +48,14 @@ type Request struct {
 	Page int
 	// KeysOnly leaves the values out of a List.
 	KeysOnly bool
-	// TTL is the life of the lease of a Grant. Zero means 15 s.
+	// TTL is that of the lease of a Grant or a KeepAlive. Zero means 15 s.
 	TTL time.Duration
+	// Span is the number of adjacent keys that a Get reads. More than one needs a mix with a single resource.
+	Span int
+	// Serializable lets any replica answer a Get.
+	Serializable bool
+	// Do makes a Custom request for the tenant with this index. It must leave the keys of the mix alone.
+	Do func(ctx context.Context, tenant int) error
 }
 
 // Mix is what one tenant holds and sends.
@@ -56,7 +68,9 @@ type Mix struct {
 	Watches int
 	// Keys are stored before the first request, with values of ValueBytes. All values are random, so they do not compress.
 	Keys, ValueBytes int
-	// Requests may be empty in a paced load, whose tenants then rest.
+	// Leases is the number of leases that KeepAlive renews in turn.
+	Leases int
+	// Requests may be empty in a paced load, whose tenants are then idle.
 	Requests []Request
 }
 
@@ -84,25 +98,32 @@ func (m Mix) Without(kind Kind) Mix {
 	return m
 }
 
-// Validate reports all faults of the mix.
+// Validate reports all that is wrong with the mix.
 func (m Mix) Validate() error {
-	var faults []error
+	var errs []error
 	if min(m.Connections, m.Resources, m.Watches, m.Keys, m.ValueBytes) < 0 {
-		faults = append(faults, errors.New("a number of the mix is negative"))
+		errs = append(errs, errors.New("a number of the mix is negative"))
 	}
 	for _, r := range m.Requests {
 		switch {
 		case r.Kind >= kinds:
-			faults = append(faults, fmt.Errorf("there is no request of kind %d", r.Kind))
+			errs = append(errs, fmt.Errorf("there is no request of kind %d", r.Kind))
 		case !(r.Rate >= minRate && r.Rate <= maxRate) || r.Bytes < 0 || r.Page < 0 || r.TTL < 0:
-			faults = append(faults, fmt.Errorf("a number is out of range in %+v", r))
+			errs = append(errs, fmt.Errorf("a number is out of range in {Kind:%v Rate:%v Bytes:%d Page:%d KeysOnly:%t TTL:%v}",
+				r.Kind, r.Rate, r.Bytes, r.Page, r.KeysOnly, r.TTL))
 		case m.Keys == 0 && (r.Kind == Put || r.Kind == Get || r.Kind == Update):
-			faults = append(faults, fmt.Errorf("%s needs stored keys", r.Kind))
+			errs = append(errs, fmt.Errorf("%s needs stored keys", r.Kind))
 		case m.Watches == 0 && r.Kind == Progress:
-			faults = append(faults, fmt.Errorf("%s needs a watch", r.Kind))
+			errs = append(errs, fmt.Errorf("%s needs a watch", r.Kind))
+		case m.Leases < 1 && r.Kind == KeepAlive:
+			errs = append(errs, fmt.Errorf("%s needs a lease", r.Kind))
+		case r.Do == nil && r.Kind == Custom:
+			errs = append(errs, fmt.Errorf("%s needs a function", r.Kind))
+		case r.Span > 1 && (r.Span > m.Keys || cmp.Or(m.Resources, m.Watches) > 1):
+			errs = append(errs, fmt.Errorf("a span of %d needs that many keys in a single resource", r.Span))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // pick returns the line in which x falls if the rates are laid end to end.

@@ -32,7 +32,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	case Put:
 		err = t.write(ctx, Put, rand.IntN(t.mix.Keys), size)
 	case Get:
-		err = t.get(ctx, rand.IntN(t.mix.Keys))
+		err = t.get(ctx, r)
 	case Update:
 		// A prime stride scatters the updates, and comes back to a key only after all others. So conflicts are rare.
 		keys := int64(t.mix.Keys)
@@ -52,7 +52,13 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
 		_, err = t.read(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, CountOnly: true})
 	case Grant:
-		_, err = call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, &pb.LeaseGrantRequest{TTL: int64(cmp.Or(r.TTL, defaultTTL).Seconds())})
+		_, err = t.grant(ctx, r)
+	case KeepAlive:
+		return t.keepAlive(ctx, r)
+	case Custom:
+		ctx, cancel := context.WithTimeout(ctx, t.load.cfg.Timeout)
+		defer cancel()
+		err = r.Do(ctx, t.index)
 	case Progress:
 		err = t.streams[rand.IntN(len(t.streams))].requestProgress()
 	case Status:
@@ -63,7 +69,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 	return r.Kind, err
 }
 
-// write changes key n, and notes the outcome.
+// write changes key n, and records the outcome.
 func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 	if err := t.spend(1, size); err != nil {
 		return err
@@ -126,19 +132,28 @@ func (t *tenant) read(ctx context.Context, request *pb.RangeRequest) (*pb.RangeR
 	return call(ctx, t, pb.NewKVClient, pb.KVClient.Range, request)
 }
 
-func (t *tenant) get(ctx context.Context, n int) error {
-	before := t.known(n)
-	r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(n)})
-	if err != nil {
+func (t *tenant) get(ctx context.Context, q *Request) error {
+	span := max(q.Span, 1)
+	n := rand.IntN(t.mix.Keys - span + 1)
+	before, request := t.known(n), &pb.RangeRequest{Key: t.key(n), Serializable: q.Serializable}
+	if span > 1 {
+		request.RangeEnd = t.key(n + span)
+	}
+	switch r, err := t.read(ctx, request); {
+	case err != nil:
 		return err
+	case len(r.Kvs) != span && span > 1:
+		return t.wrong("a range from %s has %d keys in place of %d", request.Key, len(r.Kvs), span)
+	case len(r.Kvs) != span:
+		return t.wrong("%s is missing", request.Key)
+	case q.Serializable:
+		return nil
+	default:
+		return t.checkNotBefore(r.Kvs[0], before)
 	}
-	if len(r.Kvs) != 1 {
-		return t.wrong("%s is missing", t.key(n))
-	}
-	return t.checkNotBefore(r.Kvs[0], before)
 }
 
-// list reads all pages at the revision of the first, and holds their keys against its count.
+// list reads all pages at the revision of the first, and compares the number of their keys with its count.
 func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	var counted, listed int64
 	err := pages(ctx, t.read, request, func(page *pb.RangeResponse) error {

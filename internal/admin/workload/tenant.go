@@ -23,10 +23,12 @@ const stampBytes = 8
 // any later time, so it makes its key and its resource unsure for good.
 type tenant struct {
 	Tenant
+	index   int
 	load    *Load
 	mix     *Mix
 	prefix  string
 	streams []*stream
+	leases  leases
 
 	calls, updates, creates, spent atomic.Int64
 	// contradiction is the first wrong answer.
@@ -69,7 +71,7 @@ func newTenant(l *Load, given Tenant) *tenant {
 	mix := &l.cfg.Mix
 	return &tenant{
 		Tenant: given, load: l, mix: mix, prefix: l.cfg.Prefix + given.Subprefix, stored: make([]version, mix.Keys), created: map[int]version{},
-		written: make([]history, mix.Resources), unsure: make([]int64, mix.Resources),
+		index: len(l.tenants), written: make([]history, mix.Resources), unsure: make([]int64, mix.Resources),
 	}
 }
 

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// pool is the instances of etcd's client that the clients of a load share.
+type pool []*clientv3.Client
+
+func (p pool) of(client int) *clientv3.Client { return p[client%len(p)] }
+
+// load is a workload in which every request must succeed. Unless it is prepared, it works on the keys that fill has written.
+type load struct {
+	*workload.Load
+	err       error // of workload.New; play returns it
+	succeeded int64 // in all calls of play
+}
+
+// newLoad has each tenant send one kind of request, at a rate per second. A rate of zero means full speed.
+func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, tenants []workload.Tenant) *load {
+	if r.Rate = rate; rate == 0 {
+		r.Rate = 1
+	}
+	mix.Requests, mix.ValueBytes = []workload.Request{r}, *valueBytes
+	l, err := workload.New(workload.Config{Mix: mix, Prefix: keyPrefix, Paced: rate > 0, Clients: clients, Timeout: rig.Timeout}, tenants)
+	return &load{Load: l, err: err}
+}
+
+// shared returns clients that work at full speed on the same keys.
+func (p pool) shared(clients, keys int, r workload.Request) *load {
+	tenant := workload.Tenant{Name: rig.Default}
+	for _, client := range p {
+		tenant.Conns = append(tenant.Conns, client.ActiveConnection())
+	}
+	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, []workload.Tenant{tenant})
+}
+
+// separate returns clients that each have their own keys and leases, and one request under way at a time.
+func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
+	tenants := make([]workload.Tenant, clients)
+	for i := range tenants {
+		tenants[i] = workload.Tenant{Name: fmt.Sprint("client ", i), Subprefix: fmt.Sprint("c", i, "/"), Conns: []workload.Conn{p.of(i).ActiveConnection()}}
+	}
+	if rate > 0 {
+		clients = 1 // a paced load counts them per tenant
+	}
+	return newLoad(mix, r, rate, clients, tenants)
+}
+
+// repeat returns clients that each repeat op.
+func (p pool) repeat(clients int, rate float64, op func(ctx context.Context, client int) error) *load {
+	return p.separate(clients, rate, workload.Mix{}, workload.Request{Kind: workload.Custom, Do: op})
+}
+
+// play plays the load for as long as meanwhile takes, and completes the requests under way.
+func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) (workload.Result, error) {
+	if l.err != nil {
+		return workload.Result{}, l.err
+	}
+	running, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() {
+		defer stop()
+		ended <- meanwhile(ctx)
+	}()
+	r, _ := l.Play(running, math.MaxInt64) // its error only says that running has ended
+	l.succeeded += r.All.Count
+	err := <-ended
+	if r.Failed+r.Missed > 0 {
+		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v", r.Missed, r.Failed, r.Causes))
+	}
+	return r, err
+}
+
+// sleepFor returns a task that lets d pass.
+func sleepFor(d time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error {
+		rig.Pause(ctx, d)
+		return ctx.Err()
+	}
+}

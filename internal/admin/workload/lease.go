@@ -1,0 +1,79 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// leases are those that a tenant keeps alive. They share one stream, which carries one renewal at a time.
+type leases struct {
+	mu     sync.Mutex
+	ids    []int64
+	turn   int
+	stream pb.Lease_LeaseKeepAliveClient // nil before the first renewal and after a failure
+	cancel context.CancelFunc
+}
+
+func (t *tenant) grant(ctx context.Context, r *Request) (id int64, err error) {
+	request := &pb.LeaseGrantRequest{TTL: int64(cmp.Or(r.TTL, defaultTTL).Seconds())}
+	granted, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, request)
+	return granted.GetID(), err
+}
+
+// keepAlive renews the next lease. The first calls grant the leases instead: if Prepare granted them, those of the first tenants could
+// expire before the last tenant is ready.
+func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) {
+	l := &t.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.ids) < t.mix.Leases {
+		id, err := t.grant(ctx, r)
+		if err == nil {
+			l.ids = append(l.ids, id)
+			t.load.stored.Add(1)
+		}
+		return Grant, err
+	}
+	if err = t.renew(l.ids[l.turn%len(l.ids)]); err != nil {
+		l.cancel()
+		l.stream = nil
+	}
+	l.turn++
+	return KeepAlive, err
+}
+
+// renew needs t.leases.mu. A lease that has expired is a wrong answer.
+func (t *tenant) renew(id int64) (err error) {
+	l, streamCtx := &t.leases, t.load.life
+	if l.stream == nil {
+		streamCtx, l.cancel = context.WithCancel(streamCtx)
+	}
+	defer time.AfterFunc(t.load.cfg.Timeout, l.cancel).Stop() // the calls of a stream have no context of their own
+	if l.stream == nil {
+		if l.stream, err = pb.NewLeaseClient(t.Conns[0]).LeaseKeepAlive(streamCtx); err != nil {
+			return err
+		}
+	}
+	_ = l.stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv gets the error too
+	answer, err := l.stream.Recv()
+	if err == nil && (answer.ID != id || answer.TTL <= 0) {
+		return t.wrong("the renewal of lease %x gave %d s to lease %x", id, answer.TTL, answer.ID)
+	}
+	return err
+}
+
+// RevokeLeases revokes the leases of KeepAlive, which would otherwise expire during whatever is measured next.
+func (l *Load) RevokeLeases(ctx context.Context) error {
+	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
+		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {
+			if _, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: t.leases.ids[0]}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -22,7 +22,7 @@ func (r *run) prepareCoverage() error {
 	return errors.Join(os.Mkdir(r.countersPath(), 0o755), os.Setenv("GOCOVERDIR", r.countersPath()))
 }
 
-// readCoverage returns the functions that no process has entered, and writes them to a file for scripts/entered.sh.
+// readCoverage returns the functions that no process has entered, and writes them to a file.
 func (r *run) readCoverage() (never []string, _ error) {
 	if !r.cover {
 		return nil, nil
@@ -45,6 +45,6 @@ func (r *run) readCoverage() (never []string, _ error) {
 	}
 	slices.Sort(never)
 	path := filepath.Join(r.dir, "never-entered.txt")
-	r.record.fact("coverage", "to name a test for each: scripts/entered.sh "+path)
+	r.record.fact("coverage", "they are listed in "+path)
 	return never, os.WriteFile(path, []byte(strings.Join(never, "\n")+"\n"), 0o644)
 }

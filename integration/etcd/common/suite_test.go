@@ -2,7 +2,6 @@ package common
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -12,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -97,65 +95,43 @@ func build(t *testing.T) suite {
 	return s
 }
 
-// run deals the tests out to the shards, and returns the results by name.
+// run divides the tests among the shards, and returns the results by name.
 func (s suite) run(t *testing.T, kind, dir string) map[string]result {
-	dealt := make([][]string, min(*shards, len(s.tests)))
+	assigned := make([][]string, min(*shards, len(s.tests)))
 	for i, name := range s.tests {
-		dealt[i%len(dealt)] = append(dealt[i%len(dealt)], name)
+		assigned[i%len(assigned)] = append(assigned[i%len(assigned)], name)
 	}
 	parts := make(chan map[string]result)
-	for i, tests := range dealt {
+	for i, tests := range assigned {
 		go func() { parts <- s.runShard(t, kind, filepath.Join(dir, fmt.Sprint("shard-", i)), tests) }()
 	}
 	results := map[string]result{}
-	for range dealt {
+	for range assigned {
 		maps.Copy(results, <-parts)
 	}
 	return results
 }
 
-// outOfTime is in the output of a test that has missed one of etcd's deadlines, which we cannot lengthen for a busy machine.
-var outOfTime = regexp.MustCompile(`test timed out after|context deadline exceeded`)
-
-// runShard runs tests one after another, and gives each that runs out of time one more try. Such a test often leaves a goroutine
-// behind that makes the process panic, so the tests that have not ended go on in a new process.
+// runShard runs tests one after another, in a process with a cluster of its own. A test that never ran has an empty result.
 func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[string]result {
-	results, repeated := map[string]result{}, map[string]bool{}
-	for round := 0; len(tests) > 0; round++ {
-		log, err := s.runProcess(t.Context(), kind, fmt.Sprint(dir, "-", round), tests)
-		got := parse(log)
-		var late, unfinished []string
-		for _, test := range tests {
-			own := withSubtests(got, test)
-			_, surprises := compare(own, differences, kind)
-			maps.Copy(results, own)
-			if slices.ContainsFunc(surprises, outOfTime.MatchString) && !repeated[test] {
-				t.Logf("%s ran out of time, and gets one more try", test)
-				late, repeated[test] = append(late, test), true
-			} else if own[test].outcome == "" {
-				unfinished = append(unfinished, test)
-			}
-		}
-		leftBehind := outOfTime.MatchString(log) && strings.Contains(log, " in goroutine after Test")
-		if err != nil && !leftBehind || len(unfinished) == len(tests) {
-			t.Errorf("%s: %v; its output ends with:\n%s", dir, err, log[max(0, len(log)-4096):])
-			break
-		}
-		tests = append(late, unfinished...)
-	}
-	return results
-}
-
-// runProcess runs tests in a process with a cluster of its own, and returns what it printed. A test that fails is no error.
-func (s suite) runProcess(ctx context.Context, kind, dir string, tests []string) (string, error) {
-	cmd := exec.CommandContext(ctx, s.binary, "-test.v=test2json", "-test.timeout=8m",
+	cmd := exec.CommandContext(t.Context(), s.binary, "-test.v=test2json", "-test.timeout=8m",
 		"-test.run=^("+strings.Join(tests, "|")+")$", "-dir="+dir, fmt.Sprint("-closed=", kind == closed))
 	cmd.Dir, cmd.Env = s.source, append(os.Environ(), "FLOTILLA_BIN="+s.flotilla)
 	log, err := cmd.CombinedOutput()
-	if cmd.ProcessState.ExitCode() == 1 {
+	if cmd.ProcessState.ExitCode() == 1 { // a test has failed, which may be a listed difference
 		err = nil
 	}
-	return string(log), errors.Join(err, os.WriteFile(dir+".log", log, 0o600))
+	if err := errors.Join(err, os.WriteFile(dir+".log", log, 0o600)); err != nil {
+		t.Errorf("%s: %v; its output ends with:\n%s", dir, err, log[max(0, len(log)-4096):])
+	}
+	results := parse(string(log))
+	delete(results, "") // the output outside of tests
+	for _, test := range tests {
+		if _, ran := results[test]; !ran {
+			results[test] = result{}
+		}
+	}
+	return results
 }
 
 // marker matches the lines with which -test.v=test2json begins, resumes and ends a test.
@@ -173,17 +149,6 @@ func parse(log string) map[string]result {
 		}
 	}
 	return results
-}
-
-// withSubtests returns the result of a test, which is empty if it did not run, and those of its subtests.
-func withSubtests(results map[string]result, test string) map[string]result {
-	own := map[string]result{test: results[test]}
-	for name, r := range results {
-		if strings.HasPrefix(name, test+"/") {
-			own[name] = r
-		}
-	}
-	return own
 }
 
 func output(t *testing.T, program string, args ...string) string {

@@ -46,19 +46,12 @@ func (k *keyspace) Client(options ...config.ClientOption) (interfaces.Client, er
 			cfg.TLS = &tls.Config{RootCAs: k.owner.RootCAs, ServerName: k.owner.ServerName}
 		}
 	}
-	c, err := k.connect(cfg)
+	c, err := clientv3.New(cfg)
 	if err != nil {
 		return nil, err
 	}
+	k.t.Cleanup(func() { _ = c.Close() })
 	return k.runner.Adapt(c), nil
-}
-
-func (k *keyspace) connect(cfg clientv3.Config) (*clientv3.Client, error) {
-	c, err := clientv3.New(cfg)
-	if err == nil {
-		k.t.Cleanup(func() { _ = c.Close() })
-	}
-	return c, err
 }
 
 // WaitLeader waits until all running members name one of themselves as the leader, and returns its index.
@@ -89,7 +82,7 @@ func (k *keyspace) WaitLeader(t testing.TB) (leader int) {
 // Close leaves the keyspace in place, for whoever looks into a failure.
 func (*keyspace) Close() error { return nil }
 
-// startStoppedNodes makes the cluster whole for the next test.
+// startStoppedNodes restarts the nodes that the test stopped, for the next test.
 func (k *keyspace) startStoppedNodes() {
 	stopped := slices.DeleteFunc(slices.Clone(k.members), func(m *member) bool { return !m.stopped })
 	if len(stopped) == 0 {

@@ -37,6 +37,7 @@ type Runner struct {
 	cluster   *rig.Cluster
 	admin     *client.Client
 	keyspaces int
+	next      *keyspace // prepared, and not yet given to a test
 }
 
 // TestMain starts the cluster before the first test, whose deadline would otherwise include that.
@@ -75,38 +76,55 @@ func (r *Runner) start(dir string) (err error) {
 	return err
 }
 
-// BeforeTest has nothing to prepare.
-func (*Runner) BeforeTest(testing.TB) {}
+// BeforeTest creates the first keyspace.
+func (r *Runner) BeforeTest(t testing.TB) { r.prepareNext(t) }
 
-// NewCluster creates a keyspace with a replica at every node. A test that asks for fewer members is shown only that many nodes.
-// Of the other options only the quota counts, since the rest are flags of etcd.
-func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config.ClusterOption) interfaces.Cluster {
-	cfg := config.NewClusterConfig(options...)
-	r.keyspaces++
-	k := &keyspace{runner: r, t: t, name: fmt.Sprint("test-", r.keyspaces)}
-	t.Logf("keyspace %s in %s", k.name, r.cluster.Dir)
-	for _, node := range r.cluster.Members[:cfg.ClusterSize] {
-		k.members = append(k.members, &member{keyspace: k, node: node})
+// prepareNext creates the keyspace for the next call of NewCluster, and waits until every node serves it. It runs between tests,
+// because etcd's tests call NewCluster within their deadline, which is often only ten seconds.
+func (r *Runner) prepareNext(t testing.TB) {
+	if r.next != nil {
+		return
 	}
-	t.Cleanup(k.startStoppedNodes)
-
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
+	defer cancel()
+	r.keyspaces++
+	k := &keyspace{runner: r, name: fmt.Sprint("test-", r.keyspaces)}
 	_, err := r.admin.CreateKeyspace(ctx, k.name)
 	must(t, err)
-	if cfg.QuotaBackendBytes > 0 {
-		must(t, r.admin.SetKeyspaceQuota(ctx, k.name, cfg.QuotaBackendBytes))
-	}
 	if r.closed {
 		k.owner = r.issueCertificate(t, k.name)
 	} else {
 		must(t, r.admin.SetKeyspaceOpen(ctx, k.name, true))
 	}
-	for _, m := range k.members {
-		m.client, err = k.connect(rig.Config(k.owner, k.name, m.node.Addr))
+	for _, node := range r.cluster.Members {
+		c, err := clientv3.New(rig.Config(k.owner, k.name, node.Addr))
 		must(t, err)
+		k.members = append(k.members, &member{keyspace: k, node: node, client: c})
 		must(t, rig.Eventually(ctx, func(ctx context.Context) error {
-			_, err := m.client.Get(ctx, "health")
+			_, err := c.Get(ctx, "health")
 			return err
 		}))
+	}
+	r.next = k
+}
+
+// NewCluster returns a new keyspace with a replica at every node. A test that asks for fewer members is shown only that many nodes.
+// Of the other options only the quota counts, since the rest are flags of etcd.
+func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config.ClusterOption) interfaces.Cluster {
+	cfg := config.NewClusterConfig(options...)
+	r.prepareNext(t)
+	k, all := r.next, r.next.members
+	r.next, k.t, k.members = nil, t, all[:cfg.ClusterSize]
+	t.Logf("keyspace %s in %s", k.name, r.cluster.Dir)
+	t.Cleanup(func() {
+		for _, m := range all {
+			_ = m.client.Close()
+		}
+		k.startStoppedNodes()
+		r.prepareNext(t)
+	})
+	if cfg.QuotaBackendBytes > 0 {
+		must(t, r.admin.SetKeyspaceQuota(ctx, k.name, cfg.QuotaBackendBytes))
 	}
 	return k
 }

@@ -30,7 +30,7 @@ usage() {
 	sed -n '2,5p' "$0" | sed 's/^# //'
 }
 
-node() { # node ID: refuses what is none
+node() { # node ID: fails unless ID names a node
 	ids | grep -qx -- "$1" || { echo "no node $1: 1 to $nodes" >&2; exit 2; }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holds keyspaces against real etcd and its clients, as processes on loopback.
+# Compares keyspaces with real etcd and its clients, as processes on loopback.
 #   scripts/etcd.sh [short] [FLAG]...   every test at its small size; flags go to go test
 #   scripts/etcd.sh common [FLAG]...    only etcd's own tests/common, on open and closed keyspaces; -only REGEXP chooses among them
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk

@@ -4,7 +4,7 @@
 #   go     a program in another module, by replace, workspace and git URL (of the last commit)
 #   alerts the rules' tests, then Prometheus (port $PROMETHEUS_PORT) against three nodes; needs prometheus and promtool
 #   tar    one node under systemd, in a clean Debian
-#   deb    three nodes under systemd: boot, reload, upgrade, crash, new authority, lost disk, restore, purge
+#   deb    three nodes under systemd: boot, reload, upgrade, crash, new CA, lost disk, restore, purge
 #   image  dev in the image, and the commands at the top of deploy/compose.yaml; needs etcdctl, curl, openssl and that file's ports
 # Each but go and alerts also backs up over TLS to integration/s3server and restores, which needs openssl.
 # The last three need root and docker. If the image $BASE is missing, debootstrap makes it. BINARY is passed to package.sh.
@@ -15,10 +15,10 @@ config=/etc/flotilla/flotilla.yaml
 prometheus=127.0.0.1:${PROMETHEUS_PORT:-24490}
 undo=() machines=()
 to_s3=(backup configure --to s3://backups/flotilla --s3-endpoint)
-# shellcheck source=scripts/backuptrial.sh
-. "$root/scripts/backuptrial.sh"
-# shellcheck source=scripts/links.sh
-. "$root/scripts/links.sh"
+# shellcheck source=scripts/lib/backuptrial.sh
+. "$root/scripts/lib/backuptrial.sh"
+# shellcheck source=scripts/lib/links.sh
+. "$root/scripts/lib/links.sh"
 
 cleanup() {
 	local status=$? step name
@@ -225,9 +225,9 @@ check_tar() {
 	unit_backup /root/client single
 }
 
-# new_authority and lost_disk_and_restore follow docs/security.md, docs/troubleshooting.md and docs/backup.md on the nodes of check_deb.
-new_authority() {
-	echo "the authority is replaced in three steps"
+# new_ca and lost_disk_and_restore follow docs/security.md, docs/troubleshooting.md and docs/backup.md on the nodes of check_deb.
+new_ca() {
+	echo "the CA is replaced in three steps"
 	mkdir next joined
 	(cd next && certificates ../deb/usr/bin/flotilla)
 	rm next/{client,tls-?}/ca.crt
@@ -306,7 +306,7 @@ check_deb() {
 	eventually says '^1$' unit node1 NRestarts
 	eventually on node1 systemctl is-active flotilla
 
-	new_authority
+	new_ca
 	lost_disk_and_restore
 	unit_backup client node1 node2 node3
 
@@ -435,7 +435,7 @@ check_alerts() {
 	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &
 	at_exit "kill $!; wait $!"
 	cluster/flotilla keyspace create team "${client[@]}" >/dev/null
-	# The authority's metric exists only if the authority ends first.
+	# The CA's metric exists only if the CA expires first.
 	grep -oE 'flotilla_\w+' "$rules" | grep -v authority | sort -u | while read -r metric; do
 		eventually says '=> 3' query "count(count by (instance) ($metric))"
 	done

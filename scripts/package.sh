@@ -11,8 +11,8 @@ set -euo pipefail
 umask 022
 root=$(cd "$(dirname "$0")/.." && pwd)
 os=$(go env GOOS) arch=$(go env GOARCH) out=${OUT:-$root/dist}
-# shellcheck source=scripts/links.sh
-. "$root/scripts/links.sh"
+# shellcheck source=scripts/lib/links.sh
+. "$root/scripts/lib/links.sh"
 
 usage() { sed -n '2,9s/^# //p' "$0"; }
 refuse() { echo "package.sh: $*" >&2; exit 2; }

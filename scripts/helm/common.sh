@@ -36,14 +36,14 @@ members() { admin member list | awk '$3 == "up" { print $1 }' | xargs; }
 pods() { kubectl get pods -l app.kubernetes.io/component=node -o "jsonpath={.items[*]$1}"; }
 processes() { pods '.status.containerStatuses[0].containerID'; }
 
-# whole ID... waits until the cluster is healthy with exactly these nodes.
-whole() {
+# healthy_with ID... waits until the cluster is healthy with exactly these nodes.
+healthy_with() {
 	eventually says "^$*\$" members
 	eventually says "^healthy: $# of $# nodes up" admin status
 	eventually admin health --whole --http 127.0.0.1:7480 --http-tls
 }
 
-# write puts keys through the service while the file "writing" is there, and notes which were acknowledged.
+# write puts keys through the service while the file "writing" is there, and records which were acknowledged.
 write() {
 	for ((n = 0; ; n++)); do
 		[ -e writing ] || return 0

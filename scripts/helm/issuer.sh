@@ -39,7 +39,7 @@ touch writing
 sign &
 helm install flotilla deploy/helm/flotilla --wait --set certificates.issuerRef.name=ours,'keyspaces={team-a,team-b}' \
 	--set monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true,settings.etcd-max-calls=1000000,settings.groups=2 >/dev/null
-whole 1 2 3
+healthy_with 1 2 3
 says '5 of 5 groups' admin status
 manual tenant
 says FlotillaNoLeader kubectl get prometheusrule flotilla -o 'jsonpath={.spec.groups[0].rules[*].alert}'

@@ -15,7 +15,7 @@ writes() {
 	kubectl get --raw /metrics | grep -E '^apiserver_request_total.*resource="(keyspaces|secrets|services)".*verb="(POST|PUT|PATCH|APPLY|DELETE)"'
 }
 
-# asleep SECONDS fails if a replica wakes within that time. One that wakes stays awake for two election timeouts, so no look misses it.
+# asleep SECONDS fails if a replica wakes within that time. One that wakes stays awake for two election timeouts, so no poll misses it.
 asleep() {
 	local end=$((SECONDS + $1))
 	while [ $SECONDS -lt $end ]; do
@@ -26,7 +26,7 @@ asleep() {
 
 # The nodes compare the replicas of each changed group once, which wakes it. That is turned off, so that any waking is the controller's.
 install --set settings.check-interval=0 --set "controller.limits.namespaces.shop.keyspaces=$count,controller.limits.namespaces.shop.storage=4Ti"
-whole 1 2 3
+healthy_with 1 2 3
 namespaces shop
 fetch default flotilla-metrics metrics
 

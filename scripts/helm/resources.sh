@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The life of Keyspace resources, with the commands of docs/kubernetes.md.
+# The lifecycle of Keyspace resources, with the commands of docs/kubernetes.md.
 
 quota() { kubectl exec flotilla-0 -- flotilla keyspace show "$1" | jq '.quota_bytes / pow(2; 30)'; }
 may() { kubectl auth can-i "$@" --as system:serviceaccount:default:flotilla-controller; }
@@ -10,7 +10,7 @@ step "ten lines give a Secret within 5 s"
 guide install
 kubectl label namespace shop helm-test=true
 { kubectl -n shop wait secret/prod-etcd-client --for create --timeout 5m && date +%s%3N >arrived; } &
-whole 1 2 3
+healthy_with 1 2 3
 began=$(date +%s%3N)
 guide keyspace
 wait $!

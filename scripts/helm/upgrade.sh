@@ -13,7 +13,7 @@ write &
 
 step "an upgrade brings the definition and the controller, and keeps keyspaces and Secrets"
 helm upgrade flotilla deploy/helm/flotilla --reuse-values --set image=flotilla:latest --wait --timeout 10m >/dev/null
-whole 1 2 3
+healthy_with 1 2 3
 credentials | cmp before -
 says NotFound kubectl get cronjob flotilla-renew
 namespaces shop
@@ -30,7 +30,7 @@ eventually says '^shop$' client prod get greeting
 
 step "upgraded again and finalized, the resource gets its retention"
 upgrade --set image=flotilla:latest,upgradeLevel=5 --timeout 10m >/dev/null
-whole 1 2 3
+healthy_with 1 2 3
 eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"
 says '^shop$' client prod get greeting
 rm writing

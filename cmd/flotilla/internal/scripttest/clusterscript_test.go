@@ -37,7 +37,7 @@ func TestClusterScriptUsage(t *testing.T) {
 			t.Errorf("cluster.sh %v: %v, want exit %d with %q:\n%s", c.args, err, c.code, c.want, out)
 		}
 	}
-	for _, script := range []string{"cluster", "members", "chaos-kill", "snapshots", "model", "fuzz", "upgrade"} { // asked for, it is no mistake
+	for _, script := range []string{"cluster", "e2e", "chaos-kill", "model", "fuzz", "upgrade"} { // asked for, it is no mistake
 		if out, err := exec.Command("../../../../scripts/"+script+".sh", "--help").Output(); err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
 			t.Errorf("%s.sh --help: %v:\n%s", script, err, out)
 		}

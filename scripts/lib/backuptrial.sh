@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The trial of the backup, for installed.sh and helm.sh to source. They supply says and eventually.
 
-# s3_certificates HOSTS writes a private authority and the server's certificate for HOSTS, such as DNS:a,IP:b, to the directory s3.
+# s3_certificates HOSTS writes a private CA and the server's certificate for HOSTS, such as DNS:a,IP:b, to the directory s3.
 s3_certificates() {
 	local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2)
 	mkdir -p s3

@@ -119,7 +119,7 @@ func (r *run) revive(n *cluster.Node) error {
 	if n.Running() {
 		return nil
 	}
-	if len(r.board.Faults()) > 0 {
+	if len(r.board.Violations()) > 0 {
 		return fmt.Errorf("node %d is down", n.ID)
 	}
 	if r.exits.take(n) == wipeAndJoin {

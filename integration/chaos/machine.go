@@ -102,7 +102,7 @@ func (r *run) damage(ctx context.Context, x *strike) error {
 		}
 		harms, scrubs[n] = append(harms, fmt.Sprintf("node %d: %s", n.ID, words)), 1
 		r.exits.noteDamage(n)
-		x.healed = append(x.healed, r.load.DiskInDoubt(n.ID)) // it may give up its directory
+		x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
 		if running {
 			passes, _ := n.Metric(ctx, scrubPasses) // without an answer, two passes since its start will have to do
 			scrubs[n] = passes + 2

@@ -134,21 +134,21 @@ func (r *run) note(format string, args ...any) {
 
 // judges joins the verdicts of the driver and of all loads, by judge.
 func (r *run) judges() (judges []report.Judge) {
-	var joined []judge.Verdict
-	for _, v := range slices.Concat(r.verdicts, r.board.Verdicts()) {
-		i := slices.IndexFunc(joined, func(old judge.Verdict) bool { return old.Judge == v.Judge })
+	var joined []judge.Result
+	for _, v := range slices.Concat(r.verdicts, r.board.Results()) {
+		i := slices.IndexFunc(joined, func(old judge.Result) bool { return old.Judge == v.Judge })
 		if i < 0 {
-			i, joined = len(joined), append(joined, judge.Verdict{Judge: v.Judge})
+			i, joined = len(joined), append(joined, judge.Result{Judge: v.Judge})
 		}
 		j := &joined[i]
-		j.Checked, j.Rejected, j.Faults = j.Checked+v.Checked, j.Rejected+v.Rejected, append(j.Faults, v.Faults...)
+		j.Checked, j.Rejected, j.Violations = j.Checked+v.Checked, j.Rejected+v.Rejected, append(j.Violations, v.Violations...)
 	}
 	for _, v := range joined {
 		lines := []string{fmt.Sprintf("%d checked", v.Checked)}
 		if !v.OK() {
 			lines[0] = fmt.Sprintf("%d rejected", v.Rejected)
 		}
-		for _, f := range v.Faults {
+		for _, f := range v.Violations {
 			lines = append(lines, fmt.Sprintf("at %.1f s: %s", f.At.Sub(r.began).Seconds(), strings.TrimPrefix(f.String(), string(f.Judge)+": ")))
 		}
 		judges = append(judges, report.Judge{Name: string(v.Judge), Passed: v.OK(), Detail: strings.Join(lines, "\n")})

@@ -27,7 +27,7 @@ func (r *run) rot(ctx context.Context, x *strike) (err error) {
 		r.exits.excuse(n, x, wipeAndJoin, exitCorrupt)
 	}
 	r.exits.noteDamage(n)
-	x.healed = append(x.healed, r.load.DiskInDoubt(n.ID))
+	x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID))
 	x.detail, err = n.Disk.Rot(fileKinds[x.Variant], text)
 	if x.missed = errors.Is(err, disk.ErrNoFile); x.missed {
 		return nil

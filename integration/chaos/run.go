@@ -70,7 +70,7 @@ type run struct {
 	nameServers nameserver.Servers
 	// load is nil while none runs. verdicts are those of the loads that have ended, and loads counts all.
 	load     *load.Load
-	verdicts []judge.Verdict
+	verdicts []judge.Result
 	loads    int
 	// loadFailed says that it was a judge of the load that ended the run.
 	loadFailed atomic.Bool
@@ -112,7 +112,7 @@ func (r *run) execute(outer context.Context, isolation network.Isolation) (int, 
 	cancel()
 	r.background.Wait()
 	if r.load != nil {
-		r.keepFaults(r.load.Faults())
+		r.keepFaults(r.load.Violations())
 		r.load.Close()
 	}
 	return r.conclude(err, outer.Err() != nil)
@@ -329,16 +329,16 @@ func (r *run) finishLoad(ctx context.Context) error {
 		return ctx.Err()
 	}
 	r.verdicts = append(r.verdicts, verdicts...)
-	if slices.ContainsFunc(verdicts, func(v judge.Verdict) bool { return !v.OK() }) {
+	if slices.ContainsFunc(verdicts, func(v judge.Result) bool { return !v.OK() }) {
 		return errRejected
 	}
 	return nil
 }
 
 // keepFaults keeps what a load has found that is abandoned before its end.
-func (r *run) keepFaults(faults []judge.Fault) {
+func (r *run) keepFaults(faults []judge.Violation) {
 	for _, f := range faults {
-		r.verdicts = append(r.verdicts, judge.Verdict{Judge: f.Judge, Rejected: 1, Faults: []judge.Fault{f}})
+		r.verdicts = append(r.verdicts, judge.Result{Judge: f.Judge, Rejected: 1, Violations: []judge.Violation{f}})
 	}
 }
 

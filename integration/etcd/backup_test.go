@@ -43,7 +43,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	fresh.admin("keyspace", "restore", "k0", "--from", bucket)
 	readers, disconnect := fresh.connect(f.names, fresh.Members)
 	defer disconnect()
-	back, err := readers[0].kv.Range(patient(t), &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o")})
+	back, err := readers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o")})
 	must(t, err)
 	for i, kv := range back.Kvs {
 		if string(kv.Key) != fmt.Sprintf("n%06d", i) {
@@ -77,15 +77,15 @@ func (f *fleet) total(d time.Duration, names ...string) (sums []float64) {
 
 const requestsMetric = "flotilla_backup_requests_total"
 
-// A keyspace loses two of its three voters. The others are saved all the same, and it comes back from its last replica.
+// A keyspace loses two of its three voters. The others are backed up nevertheless, and it comes back from its last replica.
 func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	t.Parallel()
 	f, dir := startFleet(t, rig.Options{Nodes: 5, Brisk: true}, 1), t.TempDir()
-	voters := f.awaitRest(f.Members[0], nil)["k0"].Voters
+	voters := f.awaitStable(f.Members[0], nil)["k0"].Voters
 	left := f.Members[voters[0]-1 : voters[0]]
 	writers, disconnect := f.connect(f.names, left)
 	defer disconnect()
-	before, err := writers[0].kv.Range(patient(t), &pb.RangeRequest{Key: []byte("key")}) // so the last replica has applied the put
+	before, err := writers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("key")}) // so the last replica has applied the put
 	must(t, err)
 	must(t, errors.Join(f.Members[voters[1]-1].Kill(), f.Members[voters[2]-1].Kill()))
 
@@ -101,7 +101,7 @@ func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	f.admin("keyspace", "export", "k0", filepath.Join(dir, "k0"), "--stale")
 	f.admin("keyspace", "restore", "k0", "--from", filepath.Join(dir, "k0"), "--yes")
 	f.putEverywhere(writers)
-	after, err := writers[0].kv.Range(patient(t), &pb.RangeRequest{Key: []byte("key")})
+	after, err := writers[0].kv.Range(testContext(t), &pb.RangeRequest{Key: []byte("key")})
 	if must(t, err); after.Kvs[0].Version <= before.Kvs[0].Version {
 		t.Errorf("the key was %v, and after one more put is %v", before.Kvs[0], after.Kvs[0])
 	}

@@ -68,7 +68,7 @@ func TestTimeOfRestoreAndCopy(t *testing.T) {
 			_, _ = rand.Read(put.Value) // it never fails
 			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 		}
-		_, err := writers[0].kv.Txn(patient(t), &txn)
+		_, err := writers[0].kv.Txn(testContext(t), &txn)
 		must(t, err)
 	}
 	f.admin("backup", "verify", "k0")

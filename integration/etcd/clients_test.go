@@ -22,13 +22,13 @@ import (
 
 func put(t *testing.T, kv clientv3.KV, key, value string) {
 	t.Helper()
-	_, err := kv.Put(patient(t), key, value)
+	_, err := kv.Put(testContext(t), key, value)
 	must(t, err)
 }
 
 func wantValue(t *testing.T, kv clientv3.KV, key, want string, opts ...clientv3.OpOption) {
 	t.Helper()
-	got, err := kv.Get(patient(t), key, opts...)
+	got, err := kv.Get(testContext(t), key, opts...)
 	if must(t, err); len(got.Kvs) != 1 || string(got.Kvs[0].Value) != want {
 		t.Fatalf("%s holds %v, want %q", key, got.Kvs, want)
 	}
@@ -61,7 +61,7 @@ func TestClientPackages(t *testing.T) {
 
 // testMutex passes a lock from the client's recipe to the Lock service and back.
 func testMutex(t *testing.T, a, b *clientv3.Client) {
-	ctx, holder := patient(t), session(t, b)
+	ctx, holder := testContext(t), session(t, b)
 	mutex := concurrency.NewMutex(session(t, a), "mutex")
 	must(t, mutex.Lock(ctx))
 	var waiter errgroup.Group
@@ -85,7 +85,7 @@ func testMutex(t *testing.T, a, b *clientv3.Client) {
 
 // testElection has a candidate of the Election service succeed one of the client's recipe. Observers of both kinds see it.
 func testElection(t *testing.T, a, b *clientv3.Client) {
-	ctx, name, lease := patient(t), []byte("election"), int64(session(t, b).Lease())
+	ctx, name, lease := testContext(t), []byte("election"), int64(session(t, b).Lease())
 	recipe, service := concurrency.NewElection(session(t, a), "election"), electionpb.NewElectionClient(b.ActiveConnection())
 	changes := recipe.Observe(ctx)
 	stream, err := service.Observe(ctx, &electionpb.LeaderRequest{Name: name})
@@ -121,7 +121,7 @@ func testSTM(t *testing.T, a, b *clientv3.Client) {
 				n, err := strconv.Atoi("0" + s.Get("stm"))
 				s.Put("stm", strconv.Itoa(n+1))
 				return err
-			}, concurrency.WithAbortContext(patient(t)))
+			}, concurrency.WithAbortContext(testContext(t)))
 			return err
 		})
 	}
@@ -141,12 +141,12 @@ func testLeasing(t *testing.T, a, b *clientv3.Client) {
 		put(t, writer, key, "old")
 		wantValue(t, reader, key, "old")
 	}
-	must(t, hasKeys(patient(t), a, "owners/", 2))
+	must(t, hasKeys(testContext(t), a, "owners/", 2))
 	put(t, writer, "cached/1", "new")
 	wantValue(t, reader, "cached/1", "new")
-	_, err = writer.Delete(patient(t), "cached/", clientv3.WithPrefix())
+	_, err = writer.Delete(testContext(t), "cached/", clientv3.WithPrefix())
 	must(t, err)
-	got, err := reader.Get(patient(t), "cached/2")
+	got, err := reader.Get(testContext(t), "cached/2")
 	if must(t, err); len(got.Kvs) != 0 {
 		t.Fatalf("a deleted key is still cached: %v", got.Kvs)
 	}
@@ -154,7 +154,7 @@ func testLeasing(t *testing.T, a, b *clientv3.Client) {
 
 // testMirror copies more than one page while a key changes.
 func testMirror(t *testing.T, a, b *clientv3.Client) {
-	ctx := patient(t)
+	ctx := testContext(t)
 	for batch := range 21 {
 		var ops []clientv3.Op
 		for i := range 100 {
@@ -182,14 +182,14 @@ func testMirror(t *testing.T, a, b *clientv3.Client) {
 
 // testSync replaces the client's endpoints by those of MemberList.
 func testSync(t *testing.T, a, b *clientv3.Client) {
-	must(t, a.Sync(patient(t)))
+	must(t, a.Sync(testContext(t)))
 	if got := a.Endpoints(); len(got) != 1 || got[0] != "http://"+b.Endpoints()[0] {
 		t.Fatalf("endpoints %v, want %v", got, b.Endpoints())
 	}
 	put(t, a, "sync", "done")
 }
 
-// TestOrdering reads from three nodes in turn without the leader. Package ordering tells a stale answer by its header.
+// TestOrdering reads from three nodes in turn without the leader. Package ordering recognizes a stale answer by its header.
 func TestOrdering(t *testing.T) {
 	t.Parallel()
 	c := start(t, rig.Options{Server: subject, Nodes: 3})
@@ -249,7 +249,7 @@ func TestServicesSameAsEtcd(t *testing.T) {
 	for range 2 {
 		both(p, "a repeated claim keeps its place", func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
 			won, err := electionpb.NewElectionClient(s.conn).Campaign(ctx, &electionpb.CampaignRequest{Name: name, Lease: 0xab})
-			return won.GetLeader(), err // the revisions part here: only a keyspace writes the key again
+			return won.GetLeader(), err // the revisions diverge here: only a keyspace writes the key again
 		})
 	}
 }

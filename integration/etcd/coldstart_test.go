@@ -49,7 +49,7 @@ func TestColdStartWithLogins(t *testing.T) {
 	for _, m := range c.Members {
 		must(t, m.Kill())
 	}
-	ctx, began := patient(t), time.Now()
+	ctx, began := testContext(t), time.Now()
 	for _, m := range c.Members {
 		must(t, m.Start())
 	}
@@ -69,7 +69,7 @@ func TestColdStartWithLogins(t *testing.T) {
 }
 
 func addPasswordTenant(t *testing.T, c *rig.Cluster, keyspace string) {
-	ctx := patient(t)
+	ctx := testContext(t)
 	_, err := c.Admin(ctx, "keyspace", "create", keyspace)
 	must(t, err)
 	owner, err := c.Connect("", "", keyspace, c.Endpoints()...)
@@ -91,7 +91,7 @@ type passwordClient struct {
 	events clientv3.WatchChan
 }
 
-// connect uses TLS without a certificate, until ctx ends. Unlike the rig's clients, it keeps gRPC's pauses between reconnects.
+// connect uses TLS without a certificate, until ctx ends. Unlike the rig's clients, it keeps gRPC's backoff between reconnects.
 func (p *passwordClient) connect(ctx context.Context, c *rig.Cluster, keyspace string) error {
 	secure, err := rig.ClientTLS(c.AdminCertificate(), "")
 	if err != nil {

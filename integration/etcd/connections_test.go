@@ -21,14 +21,14 @@ func rawPost(path, body string, headers ...string) string {
 	return "POST " + path + " HTTP/1.1\r\n" + strings.Join(headers, "\r\n") + "\r\n\r\n" + body
 }
 
-// exchange is what came of some bytes on a connection of their own.
+// exchange is the result of sending raw bytes on a new connection.
 type exchange struct {
 	Answers []webAnswer
 	// Usable says that the connection has served another request afterwards.
 	Usable bool
 }
 
-// exchange sends text, and reads so many answers.
+// exchange sends text, and reads the given number of answers.
 func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 	conn := s.dialWeb(t)
 	defer conn.Close()
@@ -41,7 +41,7 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 		must(t, err)
 		e.Answers = append(e.Answers, a)
 	}
-	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`)) // the answer tells
+	_, _ = io.WriteString(conn, rawPost("/v3/kv/range", `{"key":"YQ=="}`)) // an error shows in the answer
 	r, err := http.ReadResponse(from, nil)
 	if e.Usable = err == nil && r.StatusCode == http.StatusOK; err == nil {
 		must(t, r.Body.Close())
@@ -49,7 +49,7 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 	return e
 }
 
-// TestConnectionsSameAsEtcd compares what lies around the messages, at each of four nodes.
+// TestConnectionsSameAsEtcd compares HTTP behaviour, malformed calls and half-closed streams, at each of four nodes.
 func TestConnectionsSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	p := startPairOf(t, 4)
@@ -70,7 +70,7 @@ func (p *pair) compareExchanges() {
 	for _, c := range []struct {
 		name, text string
 		answers    int
-		blur       func(*webAnswer)
+		normalize  func(*webAnswer)
 	}{
 		{"a put", rawPost("/v3/kv/put", key), 1, nil},
 		{"a refused put", rawPost("/v3/kv/put", `{}`), 1, nil},
@@ -101,9 +101,9 @@ func (p *pair) compareExchanges() {
 		{"/readyz", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 	} {
 		want, got := p.etcd.exchange(p.t, c.text, c.answers), p.subject.exchange(p.t, c.text, c.answers)
-		if c.blur != nil {
-			c.blur(&want.Answers[0])
-			c.blur(&got.Answers[0])
+		if c.normalize != nil {
+			c.normalize(&want.Answers[0])
+			c.normalize(&got.Answers[0])
 		}
 		p.same(c.name, want, got)
 	}
@@ -116,7 +116,7 @@ func (p *pair) compareOddCalls() {
 	for _, method := range []string{"/etcdserverpb.KV/None", "/none.Service/Range"} {
 		var codes []string
 		for _, s := range p.sides() {
-			codes = append(codes, status.Code(s.conn.Invoke(patient(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String())
+			codes = append(codes, status.Code(s.conn.Invoke(testContext(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String())
 		}
 		p.same(method, codes[0], codes[1])
 	}
@@ -146,7 +146,7 @@ func (p *pair) compareHalfClosedStreams() {
 	})
 	var transcripts [2][]any
 	for i, s := range p.sides() {
-		stream, err := pb.NewLeaseClient(s.conn).LeaseKeepAlive(patient(p.t))
+		stream, err := pb.NewLeaseClient(s.conn).LeaseKeepAlive(testContext(p.t))
 		must(p.t, err)
 		for _, id := range []int64{7, 8, 7} {
 			must(p.t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))

@@ -26,11 +26,11 @@ var (
 	steps     = flag.Int("steps", 2000, "operations for each seed and setting")
 )
 
-// stints is the number of parts of a game. The client spends each at the next node, so it comes to each of four nodes twice.
+// phases is the number of parts of a game. The client spends each at the next node, so it comes to each of four nodes twice.
 // Before every third part that node is restarted, after which its file answers in place of its memory.
-const stints = 8
+const phases = 8
 
-// setting is where a game is played. Of four nodes, one has no replica. With users, Auth is switched on and off during the game.
+// setting is the cluster on which a game runs. Of four nodes, one has no replica. With users, Auth is switched on and off during the game.
 type setting struct {
 	nodes int
 	users bool
@@ -45,37 +45,37 @@ func frequentSnapshots() []string {
 }
 
 // TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error is the same, and so are headers,
-// trailers, HTTP statuses and the fate of connections.
+// trailers, HTTP statuses and whether connections stay open.
 func TestSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		for i, s := range []setting{{4, true}, {4, false}, {1, true}, {1, false}} {
 			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
 				t.Parallel()
-				draw := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}
-				g := &game{pair: startPairOf(t, s.nodes, frequentSnapshots()...), draw: draw}
+				random := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}
+				g := &game{pair: startPairOf(t, s.nodes, frequentSnapshots()...), random: random}
 				if s.users {
 					g.startUsers()
 				}
-				for stint := range stints {
-					g.playStint(stint)
+				for phase := range phases {
+					g.playPhase(phase)
 				}
-				g.checkReach()
+				g.checkCoverage()
 			})
 		}
 	}
 }
 
-func (g *game) playStint(stint int) {
-	g.moveTo(stint)
-	if stint%3 == 1 && (subject != rig.Etcd || g.users == nil) { // etcd forgets its tokens
-		g.restart(stint%2 == 0)
+func (g *game) playPhase(phase int) {
+	g.moveTo(phase)
+	if phase%3 == 1 && (subject != rig.Etcd || g.users == nil) { // etcd forgets its tokens
+		g.restart(phase%2 == 0)
 	}
-	g.sweeping = g.sweeping || len(g.etcd.Members) > 1 // a physical compaction has waited for only one node
+	g.compactionPending = g.compactionPending || len(g.etcd.Members) > 1 // a physical compaction has waited for only one node
 	g.compareMember()
 	g.openWatches()
-	for step := *steps * stint / stints; step < *steps*(stint+1)/stints; step++ {
-		g.where = fmt.Sprintf("step %d, revision %d, compacted %d: ", step, g.draw.revision, g.draw.compacted)
+	for step := *steps * phase / phases; step < *steps*(phase+1)/phases; step++ {
+		g.where = fmt.Sprintf("step %d, revision %d, compacted %d: ", step, g.random.revision, g.random.compacted)
 		if g.users != nil {
 			g.stepAsSomebody()
 		} else {
@@ -84,30 +84,30 @@ func (g *game) playStint(stint int) {
 	}
 	g.closeWatches()
 	if len(g.subject.Members) > 3 && !g.subject.hasReplica(g.t) {
-		g.stintsWithoutReplica++
+		g.phasesWithoutReplica++
 	}
 }
 
-// game is one seed's run.
+// game is the run of random operations for one seed.
 type game struct {
 	*pair
-	draw    *requests
+	random  *requests
 	watches map[int64]*pb.WatchCreateRequest
 	events  int
 	users   *users // nil in a game without any
 
-	stintsWithoutReplica int
+	phasesWithoutReplica int
 
-	compactions []int64
-	sweeping    bool // the last compaction was not physical, so etcd's hash may still change
+	compactions       []int64
+	compactionPending bool // the last compaction was not physical, so etcd's hash may still change
 	// fragile are the revisions that may have deleted a key and put it again. If etcd is compacted at exactly such a revision,
 	// it loses the put, and exits at the next read of that key.
 	fragile []int64
 }
 
-// checkReach fails a run whose operations missed what they are meant to reach.
-func (g *game) checkReach() {
-	g.t.Logf("revision %d, %d events, outcomes %#v", g.draw.revision, g.events, g.outcomes)
+// checkCoverage fails a run whose random operations did not cover the intended cases.
+func (g *game) checkCoverage() {
+	g.t.Logf("revision %d, %d events, outcomes %#v", g.random.revision, g.events, g.outcomes)
 	for _, err := range []error{rpctypes.ErrEmptyKey, rpctypes.ErrKeyNotFound, rpctypes.ErrDuplicateKey, rpctypes.ErrCompacted, rpctypes.ErrFutureRev, rpctypes.ErrLeaseNotFound, rpctypes.ErrLeaseExist} {
 		if *steps >= 2000 && g.outcomes[err.Error()] == 0 {
 			g.t.Errorf("no operation met %q", err)
@@ -116,7 +116,7 @@ func (g *game) checkReach() {
 	if g.events < *steps/10 {
 		g.t.Errorf("only %d events were compared", g.events)
 	}
-	if len(g.subject.Members) > 3 && g.stintsWithoutReplica == 0 {
+	if len(g.subject.Members) > 3 && g.phasesWithoutReplica == 0 {
 		g.t.Error("the client never talked to a node without a replica")
 	}
 	if g.users != nil {
@@ -125,7 +125,7 @@ func (g *game) checkReach() {
 }
 
 func (g *game) step() {
-	switch r, n := g.draw, g.draw.IntN(200); {
+	switch r, n := g.random, g.random.IntN(200); {
 	case n < 110:
 		g.write()
 	case n < 150:
@@ -153,7 +153,7 @@ func (g *game) step() {
 
 // play compares a call, mostly over gRPC and else over the JSON gateway. It reports whether etcd accepted the call.
 func play[R proto.Message](g *game, method, path string, request proto.Message) bool {
-	if !g.draw.oneIn(4) {
+	if !g.random.oneIn(4) {
 		_, err := call[R](g.pair, method, request)
 		return err == nil
 	}
@@ -162,14 +162,14 @@ func play[R proto.Message](g *game, method, path string, request proto.Message) 
 
 // json writes a request in one of the spellings that the gateway takes.
 func (g *game) json(request proto.Message) string {
-	body, err := protojson.MarshalOptions{UseProtoNames: g.draw.oneIn(2), UseEnumNumbers: g.draw.oneIn(2)}.Marshal(request)
+	body, err := protojson.MarshalOptions{UseProtoNames: g.random.oneIn(2), UseEnumNumbers: g.random.oneIn(2)}.Marshal(request)
 	must(g.t, err)
 	return string(body)
 }
 
-// compareState ends the run if the stores have parted.
+// compareState ends the run if the stores have diverged.
 func (g *game) compareState(after any) {
-	defer g.become(rootUser)()
+	defer g.actAs(rootUser)()
 	before := g.differences
 	all, err := both(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
@@ -177,33 +177,33 @@ func (g *game) compareState(after any) {
 	if must(g.t, err); g.differences > before {
 		g.t.Fatal("the stores differ after that request")
 	}
-	g.draw.revision = all.Header.Revision
+	g.random.revision = all.Header.Revision
 }
 
 func (g *game) write() {
 	var q proto.Message
-	before := g.draw.revision
-	switch n := g.draw.IntN(20); {
+	before := g.random.revision
+	switch n := g.random.IntN(20); {
 	case n < 8:
-		q = g.draw.put()
+		q = g.random.put()
 		play[*pb.PutResponse](g, pb.KV_Put_FullMethodName, "/v3/kv/put", q)
 	case n < 9:
-		q = g.draw.deleteRange()
+		q = g.random.deleteRange()
 		play[*pb.DeleteRangeResponse](g, pb.KV_DeleteRange_FullMethodName, "/v3/kv/deleterange", q)
 	default:
-		q = g.draw.txn(g.draw.IntN(3))
+		q = g.random.txn(g.random.IntN(3))
 		play[*pb.TxnResponse](g, pb.KV_Txn_FullMethodName, "/v3/kv/txn", q)
 	}
 	g.compareState(q)
-	if txn, ok := q.(*pb.TxnRequest); ok && g.draw.revision > before && len(putsAfterDelete(txn)) > 0 {
-		g.fragile = append(g.fragile, g.draw.revision)
+	if txn, ok := q.(*pb.TxnRequest); ok && g.random.revision > before && len(putsAfterDelete(txn)) > 0 {
+		g.fragile = append(g.fragile, g.random.revision)
 	}
 }
 
 func (g *game) lease() {
-	switch id := g.draw.lease(); g.draw.IntN(8) {
+	switch id := g.random.lease(); g.random.IntN(8) {
 	case 0, 1, 2:
-		play[*pb.LeaseGrantResponse](g, pb.Lease_LeaseGrant_FullMethodName, "/v3/lease/grant", g.draw.grant())
+		play[*pb.LeaseGrantResponse](g, pb.Lease_LeaseGrant_FullMethodName, "/v3/lease/grant", g.random.grant())
 	case 3:
 		q := &pb.LeaseRevokeRequest{ID: id}
 		play[*pb.LeaseRevokeResponse](g, pb.Lease_LeaseRevoke_FullMethodName, "/v3/lease/revoke", q)
@@ -213,30 +213,30 @@ func (g *game) lease() {
 	case 5:
 		play[*pb.LeaseLeasesResponse](g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{})
 	default:
-		q := &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.draw.oneIn(4)}
+		q := &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.random.oneIn(4)}
 		play[*pb.LeaseTimeToLiveResponse](g, pb.Lease_LeaseTimeToLive_FullMethodName, "/v3/lease/timetolive", q)
 	}
 }
 
 func (g *game) compact() {
 	g.compareEvents() // else it depends on timing whether a watch is overtaken
-	q := &pb.CompactionRequest{Revision: g.draw.someRevision(), Physical: g.draw.oneIn(2)}
+	q := &pb.CompactionRequest{Revision: g.random.someRevision(), Physical: g.random.oneIn(2)}
 	if slices.Contains(g.fragile, q.Revision) {
 		return
 	}
 	if play[*pb.CompactionResponse](g, pb.KV_Compact_FullMethodName, "/v3/kv/compaction", q) {
-		g.draw.compacted, g.compactions, g.sweeping = q.Revision, append(g.compactions, q.Revision), !q.Physical
+		g.random.compacted, g.compactions, g.compactionPending = q.Revision, append(g.compactions, q.Revision), !q.Physical
 	}
 }
 
 func (g *game) hash() {
-	q := &pb.HashKVRequest{Revision: seldom(g.draw, 2, g.draw.someRevision())}
+	q := &pb.HashKVRequest{Revision: rarely(g.random, 2, g.random.someRevision())}
 	if slices.Contains(g.compactions, q.Revision) { // etcd answers from a cache, with the hash from before that compaction
 		return
 	}
 	both(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
 		h, err := pb.NewMaintenanceClient(s.conn).HashKV(ctx, q)
-		if err == nil && g.sweeping {
+		if err == nil && g.compactionPending {
 			h.Hash = 0
 		}
 		return h, err
@@ -245,7 +245,7 @@ func (g *game) hash() {
 
 // underAlarm raises NOSPACE by hand for a few operations.
 func (g *game) underAlarm() {
-	defer g.become(rootUser)() // of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
+	defer g.actAs(rootUser)() // of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
 	alarm := func(actions ...pb.AlarmRequest_AlarmAction) {
 		for _, action := range actions {
 			both(g.pair, action, func(ctx context.Context, s *side) (*pb.AlarmResponse, error) {
@@ -255,16 +255,16 @@ func (g *game) underAlarm() {
 	}
 	alarm(pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_GET)
 	for range 6 {
-		oneOf(g.draw, g.write, g.write, g.lease)()
+		oneOf(g.random, g.write, g.write, g.lease)()
 	}
 	alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_GET, pb.AlarmRequest_DEACTIVATE)
 }
 
 // openWatches opens root's streams, with watch 0 on the whole history.
 func (g *game) openWatches() {
-	defer g.become(rootUser)()
+	defer g.actAs(rootUser)()
 	g.openStreams()
-	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.draw.compacted + 1, PrevKv: true})
+	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.random.compacted + 1, PrevKv: true})
 }
 
 // openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even after that has changed.
@@ -278,7 +278,7 @@ func (g *game) openStreams() {
 }
 
 func (g *game) closeWatches() {
-	if len(g.watches) > 0 { // a stream without watches tells no progress
+	if len(g.watches) > 0 { // a stream without watches reports no progress
 		g.compareEvents()
 	}
 	var headers []metadata.MD
@@ -300,7 +300,7 @@ func (g *game) control(q *pb.WatchRequest) *pb.WatchResponse {
 func (g *game) watch(q *pb.WatchCreateRequest) {
 	switch created := g.control(createWatch(q)); {
 	case created.Canceled:
-	case q.StartRevision > 0 && q.StartRevision < g.draw.compacted:
+	case q.StartRevision > 0 && q.StartRevision < g.random.compacted:
 		g.control(nil)
 		g.control(cancelWatch(created.WatchId)) // etcd reports no progress until then
 	default:
@@ -309,7 +309,7 @@ func (g *game) watch(q *pb.WatchCreateRequest) {
 }
 
 func (g *game) cancel() {
-	if id := oneOf(g.draw, slices.Sorted(maps.Keys(g.watches))...); id != 0 {
+	if id := oneOf(g.random, slices.Sorted(maps.Keys(g.watches))...); id != 0 {
 		g.compareEvents()
 		g.control(cancelWatch(id))
 		delete(g.watches, id)
@@ -318,18 +318,18 @@ func (g *game) cancel() {
 
 // compareEvents waits until every watch has caught up, and compares what each has received.
 func (g *game) compareEvents() {
-	defer g.become(rootUser)()
-	goal := g.draw.revision + 1 // a late answer to an earlier question for progress cannot name this one
+	defer g.actAs(rootUser)()
+	goal := g.random.revision + 1 // a late answer to an earlier progress request cannot name this one
 	for _, q := range g.watches {
 		goal = max(goal, q.StartRevision) // etcd reports no progress while a watch waits for its start
 	}
-	for g.draw.revision < goal {
+	for g.random.revision < goal {
 		put, err := call[*pb.PutResponse](g.pair, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("a")})
 		must(g.t, err)
-		g.draw.revision = put.Header.Revision
+		g.random.revision = put.Header.Revision
 	}
 	both(g.pair, askProgress, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
-		return s.watches.progress(ctx, g.draw.revision)
+		return s.watches.progress(ctx, g.random.revision)
 	})
 	for id, q := range g.watches {
 		all, _ := both(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
@@ -349,7 +349,7 @@ func (g *game) compareEvents() {
 // TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several messages.
 func TestLargeSameAsEtcd(t *testing.T) {
 	t.Parallel()
-	g := &game{pair: startPair(t), draw: &requests{revision: 1}}
+	g := &game{pair: startPair(t), random: &requests{revision: 1}}
 	g.openWatches()
 	g.watch(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
 	for batch := range 24 {

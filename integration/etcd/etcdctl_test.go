@@ -20,7 +20,7 @@ var clientLog = regexp.MustCompile(`(?m)^\{"level".*\n`)
 // transcript runs etcdctl and returns all that its user sees. What follows " < " is the input.
 func transcript(t *testing.T, c *rig.Cluster, line string) string {
 	args, input, _ := strings.Cut(line, " < ")
-	cmd := rig.Etcdctl.Command(patient(t), etcdctlArgs(c, strings.Fields(args)...)...)
+	cmd := rig.Etcdctl.Command(testContext(t), etcdctlArgs(c, strings.Fields(args)...)...)
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.CombinedOutput()
 	if out = clientLog.ReplaceAll(out, nil); err != nil {
@@ -64,9 +64,9 @@ func wantMatch(t *testing.T, line, got, pattern string) {
 	}
 }
 
-// background starts a command of etcdctl that goes on. await reads its output up to a line with the text.
+// background starts a long-running command of etcdctl. await reads its output up to a line with the text.
 func background(t *testing.T, c *rig.Cluster, line, input string) (await func(text string), interrupt func()) {
-	cmd := rig.Etcdctl.Command(patient(t), etcdctlArgs(c, strings.Fields(line)...)...)
+	cmd := rig.Etcdctl.Command(testContext(t), etcdctlArgs(c, strings.Fields(line)...)...)
 	in, err := cmd.StdinPipe()
 	must(t, err)
 	out, err := cmd.StdoutPipe()
@@ -88,7 +88,7 @@ func background(t *testing.T, c *rig.Cluster, line, input string) (await func(te
 	return await, func() { must(t, cmd.Process.Signal(os.Interrupt)) }
 }
 
-// TestEtcdctl runs the commands that go on, and those whose output differs between any two servers.
+// TestEtcdctl runs the long-running commands, and those whose output differs between any two servers.
 func TestEtcdctl(t *testing.T) {
 	t.Parallel()
 	c, other := startOne(t, subject), startOne(t, rig.Etcd)
@@ -109,7 +109,7 @@ func TestEtcdctl(t *testing.T) {
 	} {
 		wantMatch(t, line, transcript(t, c, line), pattern)
 	}
-	saved, err := rig.Etcdutl.Run(patient(t), "snapshot", "status", file, "-w", "json")
+	saved, err := rig.Etcdutl.Run(testContext(t), "snapshot", "status", file, "-w", "json")
 	must(t, err)
 	wantMatch(t, "snapshot status", saved, `"revision":2,`)
 
@@ -127,7 +127,7 @@ func TestEtcdctl(t *testing.T) {
 	awaitKeys(t, mirror, "key", 2)
 }
 
-// TestEtcdctlIsReferred: what concerns the whole cluster is refused, with a pointer to flotilla's own way.
+// TestEtcdctlIsReferred: what concerns the whole cluster is refused, and the error names flotilla's own command.
 func TestEtcdctlIsReferred(t *testing.T) {
 	onlyFlotilla(t)
 	t.Parallel()

@@ -67,7 +67,7 @@ type webAnswer struct {
 }
 
 // headOf describes an answer without its body. It leaves out the headers that depend on the time and on the length of ids,
-// those for web pages, which etcd invites and a keyspace refuses, and the content type of the call that etcd's gateway makes inside.
+// those of CORS, which etcd allows and a keyspace refuses, and the content type of the call that etcd's gateway makes inside.
 func headOf(r *http.Response) webAnswer {
 	header := r.Header.Clone()
 	maps.DeleteFunc(header, func(name string, _ []string) bool {
@@ -85,16 +85,16 @@ func (s *side) readAnswer(r *http.Response) (webAnswer, error) {
 	if json.Unmarshal(raw, &a.Body) != nil {
 		a.Body = string(raw)
 	}
-	s.blurJSON(a.Body)
+	s.normalizeJSON(a.Body)
 	return a, err
 }
 
-// blurJSON replaces the values that differ between any two servers. They must be strings all the same.
-func (s *side) blurJSON(v any) any {
+// normalizeJSON replaces the values that differ between any two servers. They must still be strings.
+func (s *side) normalizeJSON(v any) any {
 	switch v := v.(type) {
 	case []any:
 		for _, element := range v {
-			s.blurJSON(element)
+			s.normalizeJSON(element)
 		}
 	case map[string]any:
 		if text, ok := v["error"].(string); ok && v["message"] == text { // a keyspace adds it for clients written for etcd 3.5
@@ -104,23 +104,23 @@ func (s *side) blurJSON(v any) any {
 			maps.DeleteFunc(v, func(name string, _ any) bool { return name == "grpc_code" || strings.HasPrefix(name, "http_") })
 		}
 		if token, ok := v["token"].(string); ok {
-			v["token"] = s.noteToken(token)
+			v["token"] = s.recordToken(token)
 		}
 		for _, name := range []string{"keys", "leases"} {
 			set, _ := v[name].([]any)
 			slices.SortFunc(set, func(a, b any) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 		}
-		blurred := []string{"cluster_id", "member_id", "raft_term"}
+		normalized := []string{"cluster_id", "member_id", "raft_term"}
 		if v["grantedTTL"] != nil {
-			blurred = append(blurred, "TTL")
+			normalized = append(normalized, "TTL")
 		}
-		for _, name := range blurred {
+		for _, name := range normalized {
 			if _, ok := v[name].(string); ok {
 				v[name] = "blurred"
 			}
 		}
 		for _, field := range v {
-			s.blurJSON(field)
+			s.normalizeJSON(field)
 		}
 	}
 	return v
@@ -170,7 +170,7 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 		var want, got any
 		must(p.t, streams[0].Decode(&want))
 		must(p.t, streams[1].Decode(&got))
-		p.same(path+" "+body, p.etcd.blurJSON(want), p.subject.blurJSON(got))
+		p.same(path+" "+body, p.etcd.normalizeJSON(want), p.subject.normalizeJSON(got))
 	}, leave
 }
 

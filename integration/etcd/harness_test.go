@@ -39,8 +39,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// patient returns a context that ends a test which hangs.
-func patient(t testing.TB) context.Context {
+// testContext returns a context that ends a test which hangs.
+func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	t.Cleanup(cancel)
 	return ctx
@@ -88,7 +88,7 @@ func etcdctlArgs(c *rig.Cluster, args ...string) []string {
 // etcdctl runs a command that must succeed, and returns what it printed.
 func etcdctl(t testing.TB, c *rig.Cluster, args ...string) string {
 	t.Helper()
-	out, err := rig.Etcdctl.Run(patient(t), etcdctlArgs(c, args...)...)
+	out, err := rig.Etcdctl.Run(testContext(t), etcdctlArgs(c, args...)...)
 	must(t, err)
 	return out
 }

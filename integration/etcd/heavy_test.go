@@ -52,7 +52,7 @@ func TestHeavyTenant(t *testing.T) {
 	for _, name := range names {
 		client := connect(t, name, c.Endpoints()...)
 		must(t, rig.Eventually(watching, func(ctx context.Context) error { _, err := client.Put(ctx, "k", "v"); return err }))
-		watchers.Go(func() { beQuiet(watching, t, name, client) })
+		watchers.Go(func() { runQuietTenant(watching, t, name, client) })
 	}
 	for _, m := range c.Members {
 		must(t, rig.Eventually(watching, func(ctx context.Context) error { return askReady(ctx, m) }))
@@ -91,7 +91,7 @@ func TestHeavyTenant(t *testing.T) {
 	})
 }
 
-func beQuiet(ctx context.Context, t *testing.T, name string, client *clientv3.Client) {
+func runQuietTenant(ctx context.Context, t *testing.T, name string, client *clientv3.Client) {
 	var longest time.Duration
 	for rig.Pause(ctx, time.Second) {
 		began := time.Now()
@@ -207,7 +207,7 @@ func (h *heavyTenant) fill(ctx context.Context) error {
 				}
 			}
 			if err := rig.Eventually(ctx, func(ctx context.Context) error { _, err := h.client.Txn(ctx).Then(ops...).Commit(); return err }); err != nil {
-				return fmt.Errorf("fill: %s", err.Error()) // not even a refusal may pass
+				return fmt.Errorf("fill: %s", err.Error()) // not even a refusal is accepted
 			}
 		}
 		return nil

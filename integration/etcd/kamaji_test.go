@@ -29,16 +29,16 @@ func wantError(t *testing.T, what string, got, want error) {
 }
 
 // TestKamaji replays what Kamaji asks of the etcd that its control planes share. Nobody has a password: each caller is the common
-// name of a certificate from Kamaji's own authority. The run at etcd shows that the replay expects the right answers.
+// name of a certificate from Kamaji's own CA. The run at etcd shows that the replay expects the right answers.
 func TestKamaji(t *testing.T) {
 	t.Parallel()
 	t.Run("etcd", func(t *testing.T) {
-		ca := newAuthority(t)
+		ca := newTestCA(t)
 		replayKamaji(t, ca, start(t, rig.Options{Server: rig.Etcd, Nodes: 1, TLS: true, Flags: ca.etcdFlags(true)}))
 	})
 	t.Run("keyspace", func(t *testing.T) {
 		onlyFlotilla(t)
-		ca := newAuthority(t)
+		ca := newTestCA(t)
 		c := start(t, rig.Options{Server: rig.Flotilla, Nodes: 3, TLS: true, Flags: ca.flotillaFlags()})
 		admin(t, c, "keyspace", "create", "kamaji")
 		admin(t, c, "keyspace", "trust", "kamaji", ca.path("ca.crt"))
@@ -46,8 +46,8 @@ func TestKamaji(t *testing.T) {
 	})
 }
 
-func replayKamaji(t *testing.T, ca *authority, c *rig.Cluster) {
-	ctx, kamaji := patient(t), mustConnectWith(t, ca.settings("root"), c)
+func replayKamaji(t *testing.T, ca *testCA, c *rig.Cluster) {
+	ctx, kamaji := testContext(t), mustConnectWith(t, ca.settings("root"), c)
 	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(kamaji.AuthStatus(ctx)) })) // its health check
 	must(t, rig.EnableAuth(ctx, kamaji, ""))
 	if status, err := kamaji.AuthStatus(ctx); err != nil || !status.Enabled {
@@ -60,10 +60,10 @@ func replayKamaji(t *testing.T, ca *authority, c *rig.Cluster) {
 		useAsAPIServer(t, planes[name], "/"+name+"/")
 	}
 	red := planes["default_red"]
-	wantKeptOut(t, red, "/default_red2/")
+	wantNoAccess(t, red, "/default_red2/")
 	wantError(t, "a control plane lists the users", errorOf(red.UserList(ctx)), rpctypes.ErrPermissionDenied)
 	wantError(t, "a control plane makes itself root", errorOf(red.UserGrantRole(ctx, "default_red", "root")), rpctypes.ErrPermissionDenied)
-	wantKeptOut(t, mustConnectWith(t, ca.settings("nobody"), c), "/default_red/")
+	wantNoAccess(t, mustConnectWith(t, ca.settings("nobody"), c), "/default_red/")
 
 	// The control plane is deleted.
 	must(t, errorOf(kamaji.RoleDelete(ctx, "default_red")))
@@ -75,9 +75,9 @@ func replayKamaji(t *testing.T, ca *authority, c *rig.Cluster) {
 	wantValue(t, planes["default_red2"], "/default_red2/pods/a", "pod")
 }
 
-// addControlPlane asks before each step whether it is done, and tells that from etcd's errors.
+// addControlPlane asks before each step whether it is done, and infers that from etcd's errors.
 func addControlPlane(t *testing.T, kamaji *clientv3.Client, name string) {
-	ctx, prefix := patient(t), "/"+name+"/"
+	ctx, prefix := testContext(t), "/"+name+"/"
 	wantError(t, "a new user", errorOf(kamaji.UserGet(ctx, name)), rpctypes.ErrUserNotFound)
 	must(t, errorOf(kamaji.UserAddWithOptions(ctx, name, "ignored", &clientv3.UserAddOptions{NoPassword: true})))
 	wantError(t, "a new role", errorOf(kamaji.RoleGet(ctx, name)), rpctypes.ErrRoleNotFound)
@@ -97,7 +97,7 @@ func addControlPlane(t *testing.T, kamaji *clientv3.Client, name string) {
 
 // useAsAPIServer makes the calls of kube-apiserver below prefix, and leaves the key pods/a there.
 func useAsAPIServer(t *testing.T, c *clientv3.Client, prefix string) {
-	ctx, key := patient(t), prefix+"pods/a"
+	ctx, key := testContext(t), prefix+"pods/a"
 	must(t, errorOf(c.Status(ctx, c.Endpoints()[0])))
 	health, err := c.Get(ctx, prefix+"health")
 	must(t, err)
@@ -114,10 +114,10 @@ func useAsAPIServer(t *testing.T, c *clientv3.Client, prefix string) {
 	must(t, hasKeys(ctx, c, prefix, 1))
 }
 
-// wantKeptOut checks that c can neither read, watch nor change the keys below prefix.
-func wantKeptOut(t *testing.T, c *clientv3.Client, prefix string) {
+// wantNoAccess checks that c can neither read, watch nor change the keys below prefix.
+func wantNoAccess(t *testing.T, c *clientv3.Client, prefix string) {
 	t.Helper()
-	ctx := patient(t)
+	ctx := testContext(t)
 	for what, op := range map[string]clientv3.Op{
 		"get": clientv3.OpGet(prefix, clientv3.WithPrefix()), "get of all keys": clientv3.OpGet("", clientv3.WithPrefix()),
 		"put": clientv3.OpPut(prefix+"key", ""), "delete": clientv3.OpDelete(prefix, clientv3.WithPrefix()),

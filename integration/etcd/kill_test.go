@@ -92,10 +92,10 @@ var receivedSnapshot = regexp.MustCompile(`(?m)^(etcd_network_snapshot_receive_s
 
 // forceSnapshot keeps a node down until it can only catch up by a snapshot.
 func (l *load) forceSnapshot() {
-	for ballast := 16; ballast <= 1024; ballast *= 2 {
+	for fillerPuts := 16; fillerPuts <= 1024; fillerPuts *= 2 {
 		victim := l.leader()
 		must(l.t, victim.Kill())
-		for range ballast {
+		for range fillerPuts {
 			l.eventually("write ballast", func(ctx context.Context) error {
 				_, err := l.client.Put(ctx, "ballast", string(make([]byte, 32<<10)))
 				return err

@@ -18,7 +18,7 @@ import (
 // migration is an etcd with users that moves into a keyspace and back.
 type migration struct {
 	t  *testing.T
-	ca *authority
+	ca *testCA
 	// The clients come in by password unless they have certificates, which need TLS.
 	tls, certificates bool
 	// clients are the settings of each user, made once. They lack only the address.
@@ -33,7 +33,7 @@ func TestUsersMoveInAndOut(t *testing.T) {
 	for name, m := range map[string]*migration{"passwords": {}, "passwords over TLS": {tls: true}, "certificates": {tls: true, certificates: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m.t, m.ca, m.clients = t, newAuthority(t), map[string]clientv3.Config{}
+			m.t, m.ca, m.clients = t, newTestCA(t), map[string]clientv3.Config{}
 			m.run()
 		})
 	}
@@ -43,7 +43,7 @@ func TestUsersMoveInAndOut(t *testing.T) {
 const reader = "reader@example.com"
 
 func (m *migration) run() {
-	t, ctx := m.t, patient(m.t)
+	t, ctx := m.t, testContext(m.t)
 	in, out := filepath.Join(t.TempDir(), "in.db"), filepath.Join(t.TempDir(), "out.db")
 	etcd := m.startEtcd()
 	users := m.check(etcd)
@@ -111,7 +111,7 @@ func (m *migration) startEtcd() *rig.Cluster {
 	}
 	o.Flags = append(o.Flags, "--bcrypt-cost", "4") // for speed, and a hash keeps its cost
 	etcd := start(t, o)
-	ctx, root := patient(t), m.connect("root", etcd)
+	ctx, root := testContext(t), m.connect("root", etcd)
 	put(t, root, "/secret/key", "only for root")
 	must(t, rig.AddUser(ctx, root, "app", m.password("app"), "/app/", mayWrite))
 	must(t, rig.AddUser(ctx, root, reader, m.password(reader), "/app/", mayRead))
@@ -146,19 +146,19 @@ func (m *migration) importSnapshot(file string) (fleet *rig.Cluster, name string
 
 // check has every client do what it may and try what it may not. It returns the users and roles as root sees them.
 func (m *migration) check(c *rig.Cluster) []string {
-	t, ctx := m.t, patient(m.t)
+	t, ctx := m.t, testContext(m.t)
 	root, app, viewer := m.connect("root", c), m.connect("app", c), m.connect(reader, c)
 	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return errorOf(root.Delete(ctx, "/app/", clientv3.WithPrefix())) }))
 	wantValue(t, root, "/secret/key", "only for root")
 	useAsAPIServer(t, app, "/app/")
 	put(t, app, "/drop-box", "")
 	wantError(t, "reading with the right to write", errorOf(app.Get(ctx, "/drop-box")), rpctypes.ErrPermissionDenied)
-	wantKeptOut(t, app, "/secret/")
+	wantNoAccess(t, app, "/secret/")
 	wantValue(t, viewer, "/app/pods/a", "pod")
 	must(t, hasKeys(ctx, viewer, "/y", 0))
 	wantError(t, "a reader's write", errorOf(viewer.Put(ctx, "/app/pods/a", "")), rpctypes.ErrPermissionDenied)
 	if m.certificates {
-		wantKeptOut(t, m.connect("former", c), "/secret/")
+		wantNoAccess(t, m.connect("former", c), "/secret/")
 		return describeUsers(t, root)
 	}
 	wrong := m.settings("app")
@@ -170,7 +170,7 @@ func (m *migration) check(c *rig.Cluster) []string {
 }
 
 func describeUsers(t *testing.T, root *clientv3.Client) []string {
-	ctx := patient(t)
+	ctx := testContext(t)
 	status, err := root.AuthStatus(ctx)
 	must(t, err)
 	lines := []string{fmt.Sprint("enabled ", status.Enabled, ", revision ", status.AuthRevision)}

@@ -43,7 +43,7 @@ func startPair(t *testing.T, subjectFlags ...string) *pair {
 	return startPairOf(t, 1, subjectFlags...)
 }
 
-// startPairOf starts so many nodes of the subject, and as many of etcd up to three. A keyspace has three replicas.
+// startPairOf starts the given number of nodes of the subject, and as many of etcd up to three. A keyspace has three replicas.
 func startPairOf(t *testing.T, nodes int, subjectFlags ...string) *pair {
 	p := &pair{t: t, outcomes: map[string]int{}, caller: rootUser}
 	p.etcd, p.subject = startSide(t, rig.Etcd, nodes), startSide(t, subject, nodes, subjectFlags...)
@@ -51,8 +51,8 @@ func startPairOf(t *testing.T, nodes int, subjectFlags ...string) *pair {
 	return p
 }
 
-// become makes user the caller, until the result is called.
-func (p *pair) become(user string) (back func()) {
+// actAs makes user the caller, until the returned function is called.
+func (p *pair) actAs(user string) (back func()) {
 	before := p.caller
 	p.caller = user
 	return func() { p.caller = before }
@@ -98,8 +98,8 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 		}
 		return want, wantErr
 	}
-	p.etcd.blur(want)
-	p.subject.blur(got)
+	p.etcd.normalize(want)
+	p.subject.normalize(got)
 	if !proto.Equal(want, got) {
 		p.same(request, prototext.Format(want), prototext.Format(got))
 	}
@@ -149,15 +149,15 @@ func (s *side) envelopeOf(stream grpc.ClientStream) envelope {
 	return envelope{Header: header, Trailer: stream.Trailer(), NewConnection: s.dialledFrom != before}
 }
 
-// blur removes what two etcds would not agree on either: identities, terms, tokens, elapsed time, and the order of sets.
-func (s *side) blur(answer proto.Message) {
+// normalize removes what two etcds would not agree on either: identities, terms, tokens, elapsed time, and the order of sets.
+func (s *side) normalize(answer proto.Message) {
 	if a, ok := answer.(interface{ GetHeader() *pb.ResponseHeader }); ok && a.GetHeader() != nil {
 		h := a.GetHeader()
 		h.ClusterId, h.MemberId, h.RaftTerm = min(h.ClusterId, 1), h.MemberId-s.member, min(h.RaftTerm, 1)
 	}
 	switch a := answer.(type) {
 	case *pb.RangeStreamResponse:
-		s.blur(a.RangeResponse)
+		s.normalize(a.RangeResponse)
 	case *pb.LeaseTimeToLiveResponse:
 		slices.SortFunc(a.Keys, slices.Compare)
 		if a.TTL > a.GrantedTTL*9/10 && a.TTL < a.GrantedTTL+5 { // a new leader adds an election timeout
@@ -166,7 +166,7 @@ func (s *side) blur(answer proto.Message) {
 	case *pb.LeaseLeasesResponse:
 		slices.SortFunc(a.Leases, func(x, y *pb.LeaseStatus) int { return slices.Compare([]int64{x.ID}, []int64{y.ID}) })
 	case *pb.AuthenticateResponse:
-		a.Token = s.noteToken(a.Token)
+		a.Token = s.recordToken(a.Token)
 	case *pb.AlarmResponse:
 		for _, alarm := range a.Alarms {
 			alarm.MemberID -= s.member
@@ -181,7 +181,7 @@ func (p *pair) restart(kill bool) {
 	if kill {
 		must(p.t, m.Kill())
 	} else {
-		must(p.t, m.Stop(patient(p.t)))
+		must(p.t, m.Stop(testContext(p.t)))
 	}
 	must(p.t, m.Start())
 	for _, s := range p.sides() { // at etcd too, so that both have new connections

@@ -24,7 +24,7 @@ import (
 
 var (
 	fullPlacement = flag.Bool("placement", false, "run the tests of placement at full size, and judge their times")
-	restFor       = flag.Duration("placement-rest", 10*time.Minute, "for how long nothing may move once the load is even")
+	stableFor     = flag.Duration("placement-rest", 10*time.Minute, "for how long nothing may move once the load is even")
 )
 
 // fleet is a cluster with many keyspaces.
@@ -44,13 +44,13 @@ func startFleet(t *testing.T, o rig.Options, keyspaces int) *fleet {
 	for names := range slices.Chunk(f.names, 100) {
 		f.admin(append([]string{"keyspace", "create"}, names...)...)
 	}
-	f.awaitRest(f.Members[0], nil)
+	f.awaitStable(f.Members[0], nil)
 	return f
 }
 
 func (f *fleet) admin(args ...string) {
 	f.t.Helper()
-	_, err := f.Admin(patient(f.t), args...)
+	_, err := f.Admin(testContext(f.t), args...)
 	must(f.t, err)
 }
 
@@ -71,8 +71,8 @@ func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus
 	return byName, err
 }
 
-// awaitRest waits until all keyspaces are sound, are where they are wanted and pass check, in two surveys that find them alike.
-func (f *fleet) awaitRest(at *rig.Member, check func(protocol.GroupStatus) bool) (last map[string]protocol.GroupStatus) {
+// awaitStable waits until all keyspaces are healthy, are placed as planned and pass check, in two surveys with equal results.
+func (f *fleet) awaitStable(at *rig.Member, check func(protocol.GroupStatus) bool) (last map[string]protocol.GroupStatus) {
 	f.t.Helper()
 	must(f.t, rig.Eventually(f.t.Context(), func(ctx context.Context) (err error) {
 		before := last
@@ -104,9 +104,9 @@ func changed(before, now map[string]protocol.GroupStatus) []string {
 type writer struct {
 	name string
 	kv   pb.KVClient
-	// failure is the last error. upsets counts the runs of puts that failed or took over slowPut.
-	failure      error
-	puts, upsets int
+	// failure is the last error. interruptions counts the runs of puts that failed or took over slowPut.
+	failure             error
+	puts, interruptions int
 }
 
 const slowPut = 500 * time.Millisecond
@@ -151,16 +151,16 @@ func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop fun
 	for i, w := range writers {
 		all.Go(func() {
 			rig.Pause(running, interval*time.Duration(i)/time.Duration(len(writers)))
-			for upset, ticks := false, time.Tick(interval); running.Err() == nil; <-ticks {
+			for interrupted, ticks := false, time.Tick(interval); running.Err() == nil; <-ticks {
 				began := time.Now()
 				ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 				err := w.put(ctx)
 				if cancel(); err != nil {
 					w.failure = err
 				}
-				was := upset
-				if upset = err != nil || time.Since(began) > slowPut; upset && !was {
-					w.upsets++
+				was := interrupted
+				if interrupted = err != nil || time.Since(began) > slowPut; interrupted && !was {
+					w.interruptions++
 				}
 				w.puts++
 			}
@@ -174,7 +174,7 @@ func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop fun
 	return stop
 }
 
-// Six nodes in three zones lose each zone in turn, and then one node for good.
+// Six nodes in three zones lose each zone in turn, and then one node permanently.
 func TestZonesAndADeadNode(t *testing.T) {
 	keyspaces, zones := 1000, 3
 	if !*fullPlacement {
@@ -185,7 +185,7 @@ func TestZonesAndADeadNode(t *testing.T) {
 	for zone := range zones {
 		lost, others := f.Members[2*zone:2*zone+2], slices.Delete(slices.Clone(f.Members), 2*zone, 2*zone+2)
 		writers, disconnect := f.connect(f.names, others)
-		f.awaitRest(others[0], nil)
+		f.awaitStable(others[0], nil)
 		f.admin("member", "can-stop", "--zone", "abc"[zone:zone+1])
 		began := time.Now()
 		must(t, errors.Join(lost[0].Kill(), lost[1].Kill()))
@@ -196,7 +196,7 @@ func TestZonesAndADeadNode(t *testing.T) {
 		}
 		disconnect()
 		must(t, errors.Join(lost[0].Start(), lost[1].Start()))
-		f.awaitRest(others[0], nil)
+		f.awaitStable(others[0], nil)
 	}
 
 	f.admin("cluster", "set", "replace-after", "5s")
@@ -204,16 +204,16 @@ func TestZonesAndADeadNode(t *testing.T) {
 	defer disconnect()
 	stop, began := f.keepWriting(writers, 500*time.Millisecond), time.Now()
 	must(t, f.Members[5].Kill())
-	f.awaitRest(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == 3 && !slices.Contains(g.Voters, 6) })
+	f.awaitStable(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == 3 && !slices.Contains(g.Voters, 6) })
 	t.Logf("%v after the death of node 6, all keyspaces were whole and at rest", time.Since(began))
 	stop()
-	upset := 0
+	interrupted := 0
 	for _, w := range writers {
-		if upset += min(w.upsets, 1); *fullPlacement && w.upsets > 1 {
-			t.Errorf("%s was upset %d times; the last error: %v", w.name, w.upsets, w.failure)
+		if interrupted += min(w.interruptions, 1); *fullPlacement && w.interruptions > 1 {
+			t.Errorf("%s was upset %d times; the last error: %v", w.name, w.interruptions, w.failure)
 		}
 	}
-	t.Logf("%d of %d tenants that wrote twice a second had puts that failed or took over %v", upset, len(writers), slowPut)
+	t.Logf("%d of %d tenants that wrote twice a second had puts that failed or took over %v", interrupted, len(writers), slowPut)
 }
 
 func TestReplicationRisesAndFalls(t *testing.T) {
@@ -229,7 +229,7 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 	for _, voters := range []int{5, 3} {
 		began := time.Now()
 		f.admin("cluster", "set", "replication", strconv.Itoa(voters))
-		f.awaitRest(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == voters })
+		f.awaitStable(f.Members[0], func(g protocol.GroupStatus) bool { return len(g.Voters) == voters })
 		t.Logf("all keyspaces had %d voters after %v", voters, time.Since(began))
 	}
 	stop()
@@ -245,7 +245,7 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 // counters returns the sum of some metrics at each node.
 func (f *fleet) counters(names ...string) (sums []float64) {
 	for _, m := range f.Members {
-		body, err := m.Get(patient(f.t), "/metrics")
+		body, err := m.Get(testContext(f.t), "/metrics")
 		must(f.t, err)
 		sum := 0.0
 		for line := range strings.Lines(string(body)) {

@@ -18,12 +18,12 @@ import (
 
 var agedTokens = flag.Bool("aged-tokens", false, "let TestRefusalsSameAsEtcd wait six minutes for a token to end")
 
-// TestRefusalsSameAsEtcd compares what callers are told who have no valid token, or too few rights. The keyspace is closed, so the
+// TestRefusalsSameAsEtcd compares the errors for callers who have no valid token, or too few rights. The keyspace is closed, so the
 // node refuses most of them itself. In TestSameAsEtcd every caller reaches the keyspace.
 func TestRefusalsSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
-	g := &game{pair: startPair(t), draw: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
+	g := &game{pair: startPair(t), random: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
 	if *agedTokens {
 		g.etcd.node.AddFlags("--auth-token-ttl", "300")
 		g.restartEtcd()
@@ -41,7 +41,7 @@ func TestRefusalsSameAsEtcd(t *testing.T) {
 	if *agedTokens {
 		for range 6 {
 			time.Sleep(time.Minute)
-			g.compareRefusals(limited, rpctypes.ErrPermissionDenied) // a token in use does not end
+			g.compareRefusals(limited, rpctypes.ErrPermissionDenied) // a token in use does not expire
 		}
 		g.compareRefusals(idle, rpctypes.ErrInvalidAuthToken)
 	}
@@ -49,7 +49,7 @@ func TestRefusalsSameAsEtcd(t *testing.T) {
 
 // compareRefusals makes calls of each service as user, who is refused a read for the reason why.
 func (g *game) compareRefusals(user string, why error) {
-	defer g.become(user)()
+	defer g.actAs(user)()
 	read := &pb.RangeRequest{Key: []byte("z")}
 	if _, err := call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, read); fmt.Sprint(rpctypes.Error(err)) != why.Error() {
 		g.t.Errorf("etcd answers %q with %v, want %v", user, err, why)
@@ -78,7 +78,7 @@ func (g *game) compareRefusals(user string, why error) {
 		w, err := openWatchStream(ctx, s.conn)
 		for i := 0; i < 2 && err == nil; i++ { // the stream outlasts a refusal
 			if r, err = w.control(ctx, create); err == nil {
-				r.Header = nil // a closed keyspace does not tell its revision
+				r.Header = nil // a closed keyspace does not reveal its revision
 			}
 		}
 		return r, err
@@ -88,7 +88,7 @@ func (g *game) compareRefusals(user string, why error) {
 func (p *pair) restartEtcd() {
 	m := p.etcd.node
 	p.etcd.disconnect()
-	must(p.t, m.Stop(patient(p.t)))
+	must(p.t, m.Stop(testContext(p.t)))
 	must(p.t, m.Start())
 	p.moveTo(0)
 }

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// requests draws requests, valid and invalid, over so few keys, values and leases that they meet often.
+// requests generates random requests, valid and invalid, over so few keys, values and leases that they often collide.
 type requests struct {
 	*rand.Rand
 	revision, compacted int64 // of the store
@@ -26,8 +26,8 @@ func oneOf[T any](r *requests, choices ...T) T { return choices[r.IntN(len(choic
 // oneIn is true once in n times.
 func (r *requests) oneIn(n int) bool { return r.IntN(n) == 0 }
 
-// seldom returns v once in n times, else zero.
-func seldom[T any](r *requests, n int, v T) (zero T) {
+// rarely returns v once in n times, else zero.
+func rarely[T any](r *requests, n int, v T) (zero T) {
 	if r.oneIn(n) {
 		return v
 	}
@@ -90,7 +90,7 @@ func (r *requests) someRevision() int64 {
 
 func (r *requests) plainRange() *pb.RangeRequest {
 	q := &pb.RangeRequest{
-		Limit: seldom(r, 2, oneOf[int64](r, 1, 1, 2, 3, 5, 11, -1, math.MaxInt64)), Revision: seldom(r, 3, r.someRevision()),
+		Limit: rarely(r, 2, oneOf[int64](r, 1, 1, 2, 3, 5, 11, -1, math.MaxInt64)), Revision: rarely(r, 3, r.someRevision()),
 		Serializable: r.oneIn(4), KeysOnly: r.oneIn(5), CountOnly: r.oneIn(8),
 	}
 	q.Key, q.RangeEnd = r.span()
@@ -103,7 +103,7 @@ func (r *requests) anyRange() *pb.RangeRequest {
 		q.SortOrder, q.SortTarget = pb.RangeRequest_SortOrder(r.enum(3)), pb.RangeRequest_SortTarget(r.enum(5))
 	}
 	for _, bound := range []*int64{&q.MinModRevision, &q.MaxModRevision, &q.MinCreateRevision, &q.MaxCreateRevision} {
-		*bound = seldom(r, 9, r.someRevision())
+		*bound = rarely(r, 9, r.someRevision())
 	}
 	return q
 }
@@ -114,7 +114,7 @@ func (r *requests) put() *pb.PutRequest {
 		q.Value = r.value()
 	}
 	if !q.IgnoreLease || r.oneIn(3) {
-		q.Lease = seldom(r, 4, r.lease())
+		q.Lease = rarely(r, 4, r.lease())
 	}
 	return q
 }
@@ -138,13 +138,13 @@ func (r *requests) compare() *pb.Compare {
 	case pb.Compare_VERSION:
 		c.TargetUnion = &pb.Compare_Version{Version: r.Int64N(5) - 1}
 	case pb.Compare_CREATE:
-		c.TargetUnion = &pb.Compare_CreateRevision{CreateRevision: seldom(r, 2, r.someRevision())}
+		c.TargetUnion = &pb.Compare_CreateRevision{CreateRevision: rarely(r, 2, r.someRevision())}
 	case pb.Compare_MOD:
-		c.TargetUnion = &pb.Compare_ModRevision{ModRevision: seldom(r, 2, r.someRevision())}
+		c.TargetUnion = &pb.Compare_ModRevision{ModRevision: rarely(r, 2, r.someRevision())}
 	case pb.Compare_VALUE:
 		c.TargetUnion = &pb.Compare_Value{Value: r.value()}
 	case pb.Compare_LEASE:
-		c.TargetUnion = &pb.Compare_Lease{Lease: seldom(r, 2, r.lease())}
+		c.TargetUnion = &pb.Compare_Lease{Lease: rarely(r, 2, r.lease())}
 	}
 	return c
 }
@@ -214,7 +214,7 @@ func (r *requests) grant() *pb.LeaseGrantRequest {
 
 func (r *requests) watch() *pb.WatchCreateRequest {
 	q := &pb.WatchCreateRequest{
-		StartRevision: seldom(r, 2, r.someRevision()), WatchId: seldom(r, 3, r.Int64N(12)),
+		StartRevision: rarely(r, 2, r.someRevision()), WatchId: rarely(r, 3, r.Int64N(12)),
 		PrevKv: r.oneIn(2), Fragment: r.oneIn(4), ProgressNotify: r.oneIn(4),
 	}
 	q.Key, q.RangeEnd = r.span()

@@ -23,14 +23,14 @@ type side struct {
 	dialledFrom string // the client's address in the last call over conn
 	web         *webConn
 	watches     *watchStream
-	// tokens has the last token of each user, which may have lost its worth since. issued is the token in the last answer that had one.
+	// tokens has the last token of each user, which may have become invalid since. issued is the token in the last answer that had one.
 	tokens map[string]string
 	issued string
 }
 
 func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *side {
 	if server == rig.Etcd {
-		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be slow to call one.
+		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be slow to start one.
 		nodes, flags = min(nodes, 3), append(flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
 		if nodes > 1 {
 			flags = append(flags, "--election-timeout", "3000")
@@ -47,8 +47,8 @@ func (s *side) as(ctx context.Context, user string) context.Context {
 	return ctx
 }
 
-// noteToken keeps the token of an answer, and returns what to compare in its place.
-func (s *side) noteToken(token string) string {
+// recordToken keeps the token of an answer, and returns what to compare in its place.
+func (s *side) recordToken(token string) string {
 	s.issued = token
 	return fmt.Sprint("a token: ", token != "")
 }

@@ -16,7 +16,7 @@ import (
 // everything lists what a client can see: the keys at the last revisions, the events since revision from, the leases and the users.
 // It first makes one write, whose event ends the watch.
 func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
-	ctx := patient(t)
+	ctx := testContext(t)
 	put, err := c.Put(ctx, "k1", "last")
 	must(t, err)
 	last := put.Header.Revision
@@ -48,9 +48,9 @@ func everything(t *testing.T, c *clientv3.Client, from int64) (lines []string) {
 	return append(lines, users.Users...)
 }
 
-// writeHistory leads a new etcd to revision 43, with a lease and a user.
+// writeHistory brings a new etcd to revision 43, with a lease and a user.
 func writeHistory(t *testing.T, c *clientv3.Client) {
-	ctx := patient(t)
+	ctx := testContext(t)
 	lease, err := c.Grant(ctx, 3600)
 	must(t, err)
 	_, err = c.Put(ctx, "k-leased", "", clientv3.WithLease(lease.ID))
@@ -69,7 +69,7 @@ func writeHistory(t *testing.T, c *clientv3.Client) {
 // restoreEtcd replaces the data of a stopped etcd of one node.
 func restoreEtcd(t *testing.T, m *rig.Member, file string, flags ...string) {
 	must(t, os.RemoveAll(m.Data))
-	_, err := rig.Etcdutl.Run(patient(t), append([]string{"snapshot", "restore", file, "--data-dir", m.Data}, flags...)...)
+	_, err := rig.Etcdutl.Run(testContext(t), append([]string{"snapshot", "restore", file, "--data-dir", m.Data}, flags...)...)
 	must(t, err)
 }
 
@@ -89,7 +89,7 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 	etcd, fleet, dir := startOne(t, rig.Etcd), startOne(t, rig.Flotilla), t.TempDir()
 	member, in, out := etcd.Members[0], filepath.Join(dir, "in"), filepath.Join(dir, "out")
 	admin := func(args ...string) string {
-		said, err := fleet.Admin(patient(t), append([]string{"keyspace"}, args...)...)
+		said, err := fleet.Admin(testContext(t), append([]string{"keyspace"}, args...)...)
 		must(t, err)
 		return said
 	}
@@ -111,7 +111,7 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 	etcdctl(t, fleet, "snapshot", "save", out+"2")
 	ours := everything(t, connect(t, rig.Default, fleet.Endpoints()...), from)
 	for _, file := range []string{in, out + "1", out + "2"} {
-		status, err := rig.Etcdutl.Run(patient(t), "snapshot", "status", file, "-w", "json")
+		status, err := rig.Etcdutl.Run(testContext(t), "snapshot", "status", file, "-w", "json")
 		must(t, err)
 		if name != "empty" && !strings.Contains(status, fmt.Sprintf(`"revision":%d,`, max(43, from))) {
 			t.Errorf("%s: %s", file, status)
@@ -120,7 +120,7 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 			restoreEtcd(t, member, file)
 		}
 		must(t, member.Start())
-		must(t, etcd.Wait(patient(t)))
+		must(t, etcd.Wait(testContext(t)))
 		if theirs := everything(t, connect(t, rig.Default, member.Addr), from); !slices.Equal(ours, theirs) {
 			t.Errorf("etcd on %s:\n%.200q\nthe keyspace:\n%.200q", file, theirs, ours)
 		}

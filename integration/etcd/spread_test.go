@@ -13,7 +13,7 @@ import (
 // Twenty busy keyspaces begin on one leader, among eighty that sleep.
 func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	f := startFleet(t, rig.Options{Nodes: 5}, 103)
-	first := f.awaitRest(f.Members[0], nil)
+	first := f.awaitStable(f.Members[0], nil)
 	busy := slices.DeleteFunc(slices.Clone(f.names), func(name string) bool { return first[name].Leader != 1 })[:20]
 	writers, disconnect := f.connect(busy, f.Members)
 	defer disconnect()
@@ -21,13 +21,13 @@ func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	work, processor := f.spreadOver(20 * time.Second)
 	t.Logf("at first the nodes differ by %.0f %% in work, and %.0f %% in processor time", work, processor)
 	rig.Pause(t.Context(), 100*time.Second)
-	even, err := groups(patient(t), f.Members[0])
+	even, err := groups(testContext(t), f.Members[0])
 	must(t, err)
-	work, processor = f.spreadOver(*restFor)
+	work, processor = f.spreadOver(*stableFor)
 	if t.Logf("from two minutes on they differ by %.0f %% in work, and %.0f %% in processor time", work, processor); work > 25 {
 		t.Error("that is over 25 %")
 	}
-	last, err := groups(patient(t), f.Members[0])
+	last, err := groups(testContext(t), f.Members[0])
 	must(t, err)
 	stop()
 	if moved := changed(even, last); len(moved) > 0 {

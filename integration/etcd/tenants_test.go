@@ -28,13 +28,13 @@ func startTenants(t *testing.T) tenants {
 	onlyFlotilla(t)
 	t.Parallel()
 	c := start(t, rig.Options{Server: rig.Flotilla, Nodes: 1, TLS: true})
-	_, err := c.Admin(patient(t), "keyspace", "create", "a", "b")
+	_, err := c.Admin(testContext(t), "keyspace", "create", "a", "b")
 	must(t, err)
 	return tenants{c, t}
 }
 
 func (c tenants) certificate(flags ...string) string {
-	dir, err := c.Certificate(patient(c.t), strings.Join(flags, ""), flags...)
+	dir, err := c.Certificate(testContext(c.t), strings.Join(flags, ""), flags...)
 	must(c.t, err)
 	return dir
 }
@@ -56,7 +56,7 @@ func denied(err error) bool {
 // TestKeyspacesAreApart: two keyspaces share no key, revision, lease, compaction or event, and one outlives the other.
 func TestKeyspacesAreApart(t *testing.T) {
 	c := startTenants(t)
-	ctx, a, b := patient(t), c.connect(c.certificate("--keyspace", "a"), ""), c.connect(c.certificate("--keyspace", "b"), "")
+	ctx, a, b := testContext(t), c.connect(c.certificate("--keyspace", "a"), ""), c.connect(c.certificate("--keyspace", "b"), "")
 	events := b.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1))
 	for range 3 {
 		put(t, a, "key", "of a")
@@ -85,7 +85,7 @@ func TestKeyspacesAreApart(t *testing.T) {
 // TestCertificatesChoose: a certificate for one keyspace reaches only that, and one for all chooses by server name.
 func TestCertificatesChoose(t *testing.T) {
 	c := startTenants(t)
-	ctx, forA := patient(t), c.certificate("--keyspace", "a")
+	ctx, forA := testContext(t), c.certificate("--keyspace", "a")
 	for _, name := range []string{"a", "b", rig.Default} {
 		put(t, c.connect(c.AdminCertificate(), rig.ServerName(name)), "key", "of "+name)
 	}

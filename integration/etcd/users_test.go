@@ -63,18 +63,18 @@ func (g *game) startUsers() {
 		s.tokens[forger] = "forged.1"
 	}
 	g.authStatus()
-	g.enable() // fails for want of root
-	g.provide()
+	g.enable() // fails because there is no root
+	g.restoreUsers()
 }
 
-// provide undoes enough of the random changes that Auth is on, and that every user exists, may do something, and has a token.
-func (g *game) provide() {
-	g.provideUser(rootUser, rootUser)
+// restoreUsers undoes enough of the random changes that Auth is on, and that every user exists, may do something, and has a token.
+func (g *game) restoreUsers() {
+	g.restoreUser(rootUser, rootUser)
 	for i, user := range ordinaryUsers {
 		role := ordinaryRoles[i]
 		playAuth[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
 		g.grantPermission(role, authpb.Permission_READWRITE, grantable[[]int{0, 2, 6}[i]])
-		g.provideUser(user, role)
+		g.restoreUser(user, role)
 	}
 	g.enable()
 	for _, user := range ordinaryUsers {
@@ -82,7 +82,7 @@ func (g *game) provide() {
 	}
 }
 
-func (g *game) provideUser(user, role string) {
+func (g *game) restoreUser(user, role string) {
 	if _, exists := g.users.passwords[user]; !exists {
 		g.addUser(user, false)
 		g.changePassword(user, true)
@@ -92,11 +92,11 @@ func (g *game) provideUser(user, role string) {
 
 // stepAsSomebody is a step of a game with users.
 func (g *game) stepAsSomebody() {
-	r, u := g.draw, g.users
+	r, u := g.random, g.users
 	if r.oneIn(50) {
 		g.changeUsers()
 	}
-	defer g.become(g.someCaller())()
+	defer g.actAs(g.someCaller())()
 	r.noEmptyRanges = u.enabled && g.caller != rootUser
 	before := r.revision
 	switch n := r.IntN(100); {
@@ -119,40 +119,40 @@ func (g *game) stepAsSomebody() {
 }
 
 func (g *game) someCaller() string {
-	if g.draw.oneIn(4) {
-		return oneOf(g.draw, rootUser, rootUser, rootUser, nobody, forger)
+	if g.random.oneIn(4) {
+		return oneOf(g.random, rootUser, rootUser, rootUser, nobody, forger)
 	}
-	return oneOf(g.draw, ordinaryUsers...)
+	return oneOf(g.random, ordinaryUsers...)
 }
 
 func (g *game) someUser() string {
-	if g.draw.oneIn(5) {
-		return oneOf(g.draw, rootUser, rootUser, "", "unknown")
+	if g.random.oneIn(5) {
+		return oneOf(g.random, rootUser, rootUser, "", "unknown")
 	}
-	return oneOf(g.draw, ordinaryUsers...)
+	return oneOf(g.random, ordinaryUsers...)
 }
 
 func (g *game) someRole() string {
-	if g.draw.oneIn(6) {
-		return oneOf(g.draw, rootUser, rootUser, "", "unknown")
+	if g.random.oneIn(6) {
+		return oneOf(g.random, rootUser, rootUser, "", "unknown")
 	}
-	return oneOf(g.draw, ordinaryRoles...)
+	return oneOf(g.random, ordinaryRoles...)
 }
 
 // changeUsers plays a run of random changes. Root's watches are closed meanwhile, since root may get a new token.
 func (g *game) changeUsers() {
 	g.closeWatches()
-	if !g.users.enabled && g.draw.oneIn(2) || g.draw.oneIn(6) {
-		g.provide()
+	if !g.users.enabled && g.random.oneIn(2) || g.random.oneIn(6) {
+		g.restoreUsers()
 	}
 	for range 12 {
-		back := g.become(oneOf(g.draw, rootUser, rootUser, rootUser, g.someCaller()))
+		back := g.actAs(oneOf(g.random, rootUser, rootUser, rootUser, g.someCaller()))
 		g.changeAuth()
 		back()
 		g.authStatus() // its revision counts the changes
 	}
 	for _, user := range ordinaryUsers {
-		if !g.draw.oneIn(3) { // the others try their old tokens
+		if !g.random.oneIn(3) { // the others try their old tokens
 			g.login(user, g.users.passwords[user])
 		}
 	}
@@ -160,7 +160,7 @@ func (g *game) changeUsers() {
 }
 
 func (g *game) changeAuth() {
-	r, user, role, span := g.draw, g.someUser(), g.someRole(), oneOf(g.draw, grantable...)
+	r, user, role, span := g.random, g.someUser(), g.someRole(), oneOf(g.random, grantable...)
 	switch n := r.IntN(100); {
 	case n < 25:
 		g.grantPermission(role, authpb.Permission_Type(r.enum(3)), span)
@@ -201,19 +201,19 @@ func (g *game) enable() {
 	}
 }
 
-// loginRoot replaces a token that has lost its worth. The game needs root to compare the stores.
+// loginRoot replaces a token that has become invalid. The game needs root to compare the stores.
 func (g *game) loginRoot() {
 	if !g.login(rootUser, g.users.passwords[rootUser]) {
 		g.t.Fatal(g.where, "root cannot log in")
 	}
 }
 
-// login shows no token, as etcd's client does not.
+// login sends no token, like etcd's client.
 func (g *game) login(user, password string) bool {
 	if len(g.users.passwords) == 0 { // a keyspace without users gives everybody a token
 		return false
 	}
-	defer g.become(nobody)()
+	defer g.actAs(nobody)()
 	ok := playAuth[*pb.AuthenticateResponse](g, "Authenticate", "authenticate", &pb.AuthenticateRequest{Name: user, Password: password})
 	for _, s := range g.sides() {
 		if ok {
@@ -224,12 +224,12 @@ func (g *game) login(user, password string) bool {
 }
 
 func (g *game) somePassword() string {
-	return oneOf(g.draw, "secret", "pässword", strings.Repeat("x", 72))
+	return oneOf(g.random, "secret", "pässword", strings.Repeat("x", 72))
 }
 
 func (g *game) addUser(user string, noPassword bool) {
 	q := &pb.AuthUserAddRequest{Name: user, Password: g.somePassword()}
-	if noPassword || g.draw.oneIn(2) {
+	if noPassword || g.random.oneIn(2) {
 		q.Options = &authpb.UserAddOptions{NoPassword: noPassword}
 	}
 	if playAuth[*pb.AuthUserAddResponse](g, "UserAdd", "user/add", q) {
@@ -237,7 +237,7 @@ func (g *game) addUser(user string, noPassword bool) {
 	}
 }
 
-// changePassword sends the password or its hash. That is of the least cost, which keeps the game's many logins quick.
+// changePassword sends the password or its hash. The hash has the minimum cost, which keeps the game's many logins quick.
 func (g *game) changePassword(user string, hashed bool) {
 	password := g.somePassword()
 	q := &pb.AuthUserChangePasswordRequest{Name: user, Password: password}
@@ -269,7 +269,7 @@ func (g *game) authStatus() {
 
 // askAuth plays a call of the Auth service that changes nothing.
 func (g *game) askAuth() {
-	switch g.draw.IntN(10) {
+	switch g.random.IntN(10) {
 	case 0, 1, 2:
 		// Etcd would take a caller without a login for the user with the empty name, who asks about itself.
 		playAuth[*pb.AuthUserGetResponse](g, "UserGet", "user/get", &pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")})
@@ -282,13 +282,13 @@ func (g *game) askAuth() {
 	case 8:
 		g.authStatus()
 	default:
-		g.login(g.someUser(), oneOf(g.draw, g.somePassword(), "", "wrong"))
+		g.login(g.someUser(), oneOf(g.random, g.somePassword(), "", "wrong"))
 	}
 }
 
 // askMaintenance compares who may make the calls whose answers differ between any two servers.
 func (g *game) askMaintenance() {
-	method := oneOf(g.draw, pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_Alarm_FullMethodName,
+	method := oneOf(g.random, pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_Alarm_FullMethodName,
 		pb.Maintenance_Snapshot_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Cluster_MemberList_FullMethodName)
 	var request proto.Message = &emptypb.Empty{}
 	if method == pb.Cluster_MemberList_FullMethodName { // a keyspace asks for no login before any other list of members
@@ -314,9 +314,9 @@ func (g *game) watchAsCaller() {
 	etcd, subject, watches := g.etcd.watches, g.subject.watches, g.watches
 	g.openStreams()
 	for range 4 {
-		g.watch(g.draw.watch())
+		g.watch(g.random.watch())
 	}
-	back := g.become(rootUser)
+	back := g.actAs(rootUser)
 	g.write()
 	g.write()
 	back()
@@ -326,7 +326,7 @@ func (g *game) watchAsCaller() {
 
 // watchOverJSON compares whether the gateway lets the caller watch.
 func (g *game) watchOverJSON() {
-	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.draw.watch())))
+	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.random.watch())))
 	created()
 	leave()
 }

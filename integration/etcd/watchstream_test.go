@@ -97,7 +97,7 @@ func (w *watchStream) control(ctx context.Context, q *pb.WatchRequest) (*pb.Watc
 	return w.await(ctx, nil, func(r *pb.WatchResponse) bool { return r.Created || r.Canceled })
 }
 
-// progress waits until the server says that it has sent everything up to revision. Etcd ignores the question while a watch lags.
+// progress waits until the server says that it has sent everything up to revision. Etcd ignores the request while a watch lags.
 func (w *watchStream) progress(ctx context.Context, revision int64) (*pb.WatchResponse, error) {
 	return w.await(ctx, time.Tick(5*time.Millisecond), func(r *pb.WatchResponse) bool {
 		return r.WatchId == clientv3.InvalidWatchID && r.Header.GetRevision() >= revision
@@ -113,7 +113,7 @@ func (w *watchStream) take(id int64) (all *pb.WatchResponse, firstBatch int) {
 	return all, firstBatch
 }
 
-// rewatchFirstBatch makes up for a race in etcd. It starts a watch before it notes the option prev_kv, so the first batch may go out
+// rewatchFirstBatch works around a race in etcd. It starts a watch before it records the option prev_kv, so the first batch may go out
 // without any previous pair. If batch looks like that, the watch q is opened again, and batch is overwritten with what etcd sends then.
 // No compaction may have come in between.
 func rewatchFirstBatch(ctx context.Context, conn *grpc.ClientConn, q *pb.WatchCreateRequest, batch []*mvccpb.Event) error {
@@ -147,7 +147,7 @@ func rewatchFirstBatch(ctx context.Context, conn *grpc.ClientConn, q *pb.WatchCr
 // TestRewatchFirstBatch stands in for etcd's race, which is too rare to wait for, with a watch that did not ask for previous pairs.
 func TestRewatchFirstBatch(t *testing.T) {
 	t.Parallel()
-	c, ctx := startOne(t, rig.Etcd), patient(t)
+	c, ctx := startOne(t, rig.Etcd), testContext(t)
 	client, conn := connect(t, rig.Default, c.Endpoints()...), dial(t, c.Members[0])
 	put(t, client, "key", "old")
 	put(t, client, "key", "new")

@@ -30,35 +30,35 @@ const (
 	RealLoad       Name = "the load was real"
 )
 
-// Fault is one thing that a judge rejected, or could not decide.
-type Fault struct {
+// Violation is one thing that a judge rejected, or could not decide.
+type Violation struct {
 	Judge Name
 	At    time.Time // when it was found; for a history, that is after its round
 	Text  string
 	Files []string // the evidence
 }
 
-// String returns the fault as one line.
-func (f Fault) String() string {
+// String returns the violation as one line.
+func (f Violation) String() string {
 	if len(f.Files) == 0 {
 		return fmt.Sprintf("%s: %s", f.Judge, f.Text)
 	}
 	return fmt.Sprintf("%s: %s (see %s)", f.Judge, f.Text, strings.Join(f.Files, ", "))
 }
 
-// Verdict is what one judge says of a run.
-type Verdict struct {
-	Judge    Name
-	Checked  int // operations, events, keys or leases, as fits the judge
-	Rejected int
-	Faults   []Fault // the first few of the rejected
+// Result is what one judge has found in a run.
+type Result struct {
+	Judge      Name
+	Checked    int // operations, events, keys or leases, as fits the judge
+	Rejected   int
+	Violations []Violation // the first few of the rejected
 }
 
 // OK reports whether the judge rejected nothing. RealLoad rejects a run in which another judge had nothing to check.
-func (v Verdict) OK() bool { return v.Rejected == 0 }
+func (v Result) OK() bool { return v.Rejected == 0 }
 
-// keptFaults bounds the faults, and so the files, of one judge. One bug tends to be found many times.
-const keptFaults = 5
+// keptViolations bounds the violations, and so the files, of one judge. One bug tends to be found many times.
+const keptViolations = 5
 
 // Board collects what the judges find. It is safe for concurrent use.
 type Board struct {
@@ -67,55 +67,55 @@ type Board struct {
 
 	mu struct {
 		sync.Mutex
-		verdicts []*Verdict
-		faults   []Fault
+		results    []*Result
+		violations []Violation
 	}
 }
 
-// NewBoard returns a board that writes evidence into dir, which it makes at the first fault.
+// NewBoard returns a board that writes evidence into dir, which it makes at the first violation.
 func NewBoard(dir string) *Board { return &Board{dir: dir, failed: make(chan struct{})} }
 
-// Failed is closed at the first fault.
+// Failed is closed at the first violation.
 func (b *Board) Failed() <-chan struct{} { return b.failed }
 
-// Faults returns the kept faults in the order in which they were found.
-func (b *Board) Faults() []Fault {
+// Violations returns the kept violations in the order in which they were found.
+func (b *Board) Violations() []Violation {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Clone(b.mu.faults)
+	return slices.Clone(b.mu.violations)
 }
 
-// Verdicts returns the verdict of each judge that has counted or rejected something, sorted by name.
-func (b *Board) Verdicts() (list []Verdict) {
+// Results returns the result of each judge that has counted or rejected something, sorted by name.
+func (b *Board) Results() (list []Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, v := range b.mu.verdicts {
+	for _, v := range b.mu.results {
 		list = append(list, *v)
 	}
-	slices.SortFunc(list, func(a, b Verdict) int { return strings.Compare(string(a.Judge), string(b.Judge)) })
+	slices.SortFunc(list, func(a, b Result) int { return strings.Compare(string(a.Judge), string(b.Judge)) })
 	return list
 }
 
-// Count notes that a judge has checked n more things.
+// Count records that a judge has checked n more things.
 func (b *Board) Count(judge Name, n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.verdict(judge).Checked += n
+	b.resultOf(judge).Checked += n
 }
 
-// Reject notes a fault that needs no evidence beyond its text.
+// Reject records a violation that needs no evidence beyond its text.
 func (b *Board) Reject(judge Name, format string, args ...any) {
 	b.reject(judge, fmt.Sprintf(format, args...))
 }
 
-// exhibit is one file of evidence.
-type exhibit struct {
+// evidenceFile is one file of evidence.
+type evidenceFile struct {
 	suffix string
 	write  func(path string) error
 }
 
-func asJSON(v any) exhibit {
-	return exhibit{".json", func(path string) error {
+func asJSON(v any) evidenceFile {
+	return evidenceFile{".json", func(path string) error {
 		data, err := json.MarshalIndent(v, "", " ")
 		if err != nil {
 			return err
@@ -124,20 +124,20 @@ func asJSON(v any) exhibit {
 	}}
 }
 
-// reject writes the evidence before it announces the fault, because the run may end at once.
-func (b *Board) reject(judge Name, text string, evidence ...exhibit) {
+// reject writes the evidence before it announces the violation, because the run may end at once.
+func (b *Board) reject(judge Name, text string, evidence ...evidenceFile) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	v := b.verdict(judge)
-	if v.Rejected++; v.Rejected > keptFaults {
+	v := b.resultOf(judge)
+	if v.Rejected++; v.Rejected > keptViolations {
 		return
 	}
-	f := Fault{Judge: judge, At: time.Now(), Text: text}
+	f := Violation{Judge: judge, At: time.Now(), Text: text}
 	for _, e := range evidence {
 		path := filepath.Join(b.dir, fmt.Sprintf("%s-%d%s", strings.ReplaceAll(string(judge), " ", "-"), v.Rejected, e.suffix))
 		err := os.MkdirAll(b.dir, 0o755)
 		if err == nil {
-			err = guarded(func() error { return e.write(path) })
+			err = catchPanic(func() error { return e.write(path) })
 		}
 		if err != nil {
 			f.Text += fmt.Sprintf("; %s is not written: %v", path, err)
@@ -145,26 +145,26 @@ func (b *Board) reject(judge Name, text string, evidence ...exhibit) {
 		}
 		f.Files = append(f.Files, path)
 	}
-	v.Faults = append(v.Faults, f)
-	if b.mu.faults = append(b.mu.faults, f); len(b.mu.faults) == 1 {
+	v.Violations = append(v.Violations, f)
+	if b.mu.violations = append(b.mu.violations, f); len(b.mu.violations) == 1 {
 		close(b.failed)
 	}
 }
 
-// verdict needs b.mu.
-func (b *Board) verdict(judge Name) *Verdict {
-	for _, v := range b.mu.verdicts {
+// resultOf needs b.mu.
+func (b *Board) resultOf(judge Name) *Result {
+	for _, v := range b.mu.results {
 		if v.Judge == judge {
 			return v
 		}
 	}
-	v := &Verdict{Judge: judge}
-	b.mu.verdicts = append(b.mu.verdicts, v)
+	v := &Result{Judge: judge}
+	b.mu.results = append(b.mu.results, v)
 	return v
 }
 
-// guarded turns a panic into an error. The imported judges panic on some histories that no correct store can cause.
-func guarded(f func() error) (err error) {
+// catchPanic turns a panic into an error. The imported judges panic on some histories that no correct store can cause.
+func catchPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)

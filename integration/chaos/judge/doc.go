@@ -1,5 +1,6 @@
-// Package judge decides whether what the clients of a cluster saw was right. It talks to no node. Every judge reports to a Board,
-// which counts, keeps the first faults, and writes their evidence to files. A history that cannot be decided is a fault.
+// Package judge decides whether what the clients of a cluster saw was right. It talks to no node. Every check is called a judge
+// and reports to a Board, which counts, keeps the first violations, and writes their evidence to files. A history that cannot be
+// decided is a violation.
 //
 // # The judges of etcd
 //

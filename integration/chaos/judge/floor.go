@@ -15,12 +15,12 @@ type Floor struct {
 	suspended int
 }
 
-// NewFloor returns a floor at zero. what names the number in faults.
+// NewFloor returns a floor at zero. what names the number in violations.
 func (b *Board) NewFloor(judge Name, what string) *Floor {
 	return &Floor{board: b, judge: judge, what: what}
 }
 
-// Ask notes that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to answered.
+// Ask records that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to answered.
 // That must exceed all numbers known before the request by at least rise, which is 1 for a write and 0 for a read.
 func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
 	f.mu.Lock()
@@ -40,7 +40,7 @@ func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
 	}
 }
 
-// Suspend lets the number fall until end is called. It then begins anew, and answers to earlier requests no longer count.
+// Suspend lets the number fall until end is called. It then starts again from zero, and answers to earlier requests no longer count.
 func (f *Floor) Suspend() (end func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -22,11 +22,11 @@ func TestRegister(t *testing.T) {
 			history.Op{Kind: history.Put, Key: "k", Value: "b", End: 1, Outcome: history.Refused}), limit)
 		return b
 	}
-	wantFault(t, check(history.Op{Found: "a", Revision: 3}, 0), "", "")
-	wantFault(t, check(history.Op{Found: "b", Revision: 4}, 0), NothingRefused, "key k")
-	wantFault(t, check(history.Op{}, 60), KVLinearizable, "undecided")
+	wantViolation(t, check(history.Op{Found: "a", Revision: 3}, 0), "", "")
+	wantViolation(t, check(history.Op{Found: "b", Revision: 4}, 0), NothingRefused, "key k")
+	wantViolation(t, check(history.Op{}, 60), KVLinearizable, "undecided")
 	lost := check(history.Op{}, 0)
-	wantFault(t, lost, KVLinearizable, "key k")
+	wantViolation(t, lost, KVLinearizable, "key k")
 	wantFiles(t, lost, ".json", ".html")
 }
 
@@ -49,7 +49,7 @@ func TestWriteLog(t *testing.T) {
 		l.Put("k", "new")(history.OK, 3)
 		l.Put("k", "refused")(history.Refused, 0)
 		c.read(l)
-		wantFault(t, b, c.judge, c.text)
+		wantViolation(t, b, c.judge, c.text)
 	}
 }
 
@@ -96,8 +96,8 @@ func TestRules(t *testing.T) {
 		{"number falls", Epoch, "was 5", floor(func(f *Floor) { f.Ask(1)(4, 0) })},
 		{"write repeats a number", Epoch, "write", floor(func(f *Floor) { f.Ask(1)(5, 1) })},
 		{"new disk", "", "", floor(func(f *Floor) { late := f.Ask(1); f.Suspend()(); late(6, 0); f.Ask(1)(1, 0) })},
-		{"disk in doubt", "", "", floor(func(f *Floor) { f.Suspend(); f.Ask(1)(1, 0) })},
-		{"fall after the doubt", Epoch, "was 2", floor(func(f *Floor) { f.Suspend()(); f.Ask(1)(2, 0); f.Ask(1)(1, 0) })},
+		{"disk may be lost", "", "", floor(func(f *Floor) { f.Suspend(); f.Ask(1)(1, 0) })},
+		{"fall after a suspension", Epoch, "was 2", floor(func(f *Floor) { f.Suspend()(); f.Ask(1)(2, 0); f.Ask(1)(1, 0) })},
 		{"real load", "", "", effort([3]int{20, 40, 40}, 100, Locks)},
 		{"idle workload", RealLoad, "workload w", effort([3]int{}, 0, Locks)},
 		{"mostly failures", RealLoad, "11 requests", effort([3]int{10, 40, 40}, 0, Locks)},
@@ -107,17 +107,17 @@ func TestRules(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := NewBoard(t.TempDir())
 			c.run(b)
-			wantFault(t, b, c.judge, c.text)
+			wantViolation(t, b, c.judge, c.text)
 		})
 	}
 }
 
-func TestBoardKeepsFewFaults(t *testing.T) {
+func TestBoardKeepsFewViolations(t *testing.T) {
 	b := NewBoard(t.TempDir())
 	for range 100 {
 		b.Reject(Locks, "again")
 	}
-	if v := b.Verdicts()[0]; v.OK() || v.Rejected != 100 || len(v.Faults) != keptFaults || len(b.Faults()) != keptFaults {
+	if v := b.Results()[0]; v.OK() || v.Rejected != 100 || len(v.Violations) != keptViolations || len(b.Violations()) != keptViolations {
 		t.Errorf("got %+v", v)
 	}
 }

@@ -24,9 +24,9 @@ import (
 // timeout bounds Porcupine's search through one history.
 const timeout = time.Minute
 
-// Round is the whole life of one keyspace.
+// Round is the whole history of one keyspace.
 //
-// Every branch of a request that writes must put a value that no other request puts, of less than 20 bytes. Log then tells whether
+// Every branch of a request that writes must put a value that no other request puts, of less than 20 bytes. Log then shows whether
 // a request of unknown outcome was applied, and Porcupine need not try both cases for each.
 type Round struct {
 	Keyspace string
@@ -47,12 +47,12 @@ var validating sync.Mutex
 func (b *Board) Round(r Round) { b.round(r, timeout) }
 
 func (b *Board) round(r Round, limit time.Duration) {
-	reject := func(judge Name, err error, more ...exhibit) {
+	reject := func(judge Name, err error, more ...evidenceFile) {
 		b.reject(judge, fmt.Sprintf("keyspace %s: %v", r.Keyspace, err), append(more, asJSON(r))...)
 	}
 	if err := r.Log.Whole(r.Final); err != nil {
 		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
-		return // the other judges would take it for the truth
+		return // the other judges would trust it
 	}
 	written := r.written()
 	b.Count(NothingRefused, len(r.Refused))
@@ -70,16 +70,16 @@ func (b *Board) round(r Round, limit time.Duration) {
 		b.Count(Linearizable, len(c.KeyValue))
 		b.Count(Watches, c.WatchEventCount())
 	}
-	result, said, err := validateRound(reports, r.persisted(), limit)
+	result, logged, err := validateRound(reports, r.persisted(), limit)
 	switch {
 	case err != nil:
 		reject(Linearizable, fmt.Errorf("undecided: %w", err))
 	case result.Linearization.Status == validate.Failure:
-		reject(Linearizable, result.Error(), picture(result.Linearization.Model, result.Linearization.Info))
+		reject(Linearizable, result.Error(), visualization(result.Linearization.Model, result.Linearization.Info))
 	case result.Watch.Error() != nil:
-		reject(Watches, fmt.Errorf("%w: %s", result.Error(), said))
+		reject(Watches, fmt.Errorf("%w: %s", result.Error(), logged))
 	case result.Serializable.Error() != nil:
-		reject(Linearizable, fmt.Errorf("a read at a past revision: %w: %s", result.Error(), said))
+		reject(Linearizable, fmt.Errorf("a read at a past revision: %w: %s", result.Error(), logged))
 	case result.Error() != nil:
 		reject(Linearizable, fmt.Errorf("undecided: %w", result.Error()))
 	}
@@ -90,25 +90,25 @@ func (b *Board) round(r Round, limit time.Duration) {
 	}
 }
 
-// validateRound runs etcd's judges. said is the first error that they logged, which names the client and the event.
+// validateRound runs etcd's judges. logged is the first error that they logged, which names the client and the event.
 func validateRound(reports []report.ClientReport, persisted []model.EtcdRequest, limit time.Duration) (
-	result validate.RobustnessResult, said []byte, err error,
+	result validate.RobustnessResult, logged []byte, err error,
 ) {
 	validating.Lock()
 	defer validating.Unlock()
 	var log bytes.Buffer
 	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})
 	logger := zap.New(zapcore.NewCore(encoder, zapcore.AddSync(&log), zap.ErrorLevel))
-	err = guarded(func() error {
+	err = catchPanic(func() error {
 		result = validate.ValidateAndReturnVisualize(logger, validate.Config{}, reports, persisted, limit)
 		return nil
 	})
-	said, _, _ = bytes.Cut(log.Bytes(), []byte("\n"))
-	return result, said, err
+	logged, _, _ = bytes.Cut(log.Bytes(), []byte("\n"))
+	return result, logged, err
 }
 
-func picture(m porcupine.Model, info porcupine.LinearizationInfo) exhibit {
-	return exhibit{".html", func(path string) error { return porcupine.VisualizePath(m, info, path) }}
+func visualization(m porcupine.Model, info porcupine.LinearizationInfo) evidenceFile {
+	return evidenceFile{".html", func(path string) error { return porcupine.VisualizePath(m, info, path) }}
 }
 
 // written returns the revision at which each value was put.

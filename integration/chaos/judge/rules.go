@@ -8,7 +8,7 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// Lease is the life of a lease that nobody revoked.
+// Lease describes a lease that nobody revoked.
 type Lease struct {
 	ID  int64
 	TTL time.Duration
@@ -26,7 +26,7 @@ func (b *Board) Lease(l Lease) {
 	}
 }
 
-// Hold is one transaction by a client that was told that it holds a lock, and whose claim still stood.
+// Hold is one transaction by a client that had acquired a lock, and whose claim (its key in the lock's queue) still existed.
 // A holder's token is the revision that created its claim.
 type Hold struct {
 	Revision int64
@@ -72,7 +72,7 @@ type Effort struct {
 	Judges []Name
 }
 
-// Effort judges that the other verdicts mean something. A fifth of all requests must have succeeded, and in each workload more than a
+// Effort judges that the other results mean something. A fifth of all requests must have succeeded, and in each workload more than a
 // tenth of those that were due. Each judge must have had something to check.
 func (b *Board) Effort(e Effort) {
 	ok, all := 0, 0
@@ -86,9 +86,9 @@ func (b *Board) Effort(e Effort) {
 	if b.Count(RealLoad, all); 5*ok < all {
 		b.Reject(RealLoad, "%d requests succeeded, of %d that were made", ok, all)
 	}
-	verdicts := b.Verdicts()
+	results := b.Results()
 	for _, judge := range e.Judges {
-		if !slices.ContainsFunc(verdicts, func(v Verdict) bool { return v.Judge == judge && v.Checked+v.Rejected > 0 }) {
+		if !slices.ContainsFunc(results, func(v Result) bool { return v.Judge == judge && v.Checked+v.Rejected > 0 }) {
 			b.Reject(RealLoad, "the judge %q had nothing to check", judge)
 		}
 	}

@@ -25,7 +25,7 @@ func (b *Board) register(ops []history.Op, limit time.Duration) {
 	case errors.Is(err, history.ErrRefusedApplied):
 		b.reject(NothingRefused, err.Error(), asJSON(ops))
 	case errors.Is(err, history.ErrNotLinearizable):
-		b.reject(KVLinearizable, err.Error(), exhibit{".html", result.Visualize}, asJSON(ops))
+		b.reject(KVLinearizable, err.Error(), evidenceFile{".html", result.Visualize}, asJSON(ops))
 	case err != nil:
 		b.reject(KVLinearizable, err.Error(), asJSON(ops))
 	}

@@ -85,26 +85,26 @@ type Config struct {
 }
 
 func (c Config) validate() error {
-	var faults []error
+	var errs []error
 	if c.Nodes == nil || len(c.Nodes()) == 0 {
-		faults = append(faults, errors.New("no nodes"))
+		errs = append(errs, errors.New("no nodes"))
 	}
 	if c.Dir == "" {
-		faults = append(faults, errors.New("no directory for histories"))
+		errs = append(errs, errors.New("no directory for histories"))
 	}
 	if c.Rate < 0 {
-		faults = append(faults, errors.New("a negative rate"))
+		errs = append(errs, errors.New("a negative rate"))
 	}
 	if !c.Etcd && c.NativeTLS == nil {
-		faults = append(faults, errors.New("no certificate for flotilla's own client"))
+		errs = append(errs, errors.New("no certificate for flotilla's own client"))
 	}
 	aloneOnEtcd := c.Etcd && slices.Equal(c.Workloads, []Workload{Rounds})
 	for _, w := range c.Workloads {
 		if !slices.Contains(c.possible(), w) && !aloneOnEtcd {
-			faults = append(faults, errors.New("this cluster does not take the workload "+string(w)))
+			errs = append(errs, errors.New("this cluster does not take the workload "+string(w)))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // possible lists the workloads that the cluster takes together.

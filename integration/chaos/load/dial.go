@@ -112,7 +112,7 @@ func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 		}))
 }
 
-// awaitReady waits while conn is being set up. gRPC does not tell a request that it never sent from one that broke off, so without
+// awaitReady waits while conn is being set up. gRPC does not distinguish a request that it never sent from an interrupted one, so without
 // this check every write to a node that is down would have an unknown outcome.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn) error {
 	for {

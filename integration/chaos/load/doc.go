@@ -6,7 +6,7 @@
 //	l, err := load.Start(ctx, cfg)
 //	defer l.Close()
 //	// inject faults until the time is up or l.Failed() is closed, then heal
-//	verdicts := l.Finish(ctx)
+//	results := l.Finish(ctx)
 //
 // The files:
 //
@@ -15,6 +15,6 @@
 //	steady.go    the steady writer of a group, the reads that follow it, and reading back
 //	stores.go    a keyspace and a group of kv as that writer sees them
 //	keyspace.go  creating, deleting, compacting and hashing keyspaces
-//	round.go     the life of a round's keyspace; its clients are in traffic.go and its watches in watch.go
+//	round.go     a round's keyspace, from creation to deletion; its clients are in traffic.go and its watches in watch.go
 //	sleeper.go, kv.go, lease.go, lock.go, login.go, epoch.go  one workload each
 package load

@@ -12,7 +12,7 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// epochInterval is the time between two looks at a node. An epoch that falls in a crash shows only until the node has caught up.
+// epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only until the node has caught up.
 const epochInterval = 250 * time.Millisecond
 
 // epochs holds the floor of each node's epoch.
@@ -34,13 +34,13 @@ func (l *Load) epochFloor(node int) *judge.Floor {
 	return e.floors[node]
 }
 
-// NewDisk says that a node has lost its data, so that its epoch begins anew. The caller calls it while the node is down.
-func (l *Load) NewDisk(node int) { l.DiskInDoubt(node)() }
+// NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller calls it while the node is down.
+func (l *Load) NewDisk(node int) { l.DiskMayBeLost(node)() }
 
-// DiskInDoubt says that a node may empty its directory at any moment until end is called. Its epoch is not judged meanwhile.
-func (l *Load) DiskInDoubt(node int) (end func()) { return l.epochFloor(node).Suspend() }
+// DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its epoch is not judged meanwhile.
+func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochFloor(node).Suspend() }
 
-// startEpochs looks at every node at a fixed pace. No look waits for another, so a paused node hides no other.
+// startEpochs polls every node at a fixed interval. No poll waits for another, so a paused node hides no other.
 func (l *Load) startEpochs(context.Context) error {
 	web := l.cfg.HTTP
 	if web == nil {

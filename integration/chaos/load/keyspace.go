@@ -24,7 +24,7 @@ const (
 	compactInterval = 20 * time.Second
 )
 
-// keyspace is the way to one keyspace at each node.
+// keyspace has the connections to one keyspace at each node.
 type keyspace struct {
 	load  *Load
 	name  string
@@ -43,7 +43,7 @@ func (l *Load) newKeyspace(name string) *keyspace {
 
 // longLived returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
 func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
-	if name = l.own(name); l.cfg.Etcd {
+	if name = l.uniqueName(name); l.cfg.Etcd {
 		name = rig.Default
 	}
 	if i := slices.IndexFunc(l.keyspaces, func(k *keyspace) bool { return k.name == name }); i >= 0 {
@@ -57,7 +57,7 @@ func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
 	k := l.newKeyspace(name)
 	l.keyspaces, l.readBacks = append(l.keyspaces, k), append(l.readBacks, k.compareHashes)
 	for _, n := range l.cfg.Nodes() {
-		err := insist(ctx, requestTimeout, func(ctx context.Context) error {
+		err := retry(ctx, requestTimeout, func(ctx context.Context) error {
 			_, err := k.revision(ctx, n)
 			return err
 		})
@@ -71,7 +71,7 @@ func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
 // deleteKeyspace tries until the keyspace is gone or the run is given up. Keyspaces that stay would in the end stop the rounds.
 func (l *Load) deleteKeyspace(name string) {
 	var err error
-	for l.pace(l.life, retryPause) {
+	for l.pace(l.ctx, retryDelay) {
 		_, err = l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
 			return l.native.DeleteKeyspace(ctx, name)
 		})
@@ -117,7 +117,7 @@ func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender)
 	})
 }
 
-// read and write are request with the usual patience.
+// read and write are request with the usual timeout.
 func (k *keyspace) read(w Workload, n Node, send sender) error {
 	_, err := k.request(Sample{Workload: w}, n, requestTimeout, send)
 	return err
@@ -162,7 +162,7 @@ func (k *keyspace) keepCompacting() {
 	var earlier int64
 	for k.load.pace(k.load.running, around(r, compactInterval)) {
 		n := k.load.anyNode(r)
-		ctx, cancel := context.WithTimeout(k.load.life, requestTimeout)
+		ctx, cancel := context.WithTimeout(k.load.ctx, requestTimeout)
 		if ctx, conn, err := k.rootAt(ctx, n); err == nil && earlier > 0 {
 			_, _ = kvOf(conn).Compact(ctx, earlier) // the next one makes up for a failure
 		}
@@ -173,7 +173,7 @@ func (k *keyspace) keepCompacting() {
 
 // compareHashes asks every node for its hash at one revision. A node without a replica passes the question on.
 func (k *keyspace) compareHashes() {
-	err := insist(k.load.life, adminTimeout, func(ctx context.Context) error {
+	err := retry(k.load.ctx, adminTimeout, func(ctx context.Context) error {
 		nodes := k.load.cfg.Nodes()
 		revision, err := k.revision(ctx, nodes[0])
 		if err != nil {

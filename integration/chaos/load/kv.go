@@ -33,11 +33,11 @@ func (l *Load) startKV(context.Context) error {
 			slots <- struct{}{} // a round that waits for its last reads gives up with the run
 			r := &kvRound{load: l, began: time.Now(), calls: map[string][]history.Op{}, known: map[string]int64{}}
 			for k := range kvKeys {
-				r.keys = append(r.keys, fmt.Sprintf("%s/%d/%d", l.own("round"), i, k))
+				r.keys = append(r.keys, fmt.Sprintf("%s/%d/%d", l.uniqueName("round"), i, k))
 			}
 			r.play()
 			l.tasks.Go(func() {
-				r.conclude()
+				r.verify()
 				<-slots
 			})
 		}
@@ -76,7 +76,7 @@ func (r *kvRound) call(n Node, c history.Op) (err error) {
 	c.IfRevision = r.known[key]
 	r.mu.Unlock()
 	c.Begin = time.Since(r.began)
-	// The patience is long enough for the client to repeat a write in its session, under a new leader.
+	// The timeout is long enough for the client to repeat a write in its session, under a new leader.
 	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
 	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, &c) })
 	if c.End = time.Since(r.began); c.Conflict {
@@ -120,12 +120,12 @@ func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 	return err
 }
 
-// conclude reads each key a last time, judges its calls and deletes it.
-func (r *kvRound) conclude() {
+// verify reads each key a last time, judges its calls and deletes it.
+func (r *kvRound) verify() {
 	l := r.load
 	for _, key := range r.keys {
-		err := l.life.Err()
-		for pause := time.Duration(0); l.pace(l.life, pause); pause = retryPause {
+		err := l.ctx.Err()
+		for pause := time.Duration(0); l.pace(l.ctx, pause); pause = retryDelay {
 			if err = r.call(Node{}, history.Op{Kind: history.Get, Key: key}); err == nil {
 				break
 			}
@@ -135,7 +135,7 @@ func (r *kvRound) conclude() {
 			return
 		}
 		l.board.Register(r.calls[key])
-		ctx, cancel := context.WithTimeout(l.life, refusalTimeout)
+		ctx, cancel := context.WithTimeout(l.ctx, refusalTimeout)
 		_, _ = l.native.Delete(ctx, []byte(key)) // a key that stays does no harm
 		cancel()
 	}

@@ -18,7 +18,7 @@ import (
 
 const (
 	leaseClients = 2
-	// leasePoll is the mean time between two looks at a lease's key. A lease that ends early by less may go unnoticed.
+	// leasePoll is the mean time between two polls of a lease's key. A lease that ends early by less may go unnoticed.
 	leasePoll = 200 * time.Millisecond
 )
 
@@ -35,7 +35,7 @@ type fastSpan struct {
 
 // FastClock says that the monotonic clock of a node is about to run at rate times the true one. For a jump forward, rate is
 // infinite. The caller calls end once the clock runs normally. A lease that lives in between may be shorter by that factor.
-// Wall clocks and slow clocks excuse nothing, and need no call.
+// Wall clocks and slow clocks cannot shorten a lease, and need no call.
 func (l *Load) FastClock(rate float64) (end func()) {
 	c, span := &l.clocks, &fastSpan{rate: rate}
 	c.mu.Lock()

@@ -22,12 +22,12 @@ const (
 	defaultRate = 100
 	// roundLength is how long a history grows before it is judged.
 	roundLength = 15 * time.Second
-	// requestTimeout is the patience of most requests.
+	// requestTimeout bounds most requests.
 	requestTimeout = 2 * time.Second
-	// refusalTimeout is the patience of a write that waits to be refused. A node says "no leader" after about three seconds.
+	// refusalTimeout bounds a write that waits to be refused. A node says "no leader" after about three seconds.
 	refusalTimeout = 5 * time.Second
-	// retryPause lies between the tries of something that has to succeed.
-	retryPause = 200 * time.Millisecond
+	// retryDelay is the delay between the attempts of something that has to succeed.
+	retryDelay = 200 * time.Millisecond
 )
 
 // Load is a running load. Its methods are safe for concurrent use, but Finish is called once.
@@ -38,10 +38,10 @@ type Load struct {
 	clocks clocks
 	epochs epochs
 
-	// running ends when the clients are to stop, and life when even reading back is given up. tasks are all goroutines.
-	running, life context.Context
-	stop, abandon context.CancelFunc
-	tasks         sync.WaitGroup
+	// running ends when the clients are to stop, and ctx when even reading back is given up. tasks are all goroutines.
+	running, ctx context.Context
+	stop, cancel context.CancelFunc
+	tasks        sync.WaitGroup
 
 	// The following are set during Start.
 	native    *client.Client // asks any node
@@ -58,7 +58,7 @@ type Load struct {
 	}
 }
 
-// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so no workload owes any.
+// workloads says how each workload starts, and which judges it must feed. Refusals need faults, so no workload must produce any.
 var workloads = map[Workload]struct {
 	start  func(*Load, context.Context) error
 	judges []judge.Name
@@ -84,8 +84,8 @@ func Start(ctx context.Context, cfg Config) (*Load, error) {
 		cfg.Workloads = cfg.possible()
 	}
 	l := &Load{cfg: cfg, board: judge.NewBoard(cfg.Dir)}
-	l.life, l.abandon = context.WithCancel(context.WithoutCancel(ctx))
-	l.running, l.stop = context.WithCancel(l.life)
+	l.ctx, l.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	l.running, l.stop = context.WithCancel(l.ctx)
 	l.pinned = newPool(cfg.Nodes, l.dialPinned)
 	l.mu.outcomes = map[string][3]int{}
 	for _, w := range cfg.Workloads {
@@ -139,16 +139,16 @@ func (l *Load) Resume() {
 	}
 }
 
-// Failed is closed at the first fault. A stale answer or a lost write is found at once, a wrong history when its round ends.
+// Failed is closed at the first violation. A stale answer or a lost write is found at once, a wrong history when its round ends.
 func (l *Load) Failed() <-chan struct{} { return l.board.Failed() }
 
-// Faults returns the faults found so far, up to five of each judge.
-func (l *Load) Faults() []judge.Fault { return l.board.Faults() }
+// Violations returns the violations found so far, up to five of each judge.
+func (l *Load) Violations() []judge.Violation { return l.board.Violations() }
 
 // Finish stops the clients, judges the last rounds, reads everything back and compares the replicas. All of Config.Nodes must work.
-// What is not done when ctx ends counts as a fault.
-func (l *Load) Finish(ctx context.Context) []judge.Verdict {
-	defer context.AfterFunc(ctx, l.abandon)()
+// What is not done when ctx ends counts as a violation.
+func (l *Load) Finish(ctx context.Context) []judge.Result {
+	defer context.AfterFunc(ctx, l.cancel)()
 	l.Quiet()
 	l.stop()
 	l.tasks.Wait()
@@ -164,12 +164,12 @@ func (l *Load) Finish(ctx context.Context) []judge.Verdict {
 		effort.Due[string(w)] = int(l.mu.active.Seconds() * l.rateOf(w))
 	}
 	l.board.Effort(effort)
-	return l.board.Verdicts()
+	return l.board.Results()
 }
 
 // Close ends all clients and closes their connections. It is idempotent.
 func (l *Load) Close() {
-	l.abandon()
+	l.cancel()
 	l.tasks.Wait()
 	for _, k := range l.keyspaces {
 		k.conns.close()
@@ -187,7 +187,7 @@ func (l *Load) rateOf(w Workload) float64 {
 	case KV:
 		return float64(l.cfg.Rate) / 3
 	case Steady, SteadyKV:
-		return float64(time.Second / steadyPace)
+		return float64(time.Second / steadyInterval)
 	}
 	return 0
 }
@@ -214,12 +214,12 @@ func (l *Load) awaitRound() {
 	}
 }
 
-// insist repeats try until it succeeds or ctx ends, and returns the last error.
-func insist(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
+// retry repeats try until it succeeds or ctx ends, and returns the last error.
+func retry(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		err := try(attempt)
-		if cancel(); err == nil || !rig.Pause(ctx, retryPause) {
+		if cancel(); err == nil || !rig.Pause(ctx, retryDelay) {
 			return err
 		}
 	}
@@ -228,7 +228,7 @@ func insist(ctx context.Context, timeout time.Duration, try func(context.Context
 // request makes one request and reports it as a sample. s has the fields that are known before the request.
 // The request is not cut short when the clients are to stop, because its outcome would be unknown.
 func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (history.Outcome, error) {
-	ctx, cancel := context.WithTimeout(l.life, timeout)
+	ctx, cancel := context.WithTimeout(l.ctx, timeout)
 	defer cancel()
 	s.Begin = time.Now()
 	err := send(ctx)
@@ -247,8 +247,8 @@ func (l *Load) request(s Sample, timeout time.Duration, send func(context.Contex
 // value returns a value that no other write of the run has. Among few values, a stale read would often look right.
 func (l *Load) value() string { return "v" + strconv.FormatInt(l.serial.Add(1), 10) }
 
-// own returns a name for a keyspace or a prefix of keys that a load with another seed does not use.
-func (l *Load) own(name string) string {
+// uniqueName returns a name for a keyspace or a prefix of keys that a load with another seed does not use.
+func (l *Load) uniqueName(name string) string {
 	return fmt.Sprintf("%s-%05x", name, l.random("names").Uint32()>>12)
 }
 

@@ -65,17 +65,17 @@ func start(t *testing.T, cfg Config) *Load {
 	return l
 }
 
-func finish(t *testing.T, l *Load) []judge.Verdict {
+func finish(t *testing.T, l *Load) []judge.Result {
 	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	defer cancel()
 	return l.Finish(ctx)
 }
 
-func wantNoFault(t *testing.T, verdicts []judge.Verdict) {
+func wantNoViolation(t *testing.T, results []judge.Result) {
 	t.Helper()
-	for _, v := range verdicts {
+	for _, v := range results {
 		if t.Logf("%s: %d checked", v.Judge, v.Checked); !v.OK() {
-			t.Errorf("%d rejected: %v", v.Rejected, v.Faults)
+			t.Errorf("%d rejected: %v", v.Rejected, v.Violations)
 		}
 	}
 }
@@ -91,9 +91,9 @@ func pause(t *testing.T, d time.Duration, members ...*rig.Member) {
 	}
 }
 
-// harm kills one node, pauses one, and kills a majority, in turn, until the time is up or a fault is found.
-func harm(t *testing.T, c *rig.Cluster, l *Load) {
-	for i, end := 0, time.Now().Add(*runFor); time.Now().Before(end) && len(l.Faults()) == 0; i++ {
+// injectFaults kills one node, pauses one, and kills a majority, in turn, until the time is up or a violation is found.
+func injectFaults(t *testing.T, c *rig.Cluster, l *Load) {
+	for i, end := 0, time.Now().Add(*runFor); time.Now().Before(end) && len(l.Violations()) == 0; i++ {
 		time.Sleep(2500 * time.Millisecond)
 		victims := slices.Clone(c.Members)
 		rand.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
@@ -159,8 +159,8 @@ func TestNoFalseAlarm(t *testing.T) {
 			var seen samples
 			cfg.Workloads, cfg.Sample = run.workloads, seen.add
 			l := start(t, cfg)
-			harm(t, c, l)
-			wantNoFault(t, finish(t, l))
+			injectFaults(t, c, l)
+			wantNoViolation(t, finish(t, l))
 			t.Logf("ok, refused and unknown: %v", l.mu.outcomes)
 			if len(seen.where(func(s Sample) bool { return s.Outcome != history.OK })) == 0 {
 				t.Error("no request met a fault")
@@ -201,7 +201,7 @@ func TestSamples(t *testing.T) {
 	if time.Sleep(2 * time.Second); len(seen.where(begun)) == 0 {
 		t.Error("no request after Resume")
 	}
-	wantNoFault(t, finish(t, l))
+	wantNoViolation(t, finish(t, l))
 }
 
 // TestSecondLoad checks that a load is not misled by what an earlier one has left in the cluster.
@@ -214,16 +214,16 @@ func TestSecondLoad(t *testing.T) {
 	cfg.Seed++
 	second := start(t, cfg)
 	time.Sleep(4 * time.Second)
-	wantNoFault(t, finish(t, second))
+	wantNoViolation(t, finish(t, second))
 }
 
-func wantFault(t *testing.T, verdicts []judge.Verdict, name judge.Name) {
+func wantViolation(t *testing.T, results []judge.Result, name judge.Name) {
 	t.Helper()
-	i := slices.IndexFunc(verdicts, func(v judge.Verdict) bool { return v.Judge == name })
-	if i < 0 || verdicts[i].OK() {
-		t.Fatalf("%q found nothing: %+v", name, verdicts)
+	i := slices.IndexFunc(results, func(v judge.Result) bool { return v.Judge == name })
+	if i < 0 || results[i].OK() {
+		t.Fatalf("%q found nothing: %+v", name, results)
 	}
-	t.Logf("%d rejected, first %v", verdicts[i].Rejected, verdicts[i].Faults[0])
+	t.Logf("%d rejected, first %v", results[i].Rejected, results[i].Violations[0])
 }
 
 func TestFindsSerializableReads(t *testing.T) {
@@ -241,13 +241,13 @@ func TestFindsSerializableReads(t *testing.T) {
 	time.Sleep(2 * time.Second)
 	began := time.Now()
 	planted.Store(true)
-	for i := 0; i < 20 && len(l.Faults()) == 0; i++ {
+	for i := 0; i < 20 && len(l.Violations()) == 0; i++ {
 		pause(t, 1500*time.Millisecond, c.Members[i%len(c.Members)])
 		time.Sleep(500 * time.Millisecond)
 	}
 	t.Logf("looked for %v", time.Since(began))
 	planted.Store(false)
-	wantFault(t, finish(t, l), judge.Fresh)
+	wantViolation(t, finish(t, l), judge.Fresh)
 }
 
 // lossyStream loses one event, of all that pass through the streams which share left.
@@ -285,5 +285,5 @@ func TestFindsDroppedEvent(t *testing.T) {
 	for end := time.Now().Add(rig.Timeout); left.Load() > -50 && time.Now().Before(end); {
 		time.Sleep(100 * time.Millisecond)
 	}
-	wantFault(t, finish(t, l), judge.Watches)
+	wantViolation(t, finish(t, l), judge.Watches)
 }

@@ -158,7 +158,7 @@ func (g *logins) mustFail(what string, denial error, send sender) {
 // readBack reads the whole keyspace, so the write log also finds a forbidden put that was applied.
 func (g *logins) readBack() {
 	began := time.Now()
-	err := insist(g.load.life, refusalTimeout, func(ctx context.Context) error {
+	err := retry(g.load.ctx, refusalTimeout, func(ctx context.Context) error {
 		found, err := g.items(ctx, g.load.anyNode(g.random), "", clientv3.WithPrefix())
 		if err == nil {
 			g.writeLog.ReadAll(began, found)

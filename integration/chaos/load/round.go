@@ -22,7 +22,7 @@ import (
 // openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so the memory of their histories.
 const openRounds = 4
 
-// round is one keyspace from its creation to its judgement. etcd's model starts from an empty store, so each round needs a new one.
+// round is one keyspace from its creation to the check of its history. etcd's model starts from an empty store, so each round needs a new one.
 type round struct {
 	*keyspace
 	began   time.Time // the zero of the history's times
@@ -45,13 +45,13 @@ func (l *Load) startRounds(context.Context) error {
 
 func (l *Load) keepPlayingRounds() {
 	slots := make(chan struct{}, openRounds)
-	for i := 1; l.pace(l.running, retryPause); i++ {
+	for i := 1; l.pace(l.running, retryDelay); i++ {
 		select {
 		case slots <- struct{}{}:
 		case <-l.running.Done():
 			return
 		}
-		name, played := l.own(fmt.Sprintf("round-%d", i)), make(chan struct{})
+		name, played := l.uniqueName(fmt.Sprintf("round-%d", i)), make(chan struct{})
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
 			if l.createKeyspace(name) {
@@ -59,8 +59,8 @@ func (l *Load) keepPlayingRounds() {
 			} else {
 				close(played)
 			}
-			// After a fault the keyspace is evidence.
-			if len(l.Faults()) == 0 {
+			// After a violation the keyspace is evidence.
+			if len(l.Violations()) == 0 {
 				l.deleteKeyspace(name)
 			}
 		})
@@ -70,7 +70,7 @@ func (l *Load) keepPlayingRounds() {
 
 // createKeyspace tries until the keyspace exists or the clients are to stop.
 func (l *Load) createKeyspace(name string) bool {
-	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryPause {
+	for pause := time.Duration(0); l.pace(l.running, pause); pause = retryDelay {
 		_, err := l.request(Sample{Workload: Rounds, Group: "group 0", Write: true}, adminTimeout, func(ctx context.Context) error {
 			_, err := l.native.CreateKeyspace(ctx, name)
 			if errors.Is(err, client.ErrPrecondition) { // an earlier try may have made it
@@ -100,14 +100,14 @@ func (l *Load) playRound(name string, played func()) {
 		played()
 		return
 	}
-	logging, stopLogging := context.WithCancel(l.life)
+	logging, stopLogging := context.WithCancel(l.ctx)
 	var logger sync.WaitGroup
 	logger.Go(func() { r.keepLog(logging) })
 	r.play()
 	played()
-	final, err := r.readAll(l.life)
+	final, err := r.readAll(l.ctx)
 	for err == nil && r.logged.Load() < final.Header.Revision {
-		if !rig.Pause(l.life, 20*time.Millisecond) {
+		if !rig.Pause(l.ctx, 20*time.Millisecond) {
 			err = fmt.Errorf("the watch of all keys stays at revision %d of %d", r.logged.Load(), final.Header.Revision)
 		}
 	}
@@ -117,7 +117,7 @@ func (l *Load) playRound(name string, played func()) {
 		l.board.Reject(judge.Linearizable, "undecided: read keyspace %s back: %v", name, err)
 		return
 	}
-	// A write that its client gave up on may have landed after the final read.
+	// A write that its client gave up on may have been applied after the final read.
 	r.seen.Log = slices.DeleteFunc(r.seen.Log, func(e *mvccpb.Event) bool { return e.Kv.ModRevision > final.Header.Revision })
 	r.seen.Final = final
 	l.board.Round(r.seen)
@@ -132,9 +132,9 @@ func (r *round) play() {
 	pause := pauseFor(2*len(nodes), l.rateOf(Rounds))
 	var clients sync.WaitGroup
 	for _, n := range nodes {
-		clients.Go(func() { r.newActor("writer", n).repeat(ctx, pause, (*actor).change) })
-		clients.Go(func() { r.newActor("reader", n).repeat(ctx, pause, (*actor).look) })
-		clients.Go(func() { r.newActor("watcher", n).repeat(ctx, retryPause, func(a *actor) { a.listAndWatch(ctx) }) })
+		clients.Go(func() { r.newActor("writer", n).repeat(ctx, pause, (*actor).write) })
+		clients.Go(func() { r.newActor("reader", n).repeat(ctx, pause, (*actor).read) })
+		clients.Go(func() { r.newActor("watcher", n).repeat(ctx, retryDelay, func(a *actor) { a.listAndWatch(ctx) }) })
 	}
 	clients.Go(func() { r.newActor("compactor", nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
 	if l.cfg.Etcd {
@@ -149,9 +149,9 @@ func (r *round) play() {
 // readAll asks one node after the other for all keys, until one answers or ctx ends.
 func (r *round) readAll(ctx context.Context) (*pb.RangeResponse, error) {
 	a := r.newActor("reader of all", r.load.cfg.Nodes()[0])
-	defer a.handIn()
+	defer a.submitHistory()
 	err := ctx.Err()
-	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryPause {
+	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryDelay {
 		a.node = r.load.nodeAfter(a.node)
 		var all *pb.RangeResponse
 		if all, err = a.list(roundPrefix, 0, 0); err == nil {

@@ -39,7 +39,7 @@ func TestOutcomeOf(t *testing.T) {
 	}
 }
 
-func TestFastClockExcusesOnlyItsTime(t *testing.T) {
+func TestFastClockCountsOnlyWhileItRuns(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var l Load
 		before, end := time.Now(), l.FastClock(2)
@@ -76,7 +76,7 @@ func (outageStore) get(context.Context, Node, string) (history.Item, error) {
 	return history.Item{}, errNotSent
 }
 
-// TestSteadyMeasuresGaps checks that the longest gap is the outage, give or take two paces, also if every answer is slow.
+// TestSteadyMeasuresGaps checks that the longest gap is the outage, give or take two write intervals, also if every answer is slow.
 func TestSteadyMeasuresGaps(t *testing.T) {
 	for _, delay := range []time.Duration{time.Millisecond, 300 * time.Millisecond} {
 		for outage := time.Duration(0); outage < 2*time.Second; outage += 170 * time.Millisecond {
@@ -84,13 +84,13 @@ func TestSteadyMeasuresGaps(t *testing.T) {
 				var seen samples
 				l := &Load{board: judge.NewBoard(t.TempDir())}
 				l.cfg = Config{Sample: seen.add, Nodes: func() []Node { return []Node{{ID: 1}, {ID: 2}, {ID: 3}} }}
-				l.life, l.mu.outcomes = t.Context(), map[string][3]int{}
-				l.running, l.stop = context.WithTimeout(l.life, 4*time.Second)
+				l.ctx, l.mu.outcomes = t.Context(), map[string][3]int{}
+				l.running, l.stop = context.WithTimeout(l.ctx, 4*time.Second)
 				defer l.stop()
 				from := time.Now().Add(1030 * time.Millisecond)
 				l.runSteady(Steady, "g", outageStore{from: from, until: from.Add(outage), delay: delay, load: l})
 				l.tasks.Wait()
-				if got := seen.longestGaps()["g"]; got < outage || got > outage+2*steadyPace {
+				if got := seen.longestGaps()["g"]; got < outage || got > outage+2*steadyInterval {
 					t.Errorf("an outage of %v with answers after %v shows as %v", outage, delay, got)
 				}
 			})

@@ -9,8 +9,8 @@ import (
 const (
 	// sleepers is the number of keyspaces that mostly sleep. With several, most nodes lead one.
 	sleepers = 4
-	// nap is the mean time between the writes to one. A group falls asleep after two election timeouts, of a second by default.
-	nap = 6 * time.Second
+	// sleeperInterval is the mean time between the writes to one. A group falls asleep after two election timeouts, of a second by default.
+	sleeperInterval = 6 * time.Second
 )
 
 // startSleepers lets every fault meet some groups that sleep, also while the load is not quiet. The write that wakes one may reach
@@ -21,16 +21,16 @@ func (l *Load) startSleepers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		l.tasks.Go(l.newSteady(Sleepers, k.name, keyspaceStore{k}).keepNapping)
+		l.tasks.Go(l.newSteady(Sleepers, k.name, keyspaceStore{k}).writeRarely)
 	}
 	return nil
 }
 
-// keepNapping asks one node after the other until a write is acknowledged, and then leaves the group alone.
-func (s *steady) keepNapping() {
+// writeRarely asks one node after the other until a write is acknowledged, and then leaves the group alone.
+func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)
-	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = around(r, nap) {
+	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = around(r, sleeperInterval) {
 		woken, done := context.WithCancel(l.running)
 		for node := l.anyNode(r); l.pace(woken, 0); node = l.nodeAfter(node) {
 			i++
@@ -41,7 +41,7 @@ func (s *steady) keepNapping() {
 					s.probeIfDue(key)
 				}
 			})
-			l.pace(woken, 2*moveOnAfter)
+			l.pace(woken, 2*nextNodeAfter)
 		}
 		done()
 	}

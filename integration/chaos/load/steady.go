@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// steadyPace is the time between the writes of a steady writer while they succeed.
-	steadyPace = 100 * time.Millisecond
-	// moveOnAfter is how long the writer waits for a node before it asks the next. The earlier write stays under way, so a cluster that
+	// steadyInterval is the time between the writes of a steady writer while they succeed.
+	steadyInterval = 100 * time.Millisecond
+	// nextNodeAfter is how long the writer waits for a node before it asks the next. The earlier write stays under way, so a cluster that
 	// is only slow shows no gap.
-	moveOnAfter = 50 * time.Millisecond
-	// steadyTimeout is the patience of most of its writes. Every refusalInterval-th one requires a leader, and waits to be refused.
+	nextNodeAfter = 50 * time.Millisecond
+	// steadyTimeout bounds most of its writes. Every refusalInterval-th one requires a leader, and waits to be refused.
 	steadyTimeout   = time.Second
 	refusalInterval = 8
 
@@ -27,9 +27,9 @@ const (
 	// afterGap is how many acknowledgements after a gap are each followed by a probe.
 	afterGap = 3
 
-	// auditInterval is the time between two reads of all keys. It is well below the time in which the hot keys come round.
+	// auditInterval is the time between two reads of all keys. It is well below the time in which every hot key is rewritten.
 	auditInterval = 10 * time.Second
-	// Most writes go round the hot keys. Every coldInterval-th goes to a cold key, which then rests for hours in old files and snapshots.
+	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then stays unchanged for hours in old files and snapshots.
 	hotKeys, coldKeys, coldInterval = 512, 2048, 50
 )
 
@@ -44,9 +44,9 @@ type store interface {
 	all(ctx context.Context, n Node) (map[string]history.Item, error)
 }
 
-// steady writes to one group at a fixed pace, so that the times between its acknowledgements are the gaps in service.
+// steady writes to one group at a fixed rate, so that the times between its acknowledgements are the gaps in service.
 //
-// It also hunts stale reads. A leader that is cut off or paused believes in itself only for a moment after its successor has begun,
+// It also looks for stale reads. A leader that is cut off or paused acts as leader only for a moment after its successor has begun,
 // and reads at random would mostly miss that. So a probe follows each late acknowledgement, and the first few after a gap: a read
 // of the key just written, at every node at once.
 // No probe waits for another, so a paused node finds some in its queue when it goes on.
@@ -95,8 +95,8 @@ func (s *steady) keepWriting() {
 		})
 		select {
 		case <-succeeded:
-			pause = steadyPace - time.Since(began)
-		case <-time.After(moveOnAfter):
+			pause = steadyInterval - time.Since(began)
+		case <-time.After(nextNodeAfter):
 			pause, node = 0, l.nodeAfter(node)
 		}
 	}
@@ -133,10 +133,10 @@ func (s *steady) probeIfDue(key string) {
 	now := time.Now()
 	s.mu.Lock()
 	waited := now.Sub(s.mu.acknowledged)
-	if waited > 3*steadyPace {
+	if waited > 3*steadyInterval {
 		s.mu.probesDue = afterGap
 	}
-	late := waited > steadyPace+moveOnAfter/2 // a hand-over makes no gap, but delays a write
+	late := waited > steadyInterval+nextNodeAfter/2 // a hand-over makes no gap, but delays a write
 	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	if s.mu.acknowledged = now; due {
 		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
@@ -187,7 +187,7 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 // readBack reads all keys at every node.
 func (s *steady) readBack() {
 	for _, n := range s.load.cfg.Nodes() {
-		if err := insist(s.load.life, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) }); err != nil {
+		if err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) }); err != nil {
 			s.load.board.Reject(judge.NothingLost, "undecided: %v", err)
 		}
 	}

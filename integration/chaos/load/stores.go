@@ -21,7 +21,7 @@ const (
 )
 
 // steadyPrefix begins the keys of the steady writers.
-func (l *Load) steadyPrefix() string { return l.own("steady") + "/" }
+func (l *Load) steadyPrefix() string { return l.uniqueName("steady") + "/" }
 
 func (l *Load) startSteady(ctx context.Context) error {
 	names := []string{firstKeyspace, secondKeyspace}
@@ -85,12 +85,12 @@ func itemsOn(ctx context.Context, conn *grpc.ClientConn, key string, options ...
 	return found, nil
 }
 
-// scouts is how many keys are put to learn the groups of kv and some shards of each. That is enough for a dozen groups.
-const scouts = 96
+// discoveryKeys is how many keys are put to learn the groups of kv and some shards of each. That is enough for a dozen groups.
+const discoveryKeys = 96
 
 func (l *Load) startSteadyKV(ctx context.Context) error {
 	groups := map[wire.GroupID]*groupStore{}
-	for i := range scouts {
+	for i := range discoveryKeys {
 		key := fmt.Appendf(nil, "scout/%d", i)
 		put, err := l.native.Put(ctx, key, nil)
 		if err != nil {

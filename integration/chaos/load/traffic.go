@@ -14,7 +14,7 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// roundPrefix begins all keys of a round. They are few, so that clients meet.
+// roundPrefix begins all keys of a round. They are few, so that clients collide.
 const roundPrefix = "/r/"
 
 var (
@@ -44,13 +44,13 @@ func (r *round) newActor(role string, n Node) *actor {
 }
 
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
-	defer a.handIn()
+	defer a.submitHistory()
 	for a.round.load.pace(ctx, around(a.random, pause)) {
 		act(a)
 	}
 }
 
-func (a *actor) handIn() {
+func (a *actor) submitHistory() {
 	a.round.mu.Lock()
 	defer a.round.mu.Unlock()
 	a.round.seen.Clients = append(a.round.seen.Clients, a.history.Operations())
@@ -58,8 +58,8 @@ func (a *actor) handIn() {
 
 func (a *actor) now() time.Duration { return time.Since(a.round.began) }
 
-// look makes one read: of a key, a prefix, a first page, a past revision, or two keys in a transaction.
-func (a *actor) look() {
+// read makes one read: of a key, a prefix, a first page, a past revision, or two keys in a transaction.
+func (a *actor) read() {
 	prefix := pick(a.random, roundPrefixes)
 	switch a.random.IntN(6) {
 	case 0, 1:
@@ -75,8 +75,8 @@ func (a *actor) look() {
 	}
 }
 
-// change makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction over two keys.
-func (a *actor) change() {
+// write makes one write: a put, Kubernetes' update or delete by compare-and-swap, or a transaction over two keys.
+func (a *actor) write() {
 	i := a.random.IntN(len(roundKeys))
 	key, other := roundKeys[i], roundKeys[(i+1+a.random.IntN(len(roundKeys)-1))%len(roundKeys)]
 	unchanged := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", a.known[key])}
@@ -169,7 +169,7 @@ func (a *actor) learn() {
 	}
 }
 
-// send makes a request that may put values, and notes them if it is refused. Some writes wait long enough for that.
+// send makes a request that may put values, and records them if it is refused. Some writes wait long enough for that.
 func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	timeout, needsLeader := steadyTimeout, len(values) > 0 && a.random.IntN(4) == 0
 	if needsLeader {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// watchSteps is the most requests for progress in the life of a watch. Quiet holds them back, so a watch outlasts its group's sleep.
+	// watchSteps is the most requests for progress on one watch. Quiet delays them, so a watch outlasts its group's sleep.
 	watchSteps = 20
 	// progressInterval is the mean time between requests for progress. The answer shows an event that was dropped with none after it.
 	progressInterval = 400 * time.Millisecond
@@ -78,7 +78,7 @@ func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_Watc
 
 // keepLog collects every event of the round. It resumes at the next node whenever a stream ends or falls silent.
 func (r *round) keepLog(ctx context.Context) {
-	for n := r.load.anyNode(r.load.random(r.name, "log")); r.load.pace(ctx, moveOnAfter); n = r.load.nodeAfter(n) {
+	for n := r.load.anyNode(r.load.random(r.name, "log")); r.load.pace(ctx, nextNodeAfter); n = r.load.nodeAfter(n) {
 		r.logAt(ctx, n)
 	}
 }

@@ -106,11 +106,11 @@ func (c *cluster) measureShape(ctx context.Context, shape string) (r result, err
 		return r, err
 	}
 	cancel()
-	return r, c.calm()
+	return r, c.awaitCPUIdle()
 }
 
-// calm waits until the nodes have done their deferred work, which would slow the other system down.
-func (c *cluster) calm() error {
+// awaitCPUIdle waits until the nodes have done their deferred work, which would slow the other system down.
+func (c *cluster) awaitCPUIdle() error {
 	const step, idleCores = 200 * time.Millisecond, 0.15
 	var before usage
 	for range 50 {

@@ -52,9 +52,9 @@ func rateChart(rows []row) ([]byte, error) {
 	}
 	var panels []bars.Panel
 	for _, ours := range shown {
-		rival := ours.subject
-		rival.System = rig.Etcd.Name
-		i := slices.IndexFunc(rows, func(r row) bool { return r.subject == rival })
+		other := ours.subject
+		other.System = rig.Etcd.Name
+		i := slices.IndexFunc(rows, func(r row) bool { return r.subject == other })
 		if i < 0 {
 			return nil, fmt.Errorf("-json has no figures of etcd for %s", ours.title())
 		}

@@ -16,9 +16,9 @@ import (
 )
 
 var (
-	kills  = flag.Int("kills", 9, "crash: kills of each system's leader")
-	tryFor = flag.Duration("try", 50*time.Millisecond, "crash: time after which the client gives up a put, which is also how exact the gap is")
-	calmed = flag.Duration("between", 3*time.Second, "crash: time of writes before each kill, in which a restarted node settles")
+	kills            = flag.Int("kills", 9, "crash: kills of each system's leader")
+	putTimeout       = flag.Duration("try", 50*time.Millisecond, "crash: time after which the client gives up a put, which is also how exact the gap is")
+	timeBetweenKills = flag.Duration("between", 3*time.Second, "crash: time of writes before each kill, in which a restarted node settles")
 )
 
 // errLeaderMoved says that a kill was left out, because it would have hit a follower.
@@ -71,7 +71,7 @@ func (c *cluster) leader(ctx context.Context, client *clientv3.Client) (index in
 
 // killLeader kills the leader under writes to keys below prefix, and starts it again once they have gone on.
 func (c *cluster) killLeader(ctx context.Context, prefix string) (gap time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, *calmed+rig.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, *timeBetweenKills+rig.Timeout)
 	defer cancel()
 	defer c.disconnect()
 	clients, err := c.connect(rig.Default, rig.Default, rig.Default)
@@ -82,8 +82,8 @@ func (c *cluster) killLeader(ctx context.Context, prefix string) (gap time.Durat
 	if err != nil {
 		return 0, err
 	}
-	w := &hastyWriter{clients: slices.Delete(clients, leader, leader+1), prefix: prefix}
-	for began := time.Now(); time.Since(began) < *calmed || len(w.acknowledged) == 0; {
+	w := &gapWriter{clients: slices.Delete(clients, leader, leader+1), prefix: prefix}
+	for began := time.Now(); time.Since(began) < *timeBetweenKills || len(w.acknowledged) == 0; {
 		if err := w.try(ctx); err != nil {
 			return 0, err
 		}
@@ -104,8 +104,8 @@ func (c *cluster) killLeader(ctx context.Context, prefix string) (gap time.Durat
 	return gap, c.Wait(ctx)
 }
 
-// hastyWriter puts a new key at each of its clients in turn, and does not wait long for an answer.
-type hastyWriter struct {
+// gapWriter puts a new key at each of its clients in turn, and does not wait long for an answer.
+type gapWriter struct {
 	clients      pool
 	prefix       string
 	tries        int
@@ -113,12 +113,12 @@ type hastyWriter struct {
 }
 
 // try makes one put. That may fail, so the only error is the end of ctx.
-func (w *hastyWriter) try(ctx context.Context) error {
-	brief, cancel := context.WithTimeout(ctx, *tryFor)
+func (w *gapWriter) try(ctx context.Context) error {
+	attempt, cancel := context.WithTimeout(ctx, *putTimeout)
 	defer cancel()
 	w.tries++
 	k := fmt.Sprint(w.prefix, w.tries)
-	_, err := w.clients.of(w.tries).Put(brief, k, "")
+	_, err := w.clients.of(w.tries).Put(attempt, k, "")
 	if err == nil {
 		w.acknowledged = append(w.acknowledged, k)
 	} else if !rig.Pause(ctx, 2*time.Millisecond) { // spinning on refusals would take the processor from the election
@@ -128,7 +128,7 @@ func (w *hastyWriter) try(ctx context.Context) error {
 }
 
 // longestGap writes until some puts have succeeded that began after the kill, and returns the longest time between two successes.
-func (w *hastyWriter) longestGap(ctx context.Context, killed func() bool) (gap time.Duration, err error) {
+func (w *gapWriter) longestGap(ctx context.Context, killed func() bool) (gap time.Duration, err error) {
 	for last, since := time.Now(), 0; since < 10; {
 		dead, before := killed(), len(w.acknowledged)
 		if err := w.try(ctx); err != nil {
@@ -145,7 +145,7 @@ func (w *hastyWriter) longestGap(ctx context.Context, killed func() bool) (gap t
 }
 
 // check reads back every put that was acknowledged.
-func (w *hastyWriter) check(ctx context.Context) error {
+func (w *gapWriter) check(ctx context.Context) error {
 	r, err := w.clients[0].Get(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return err

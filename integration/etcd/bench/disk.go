@@ -23,7 +23,7 @@ var (
 	fillValue   = flag.Int("fill-value", 8192, "disk, large: bytes of a value")
 	fillClients = flag.Int("fill-clients", 64, "disk, large: clients that put")
 	// Etcd removes old logs every 30 s.
-	stillFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
+	quietFor = flag.Duration("still", 35*time.Second, "disk, large: time without writes to the disk after which the nodes count as done")
 )
 
 // disk fills each system with new keys, and counts what a node writes and keeps for that.
@@ -33,7 +33,7 @@ func disk(ctx context.Context) error {
 	for _, system := range systems {
 		o := options(system)
 		if system == rig.Etcd {
-			o.Flags = append(o.Flags, "--quota-backend-bytes", strconv.FormatInt(roomyQuota(*diskMiB), 10))
+			o.Flags = append(o.Flags, "--quota-backend-bytes", strconv.FormatInt(ampleQuota(*diskMiB), 10))
 		}
 		if err := with(ctx, o, fillDisk); err != nil {
 			return fmt.Errorf("%s: %w", system.Name, err)
@@ -42,8 +42,8 @@ func disk(ctx context.Context) error {
 	return nil
 }
 
-// roomyQuota is a quota in bytes that so many MiB of values do not reach. The default of both systems is 2 GiB.
-func roomyQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
+// ampleQuota is a quota in bytes that this many MiB of values do not reach. The default of both systems is 2 GiB.
+func ampleQuota(mib int) int64 { return max(2<<30, 4*int64(mib)<<20) }
 
 func fillDisk(ctx context.Context, c *cluster) error {
 	keys, err := c.prepareFill(ctx, *diskMiB)
@@ -55,11 +55,11 @@ func fillDisk(ctx context.Context, c *cluster) error {
 		return err
 	}
 	var rate float64
-	most, err := highest(time.Second, c.keptMiB, func() (err error) {
+	peak, err := peakDuring(time.Second, c.keptMiB, func() (err error) {
 		if rate, err = c.putKeys(ctx, 0, keys); err != nil {
 			return err
 		}
-		_, err = c.awaitStill(ctx) // what the puts have caused may be written after them
+		_, err = c.awaitDiskIdle(ctx) // what the puts have caused may be written after them
 		return err
 	})
 	if err != nil {
@@ -74,15 +74,15 @@ func fillDisk(ctx context.Context, c *cluster) error {
 	if wrote < put {
 		return fmt.Errorf("the kernel counted %.1f MiB of writes for %.1f MiB put: -dir must be on a disk", wrote, put)
 	}
-	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n", c.Server.Name, rate, put, wrote, wrote/put, most, kept, kept/put)
+	fmt.Printf("| %s | %.0f | %.0f | %.0f | %.2f | %.0f | %.0f | %.2f |\n", c.Server.Name, rate, put, wrote, wrote/put, peak, kept, kept/put)
 	return record(subject{Scenario: "disk", System: c.Server.Name},
-		sample{rateName: rate, "put MiB": put, "written MiB": wrote, "most MiB on disk": most, "MiB on disk": kept})
+		sample{rateName: rate, "put MiB": put, "written MiB": wrote, "most MiB on disk": peak, "MiB on disk": kept})
 }
 
-// prepareFill makes the clients and the room for so many MiB of values, and returns how many keys those are.
+// prepareFill connects the clients and sets a quota for that many MiB of values, and returns how many keys those are.
 func (c *cluster) prepareFill(ctx context.Context, mib int) (keys int, err error) {
 	if c.Server == rig.Flotilla {
-		if _, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(roomyQuota(mib)>>20, "MiB")); err != nil {
+		if _, err := c.Admin(ctx, "keyspace", "quota", rig.Default, fmt.Sprint(ampleQuota(mib)>>20, "MiB")); err != nil {
 			return 0, err
 		}
 	}
@@ -99,8 +99,8 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 			if i >= end {
 				return nil
 			}
-			patient, cancel := context.WithTimeout(ctx, rig.Timeout)
-			_, err := c.pool.of(client).Put(patient, key(i), value)
+			attempt, cancel := context.WithTimeout(ctx, rig.Timeout)
+			_, err := c.pool.of(client).Put(attempt, key(i), value)
 			if cancel(); err != nil {
 				taken.Store(int64(end)) // stops the others
 				return fmt.Errorf("put key %d: %w", i, err)
@@ -121,17 +121,17 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 	return err
 }
 
-// awaitStill returns once the nodes have written next to nothing for -still, and says for how long they were busy before.
-func (c *cluster) awaitStill(ctx context.Context) (busy time.Duration, err error) {
-	const nextToNothingMiB, atMost = 1, 10 * rig.Timeout
+// awaitDiskIdle returns once the nodes have written next to nothing for -still, and says for how long they were busy before.
+func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
+	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
-	for began := time.Now(); err == nil && time.Since(began) < busy+*stillFor && rig.Pause(ctx, 100*time.Millisecond); {
+	for began := time.Now(); err == nil && time.Since(began) < busy+*quietFor && rig.Pause(ctx, 100*time.Millisecond); {
 		var now usage
-		if now, err = c.usage(); math.Abs(now.writtenMiB-before.writtenMiB) >= nextToNothingMiB {
+		if now, err = c.usage(); math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {
 			before, busy = now, time.Since(began)
 		}
-		if busy > atMost {
-			return busy, fmt.Errorf("the nodes still write %v after the last request", atMost)
+		if busy > maxWait {
+			return busy, fmt.Errorf("the nodes still write %v after the last request", maxWait)
 		}
 	}
 	return busy, errors.Join(err, ctx.Err())
@@ -158,8 +158,8 @@ func keptMiB(nodes ...*rig.Member) (float64, error) {
 	return float64(bytes) / (1 << 20) / float64(len(nodes)), nil
 }
 
-// highest runs work, and returns the highest value that gauge showed meanwhile and at the end.
-func highest(interval time.Duration, gauge func() (float64, error), work func() error) (most float64, err error) {
+// peakDuring runs work, and returns the highest value that gauge showed meanwhile and at the end.
+func peakDuring(interval time.Duration, gauge func() (float64, error), work func() error) (peak float64, err error) {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
 	for ended := false; !ended; {
@@ -171,8 +171,8 @@ func highest(interval time.Duration, gauge func() (float64, error), work func() 
 		if err == nil {
 			var now float64
 			now, err = gauge()
-			most = max(most, now)
+			peak = max(peak, now)
 		}
 	}
-	return most, err
+	return peak, err
 }

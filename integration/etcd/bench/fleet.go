@@ -47,7 +47,7 @@ func (c *cluster) tenants(
 	}
 	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n",
 		n, created.Sub(began).Seconds(), mix.Keys, time.Since(created).Seconds())
-	return l, c.calm()
+	return l, c.awaitCPUIdle()
 }
 
 // quietTenants creates n keyspaces, and returns their steady writes.

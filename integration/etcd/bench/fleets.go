@@ -19,7 +19,7 @@ var (
 	fleetTenants = flag.String("tenants", "1,10,30", "fleets: numbers of tenants; 1000/50 means that 50 of 1,000 have the load, and the others rest")
 	fleetLoads   = flag.String("loads", "rest,puts,idle,busy", "fleets, chart: loads of a tenant; idle and busy are those of a kube-apiserver")
 	maxEtcds     = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
-	restingKeys  = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
+	inactiveKeys = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
 	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
 )
 
@@ -89,14 +89,14 @@ func checkOpenFiles(cells []subject) error {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
 	}
-	const spare, perEtcd = 200, 15
+	const otherFiles, perEtcd = 200, 15
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
 		if cell.Tenants <= *maxEtcds {
 			files = 2*files + perEtcd*cell.Tenants
 		}
-		if uint64(files+spare) > limit.Cur {
-			return fmt.Errorf("%s, %s: the clients need %d open files and may have %d; raise ulimit -n", cell.Load, cell.size(), files+spare, limit.Cur)
+		if uint64(files+otherFiles) > limit.Cur {
+			return fmt.Errorf("%s, %s: the clients need %d open files and may have %d; raise ulimit -n", cell.Load, cell.size(), files+otherFiles, limit.Cur)
 		}
 	}
 	return nil
@@ -116,7 +116,7 @@ func (s subject) size() string {
 // compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core even at rest. The other is paused
 // and not ended, because a new start would need the time to settle again.
 func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
-	ours, theirs := &hosting{system: systems[0], site: s, cell: cell}, &hosting{system: systems[1], site: s, cell: cell}
+	ours, theirs := &deployment{system: systems[0], site: s, cell: cell}, &deployment{system: systems[1], site: s, cell: cell}
 	defer func() { err = errors.Join(err, ours.close(), theirs.close()) }()
 	if err := ours.start(ctx); err != nil {
 		return err
@@ -125,12 +125,12 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 	if _, err := ours.play(ctx, *settle); err != nil {
 		return err
 	}
-	all := []*hosting{ours}
+	all := []*deployment{ours}
 	if cell.Tenants <= *maxEtcds {
 		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
 			return err
 		}
-		all = []*hosting{theirs, ours}
+		all = []*deployment{theirs, ours}
 	}
 	for round := range *rounds {
 		for i, h := range all {
@@ -154,7 +154,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 }
 
 // printFleets gives medians, and means where a median would leave out work that falls into few of the rounds.
-func printFleets(all ...*hosting) {
+func printFleets(all ...*deployment) {
 	fmt.Println("\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
 		"| requests/s | p99, ms | remarks |\n" + strings.Repeat("|---", 11) + "|")
 	for _, h := range all {

@@ -76,13 +76,13 @@ func parseGrowthSizes() (sizes []int64, err error) {
 	if min(*growthPuts, *growthClients, *growthListed) < 1 {
 		return nil, errors.New("-growth-puts, -growth-clients and -listed must be positive")
 	}
-	least := int64(minGrowthSize)
+	minSize := int64(minGrowthSize)
 	for text := range strings.SplitSeq(*growthSizes, ",") {
 		size, err := strconv.ParseInt(text, 10, 32)
-		if err != nil || size < least {
-			return nil, fmt.Errorf("-sizes: %q must be a number of at least %d", text, least)
+		if err != nil || size < minSize {
+			return nil, fmt.Errorf("-sizes: %q must be a number of at least %d", text, minSize)
 		}
-		sizes, least = append(sizes, size), 4*size
+		sizes, minSize = append(sizes, size), 4*size
 	}
 	return sizes, nil
 }
@@ -102,7 +102,7 @@ func growthCell(samples []sample, name string) string {
 func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
 	o, mib := options(system), int(sizes[len(sizes)-1]*int64(*valueBytes+128)>>20)
 	if system == rig.Etcd {
-		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(roomyQuota(mib)))
+		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(ampleQuota(mib)))
 	}
 	return with(ctx, o, func(ctx context.Context, c *cluster) error {
 		if _, err := c.prepareFill(ctx, mib); err != nil {
@@ -126,7 +126,7 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	s, half := sample{}, min(size, int64(*growthPuts))/2
 	if g.Server == rig.Etcd {
-		half /= 6 // it commits ten times a second, so fewer puts tell as much
+		half /= 6 // it commits ten times a second, so fewer puts are enough
 	}
 	if err := g.fillTo(ctx, size-half); err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 // flushCycles counts what each node writes from the end of one flush to the end of a later one. A keyspace gathers its changes for
 // many seconds, so a count between any other two moments would be off by a part of a flush. For etcd every moment will do.
 type flushCycles []struct {
-	headers     []byte // of the keyspace's file; nil before the first look
+	headers     []byte // of the keyspace's file; nil before the first poll
 	first, last flushEnd
 	ends        int
 	longest     int64 // the most puts between two flushes
@@ -26,7 +26,7 @@ const minCycles = 3
 
 type flushEnd struct{ keys, bytes int64 }
 
-// observe notes the flushes that have ended since the last call.
+// observe records the flushes that have ended since the last call.
 func (cycles flushCycles) observe(g *growing) error {
 	for i, m := range g.Members {
 		c := &cycles[i]

@@ -20,12 +20,12 @@ import (
 // growthPageKeys is the size of a page that Kubernetes asks for.
 const growthPageKeys = 500
 
-// timePage times the first page of all keys over the JSON gateway. A keyspace remembers the count, so the first request is given
-// apart from the median of ten repetitions.
+// timePage times the first page of all keys over the JSON gateway. A keyspace remembers the count, so the first request is reported
+// separately from the median of ten repetitions.
 func (g *growing) timePage(ctx context.Context, s sample) error {
 	end := fmt.Sprint(growthKey(math.MaxUint64), g.keys.Load()) // a range that was not counted at an earlier size
 	query, err := json.Marshal(map[string]any{"key": []byte(growthKey(0)), "range_end": []byte(end), "limit": growthPageKeys})
-	if err := errors.Join(err, g.calm()); err != nil {
+	if err := errors.Join(err, g.awaitCPUIdle()); err != nil {
 		return err
 	}
 	client := http.Client{Transport: new(http.Transport), Timeout: rig.Timeout}
@@ -69,7 +69,7 @@ func (g *growing) timeLists(ctx context.Context, s sample) error {
 	_, err = g.measure(ctx, "", g.pool.repeat(10, 100, g.put), func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*rig.Timeout)
 		defer cancel()
-		// A count of the range here would spare the first page its own, which belongs to the time of the list.
+		// A count of the range here would save the first page from making its own, which belongs to the time of the list.
 		now, err := kv.Range(ctx, &pb.RangeRequest{Key: list.Key})
 		if err != nil {
 			return err

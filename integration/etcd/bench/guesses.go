@@ -24,29 +24,29 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 	if err != nil {
 		return err
 	}
-	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, apart.close()) }()
+	defer func() { err = errors.Join(err, separateEtcd.close()) }()
 	if _, err := c.Admin(ctx, "keyspace", "create", "honest"); err != nil {
 		return err
 	}
-	honest, err := c.protect(ctx, "honest")
+	validUser, err := c.protect(ctx, "honest")
 	if err != nil {
 		return err
 	}
-	for _, at := range []*cluster{c, apart} {
+	for _, at := range []*cluster{c, separateEtcd} {
 		if _, err := at.protect(ctx, rig.Default); err != nil {
 			return err
 		}
 	}
-	logins := pool{honest}.repeat(1, loginRate, func(ctx context.Context, _ int) error {
-		_, err := honest.Authenticate(ctx, "root", loadPassword)
+	logins := pool{validUser}.repeat(1, loginRate, func(ctx context.Context, _ int) error {
+		_, err := validUser.Authenticate(ctx, "root", loadPassword)
 		return err
 	})
 	for range *rounds {
-		for _, flooded := range []*cluster{nil, c, apart} {
+		for _, flooded := range []*cluster{nil, c, separateEtcd} {
 			if err := c.measureGuesses(ctx, quiet, logins, flooded); err != nil {
 				return err
 			}
@@ -84,10 +84,10 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 		return err
 	}
 	fmt.Printf("%s: %s; logins median %.0f ms, p99 %.0f ms; our nodes use %.2f cores\n", what, ofWrites.speed(), ofLogins[p50], ofLogins[p99], ofWrites[cores])
-	return c.calm()
+	return c.awaitCPUIdle()
 }
 
-// guessPasswords is clients that log in as root with ever new wrong passwords. Being turned away is what they expect.
+// guessPasswords is clients that log in as root with ever new wrong passwords. They expect to be rejected.
 func guessPasswords(client *clientv3.Client, clients int) *load {
 	return pool{client}.repeat(clients, 0, func(ctx context.Context, _ int) error {
 		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {

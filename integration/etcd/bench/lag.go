@@ -89,7 +89,7 @@ func (c *cluster) measureLag(ctx context.Context) (r result, err error) {
 		return r, err
 	}
 	cancel()
-	return r, c.calm()
+	return r, c.awaitCPUIdle()
 }
 
 // watch returns once the watch exists, which lasts until ctx ends.

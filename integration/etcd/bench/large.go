@@ -26,7 +26,7 @@ type largeKeyspace struct {
 	peakMiB float64
 }
 
-// large takes one large keyspace through its life: it is filled, a node crashes, a node loses its disk, and half of it is removed.
+// large takes one large keyspace through its lifecycle: it is filled, a node crashes, a node loses its disk, and half of it is removed.
 func large(ctx context.Context) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(*dir, &fs); err != nil {
@@ -53,7 +53,7 @@ func large(ctx context.Context) error {
 // step runs work, which must not start or end a node, and prints the time and memory that it took.
 func (k *largeKeyspace) step(name string, work func() error) error {
 	began := time.Now()
-	peak, err := highest(100*time.Millisecond, k.maxAnonymousMiB, work)
+	peak, err := peakDuring(100*time.Millisecond, k.maxAnonymousMiB, work)
 	seconds := time.Since(began).Seconds()
 	kept, keptErr := k.keptMiB()
 	if err := errors.Join(err, keptErr); err != nil {
@@ -69,7 +69,7 @@ func (k *largeKeyspace) record(name string, figures sample) error {
 }
 
 // maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
-func (k *largeKeyspace) maxAnonymousMiB() (most float64, err error) {
+func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	for _, m := range k.Members {
 		proc, err := procfs.NewProc(m.Pid())
 		if err != nil {
@@ -79,9 +79,9 @@ func (k *largeKeyspace) maxAnonymousMiB() (most float64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		most = max(most, float64(status.RssAnon)/(1<<20))
+		peak = max(peak, float64(status.RssAnon)/(1<<20))
 	}
-	return most, nil
+	return peak, nil
 }
 
 func (k *largeKeyspace) fill(ctx context.Context) error {
@@ -179,7 +179,7 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 		return err
 	}
 	var busy time.Duration
-	if err := k.step("wait for the files", func() (err error) { busy, err = k.awaitStill(ctx); return err }); err != nil {
+	if err := k.step("wait for the files", func() (err error) { busy, err = k.awaitDiskIdle(ctx); return err }); err != nil {
 		return err
 	}
 	fmt.Printf("the nodes wrote for %.1f s after the compaction\n", busy.Seconds())

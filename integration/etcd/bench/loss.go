@@ -21,7 +21,7 @@ var (
 // isolation is set by isolate.
 var isolation network.Isolation
 
-// isolate starts this program anew in namespaces that end with it, and returns there. Modules cannot be downloaded in them,
+// isolate starts this program again in namespaces that end with it, and returns there. Modules cannot be downloaded in them,
 // so the servers are built first.
 func isolate() error {
 	for _, system := range systems {

@@ -60,16 +60,16 @@ var onlyByName = []string{"fleets", "loss", "large", "growth", "replace", "chart
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
-	order := os.Getenv(noiseAt)
-	if order == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
+	noiseSpec := os.Getenv(noiseVariable)
+	if noiseSpec == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
 		if err := isolate(); err != nil {
 			log.Fatal("loss and -cloud: ", err)
 		}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if order != "" {
-		if err := makeNoise(ctx, order); err != nil {
+	if noiseSpec != "" {
+		if err := makeNoise(ctx, noiseSpec); err != nil {
 			log.Fatal(err)
 		}
 		return
@@ -101,7 +101,7 @@ func parseArguments() (chosen []scenario) {
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *samples, *neighbours, *noisyClients, *noisyMiB,
 		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB,
-		*replaceMiB, *replaceRate) < 1 || min(*duration, *tryFor, *stillFor, *window, *recovery) <= 0 {
+		*replaceMiB, *replaceRate) < 1 || min(*duration, *putTimeout, *quietFor, *window, *recovery) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {

@@ -34,17 +34,17 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 	if err != nil {
 		return err
 	}
-	apart, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
+	separateEtcd, err := start(ctx, rig.Options{Server: rig.Etcd, Nodes: 3})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, apart.close()) }()
+	defer func() { err = errors.Join(err, separateEtcd.close()) }()
 	alone, err := c.measure(ctx, "noisy-alone", quiet, sleepFor(*duration))
 	if err != nil {
 		return err
 	}
 	fmt.Println("alone:", alone.speed())
-	places := [2]*cluster{c, apart}
+	places := [2]*cluster{c, separateEtcd}
 	for kind := range strings.SplitSeq(*noisyLoads, ",") {
 		noise, err := prepareNoise(ctx, kind, places)
 		if err != nil {
@@ -59,7 +59,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 				rates[i] = append(rates[i], rate)
 				return err
 			})
-			if err := errors.Join(err, places[i].calm()); err != nil {
+			if err := errors.Join(err, places[i].awaitCPUIdle()); err != nil {
 				return err
 			}
 			results[i] = append(results[i], r)
@@ -86,7 +86,7 @@ func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFu
 		for _, c := range places {
 			clients, err := c.connect(rig.Default)
 			if err == nil {
-				err = errors.Join(fill(ctx, clients[0], listedKeys, *valueBytes), c.calm())
+				err = errors.Join(fill(ctx, clients[0], listedKeys, *valueBytes), c.awaitCPUIdle())
 			}
 			if err != nil {
 				return nil, err
@@ -116,13 +116,13 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 	return float64(*noisyMiB) / time.Since(began).Seconds(), err
 }
 
-// noiseAt is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
-const noiseAt = "BENCH_NOISE_AT"
+// noiseVariable is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
+const noiseVariable = "BENCH_NOISE_AT"
 
 // noiseFromOutside works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
 func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), noiseAt+"="+kind+" "+strings.Join(endpoints, ","))
+	cmd.Env = append(os.Environ(), noiseVariable+"="+kind+" "+strings.Join(endpoints, ","))
 	out, err := testbed.Output(cmd)
 	if err != nil {
 		return 0, err
@@ -131,8 +131,8 @@ func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (pe
 }
 
 // makeNoise is the process that noiseFromOutside starts. It prints its requests per second.
-func makeNoise(ctx context.Context, order string) error {
-	kind, endpoints, _ := strings.Cut(order, " ")
+func makeNoise(ctx context.Context, noiseSpec string) error {
+	kind, endpoints, _ := strings.Cut(noiseSpec, " ")
 	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)
 	if err != nil {
 		return err

@@ -84,7 +84,7 @@ func (c *cluster) replaceBesideNeighbours(ctx context.Context, keys int) error {
 	return c.recordReplacement("neighbours", sample{"seconds": seconds, "p99 alone": alone[p99], "p99": beside[p99]})
 }
 
-// loseDisk starts the first node anew without its data. It hands its leaderships over first, so that no election is measured.
+// loseDisk starts the first node again without its data. It hands its leaderships over first, so that no election is measured.
 func (c *cluster) loseDisk(ctx context.Context) error {
 	if err := c.Members[0].Stop(ctx); err != nil {
 		return err

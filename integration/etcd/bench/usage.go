@@ -93,7 +93,7 @@ type reading struct {
 	anonymousMiB float64
 }
 
-func (h *hosting) read() (reading, error) {
+func (h *deployment) read() (reading, error) {
 	at := time.Now()
 	u, err := usageOf(h.members())
 	counters := sample{coresName: u.cpuSeconds, clientCoresName: u.clientCPUSeconds, writtenName: u.writtenMiB * 1024}

@@ -72,22 +72,22 @@ func run(ctx context.Context, dir string) error {
 		return err
 	}
 	defer server.Close()
-	chores := probes
+	jobs := probes
 	if *busy {
 		if err := populate(ctx, server); err != nil {
 			return err
 		}
-		chores = append(chores, clusterChores...)
+		jobs = append(jobs, clusterJobs...)
 	}
 	if err := printStored(ctx, pb.NewKVClient(conn)); err != nil {
 		return err
 	}
-	return count(ctx, server, p, chores)
+	return count(ctx, server, p, jobs)
 }
 
-func count(ctx context.Context, server *rig.APIServer, p *proxy, chores []chore) error {
+func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, c := range chores {
+	for _, c := range jobs {
 		g.Go(func() error { return c.repeat(ctx, server) })
 	}
 	counted := errors.New("counted")

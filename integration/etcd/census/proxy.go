@@ -30,13 +30,13 @@ type proxy struct {
 	connections, streams, watches, events atomic.Int64
 
 	mu       sync.Mutex
-	requests map[string]tally // by kind
+	requests map[string]counts // by kind
 }
 
-type tally struct{ count, valueBytes int }
+type counts struct{ count, valueBytes int }
 
 func newProxy(etcd *grpc.ClientConn) *proxy {
-	p := &proxy{etcd: etcd, requests: map[string]tally{}}
+	p := &proxy{etcd: etcd, requests: map[string]counts{}}
 	p.server = grpc.NewServer(grpc.UnknownServiceHandler(p.pass), grpc.StatsHandler(p),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})) // as etcd
 	return p
@@ -161,7 +161,7 @@ func (p *proxy) count(kind string, valueBytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := p.requests[kind]
-	p.requests[kind] = tally{t.count + 1, t.valueBytes + valueBytes}
+	p.requests[kind] = counts{t.count + 1, t.valueBytes + valueBytes}
 }
 
 func (p *proxy) forgetRequests() {

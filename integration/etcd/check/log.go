@@ -1,6 +1,6 @@
-// Package check judges what the clients of one keyspace saw.
+// Package check verifies what the clients of one keyspace saw.
 //
-// One watch of all keys gives the Log. It must be whole in itself, and lead to the final state. Then the calls of all clients and
+// One watch of all keys gives the Log. It must be consistent in itself, and lead to the final state. Then the calls of all clients and
 // the messages of all other watches must agree with it.
 package check
 
@@ -70,7 +70,7 @@ func (l Log) Watch(w Watch) error {
 			due = append(due, e)
 		}
 	}
-	var through int64 // what the client may take for complete
+	var through int64 // what the client may consider complete
 	for _, m := range w.Messages {
 		if m.Canceled && m.CompactRevision <= max(w.Start, through) {
 			return fmt.Errorf("canceled without need after revision %d: %v", through, m)

@@ -77,7 +77,7 @@ func (d difference) covers(name, kind string) bool {
 }
 
 // compare counts the outcomes of a run, and describes each that the list does not predict.
-func compare(results map[string]result, list []difference, kind string) (counts map[string]int, surprises []string) {
+func compare(results map[string]result, list []difference, kind string) (counts map[string]int, mismatches []string) {
 	counts = map[string]int{}
 	for _, name := range slices.Sorted(maps.Keys(results)) {
 		if followsFromSubtests(results, name) {
@@ -90,12 +90,12 @@ func compare(results map[string]result, list []difference, kind string) (counts 
 		counts[got.outcome]++
 		switch {
 		case got.outcome != want.outcome:
-			surprises = append(surprises, fmt.Sprintf("%s: got %s, want %s (%s)\n%s", name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
+			mismatches = append(mismatches, fmt.Sprintf("%s: got %s, want %s (%s)\n%s", name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
 		case !strings.Contains(got.output, want.says):
-			surprises = append(surprises, fmt.Sprintf("%s: its output lacks %q (%s)\n%s", name, want.says, want.why, got.output))
+			mismatches = append(mismatches, fmt.Sprintf("%s: its output lacks %q (%s)\n%s", name, want.says, want.why, got.output))
 		}
 	}
-	return counts, surprises
+	return counts, mismatches
 }
 
 // followsFromSubtests reports whether a test's outcome only sums up those of its subtests.
@@ -144,8 +144,8 @@ func TestListIsCheckedBothWays(t *testing.T) {
 		{tests: []string{"Closed"}, kind: closed, outcome: fail},
 	}
 	for name, c := range map[string]struct {
-		results   map[string]result
-		surprises int
+		results    map[string]result
+		mismatches int
 	}{
 		"as listed":                {map[string]result{"Listed": {fail, ""}, "Listed/a": {fail, "refused"}, "Other": {pass, ""}}, 0},
 		"a listed test passes":     {map[string]result{"Listed": {pass, "refused"}}, 1},
@@ -157,8 +157,8 @@ func TestListIsCheckedBothWays(t *testing.T) {
 		"a subtest is skipped":     {map[string]result{"Other": {pass, ""}, "Other/a": {skip, ""}}, 1},
 		"a test never ends":        {map[string]result{"Other": {}, "Other/a": {pass, ""}}, 1},
 	} {
-		if _, got := compare(c.results, list, open); len(got) != c.surprises {
-			t.Errorf("%s: got %q, want %d surprises", name, got, c.surprises)
+		if _, got := compare(c.results, list, open); len(got) != c.mismatches {
+			t.Errorf("%s: got %q, want %d mismatches", name, got, c.mismatches)
 		}
 	}
 }

@@ -44,10 +44,10 @@ func TestEtcdsOwnSuite(t *testing.T) {
 			dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")
 			must(t, err)
 			results := s.run(t, kind, dir)
-			counts, surprises := compare(results, differences, kind)
+			counts, mismatches := compare(results, differences, kind)
 			t.Logf("%d passed, %d failed, %d skipped", counts[pass], counts[fail], counts[skip])
-			for _, surprise := range surprises {
-				t.Error(surprise)
+			for _, mismatch := range mismatches {
+				t.Error(mismatch)
 			}
 			if t.Failed() {
 				t.Logf("data and logs are kept in %s", dir)

@@ -1,4 +1,4 @@
-// Command alone is peers without the rivals, which take minutes to compile.
+// Command alone is peers without the other systems, which take minutes to compile.
 package main
 
 import (

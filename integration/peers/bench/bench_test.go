@@ -62,7 +62,7 @@ func TestMediansAndRatios(t *testing.T) {
 // slowTable is a cluster whose writes take 2 ms.
 type slowTable struct {
 	system.Table
-	forgets bool
+	losesWrites bool
 }
 
 func (*slowTable) Leaders() []int              { return []int{0} }
@@ -70,7 +70,7 @@ func (*slowTable) Counters() map[string]uint64 { return nil }
 
 func (s *slowTable) Write(_ context.Context, _, _ int, command []byte) error {
 	time.Sleep(2 * time.Millisecond)
-	if !s.forgets {
+	if !s.losesWrites {
 		s.Put(command)
 	}
 	return nil
@@ -86,7 +86,7 @@ func TestLoadMeasuresAndVerifies(t *testing.T) {
 		if got, err := j.measure(s); err != nil || got[rate] != 2000 || got[median] != 2 {
 			t.Errorf("measured %v, %v; want 2000 a second at 2 ms", got, err)
 		}
-		j.cluster = &slowTable{forgets: true}
+		j.cluster = &slowTable{losesWrites: true}
 		if _, err := j.measure(s); err == nil {
 			t.Error("a cluster that loses writes was measured")
 		}

@@ -22,27 +22,27 @@ var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
 
 // settings are the flags that a job needs.
 type settings struct {
-	Time, Idle, Rest, Patience time.Duration
-	Dir, Profiles              string
+	Time, Idle, Settle, Timeout time.Duration
+	Dir, Profiles               string
 }
 
 // limit bounds a start, and each shape.
-func (s *settings) limit() time.Duration { return s.Patience + s.Rest + max(s.Idle, 3*s.Time) }
+func (s *settings) limit() time.Duration { return s.Timeout + s.Settle + max(s.Idle, 3*s.Time) }
 
 // warming is how long a load runs before it is measured.
 func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
 
-// job is the life of one cluster.
+// job is the work of one cluster, from its start to its end.
 type job struct {
 	settings
 	System string
 	Shapes []shape // all with the same number of groups
 
-	cluster system.Cluster
-	leaders []int
-	birth   time.Duration // until every group had the leader that it kept
-	used    time.Time     // when the last load ended
-	warm    bool          // it has had a load
+	cluster   system.Cluster
+	leaders   []int
+	startTime time.Duration // until every group had the leader that it kept
+	used      time.Time     // when the last load ended
+	warm      bool          // it has had a load
 }
 
 func (j *job) String() string { return fmt.Sprintf("%s, groups=%d", j.System, j.Shapes[0].Groups) }
@@ -80,7 +80,7 @@ func (j *job) start(sys system.System) (err error) {
 		return err
 	}
 	err = j.findLeaders(ctx)
-	j.birth, j.used = time.Since(began)-steady, time.Now()
+	j.startTime, j.used = time.Since(began)-steady, time.Now()
 	return err
 }
 
@@ -99,7 +99,7 @@ func (j *job) measure(s shape) (sample, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), j.limit())
 	defer cancel()
 	if s.Kind == kindIdle || s.Kind == kindWake {
-		time.Sleep(j.Rest - time.Since(j.used))
+		time.Sleep(j.Settle - time.Since(j.used))
 	} else if !j.warm {
 		j.warm = true
 		if err := drive(ctx, j.clients(warmUp), j.warming(), (*client).write); err != nil {

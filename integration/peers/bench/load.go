@@ -176,7 +176,7 @@ func (j *job) idle() sample {
 	runtime.ReadMemStats(&m)
 	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })
 	result := sample{
-		"% of a core": costs["CPU µs"] / seconds / 1e4, "goroutines": float64(runtime.NumGoroutine()), "birth s": j.birth.Seconds(),
+		"% of a core": costs["CPU µs"] / seconds / 1e4, "goroutines": float64(runtime.NumGoroutine()), "birth s": j.startTime.Seconds(),
 		"heap MiB": float64(m.HeapAlloc) / (1 << 20), "held MiB": float64(m.Sys-m.HeapReleased) / (1 << 20),
 	}
 	for _, name := range []string{"sent B", "frames", "syncs"} {

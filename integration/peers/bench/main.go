@@ -51,8 +51,8 @@ func parseFlags() *options {
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each system runs each shape")
 	flag.DurationVar(&o.Time, "time", 20*time.Second, "how long a load is measured, after up to a second to warm up")
 	flag.DurationVar(&o.Idle, "idle", 20*time.Second, "how long an idle cluster is measured")
-	flag.DurationVar(&o.Rest, "rest", 5*time.Second, "how long a cluster is left alone before idle and wake")
-	flag.DurationVar(&o.Patience, "patience", time.Minute, "by how much a start or a shape may overrun")
+	flag.DurationVar(&o.Settle, "rest", 5*time.Second, "how long a cluster is left alone before idle and wake")
+	flag.DurationVar(&o.Timeout, "patience", time.Minute, "by how much a start or a shape may overrun")
 	flag.StringVar(&o.Dir, "dir", os.TempDir(), "`directory` for the data, on the disk to measure")
 	flag.StringVar(&o.Profiles, "cpuprofile", "", "`directory` for a CPU profile of each system and shape")
 	flag.StringVar(&o.json, "json", "", "`file` for all samples and their medians")
@@ -163,7 +163,7 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit()) // not every system heeds a context
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(len(j.Shapes)+1)*j.limit()) // not every system respects a context
 	defer cancel()
 	cmd := exec.CommandContext(ctx, self)
 	cmd.Env, cmd.Stderr = append(os.Environ(), jobVariable+"="+string(encoded)), os.Stderr

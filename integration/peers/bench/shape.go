@@ -16,7 +16,7 @@ const (
 	kindFollower = "follower" // clients write at another node
 	kindRead     = "read"     // clients read at the leader
 	kindIdle     = "idle"     // nobody asks anything
-	kindWake     = "wake"     // one client writes twice to each of the busy groups, after a rest
+	kindWake     = "wake"     // one client writes twice to each of the busy groups, after an idle time
 )
 
 var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
@@ -77,7 +77,7 @@ func (s shape) suits(sys system.System) bool {
 	return (s.Groups == 1 || sys.ManyGroups) && (s.Kind != kindFollower || sys.Forwards)
 }
 
-// baseline returns the shape that s is held against, or s if there is none.
+// baseline returns the shape that s is compared with, or s if there is none.
 func (s shape) baseline() shape {
 	switch {
 	case s.Kind == kindFollower:

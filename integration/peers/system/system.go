@@ -16,7 +16,7 @@ const (
 	CommandBytes = 128
 )
 
-// System is one contestant.
+// System is one of the systems that are compared.
 type System struct {
 	Name string
 	// ManyGroups says that it can run more than one group, Forwards that a follower takes writes.

@@ -56,7 +56,7 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 			if n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31); err == nil {
 				want = t.known(int(n))
 			}
-			if kv.ModRevision > want.revision && !want.unsure {
+			if kv.ModRevision > want.revision && !want.uncertain {
 				return t.wrong("%s has revision %d, which this load did not write or has deleted", kv.Key, kv.ModRevision)
 			}
 			if err := t.checkNotBefore(kv, want); err != nil {
@@ -109,12 +109,12 @@ func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error 
 
 func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
 	t, resource := s.tenant, s.watches[i].resource
-	want, unsure := t.written[resource], t.unsure[resource]
+	want, uncertain := t.written[resource], t.uncertain[resource]
 	seen, err := s.await(ctx, i, want.latest)
 	switch name, _ := t.bounds(resource); {
 	case err != nil:
 		return fmt.Errorf("the watch of %s has %d events for %d writes: %w", name, seen.count, want.count, err)
-	case seen.count < want.count || seen.count > want.count+unsure:
+	case seen.count < want.count || seen.count > want.count+uncertain:
 		return t.wrong("the watch of %s got %d events for %d writes", name, seen.count, want.count)
 	case seen.count == want.count && seen != want:
 		return t.wrong("the events of %s differ from the writes", name)
@@ -124,7 +124,7 @@ func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) e
 }
 
 // await waits until watch i has reached a revision, for as long as the stream gets events.
-func (s *stream) await(ctx context.Context, i int, revision int64) (history, error) {
+func (s *stream) await(ctx context.Context, i int, revision int64) (summary, error) {
 	timeout := s.tenant.load.cfg.Timeout
 	for began := time.Now(); ; {
 		s.mu.Lock()

@@ -48,7 +48,7 @@ func (t *tenant) keepAlive(ctx context.Context, r *Request) (_ Kind, err error) 
 
 // renew needs t.leases.mu. A lease that has expired is a wrong answer.
 func (t *tenant) renew(id int64) (err error) {
-	l, streamCtx := &t.leases, t.load.life
+	l, streamCtx := &t.leases, t.load.ctx
 	if l.stream == nil {
 		streamCtx, l.cancel = context.WithCancel(streamCtx)
 	}

@@ -27,8 +27,8 @@ const (
 	maxBacklog = 1 << 20
 	// maxCauses bounds the different texts of errors that are kept, because a text may contain a port or a revision.
 	maxCauses = 16
-	// failurePause keeps a client from spinning while a server refuses at once.
-	failurePause = 50 * time.Millisecond
-	// eventPoll is how often the check looks whether the last events have come.
+	// failureBackoff keeps a client from spinning while a server refuses at once.
+	failureBackoff = 50 * time.Millisecond
+	// eventPoll is the interval at which the check polls for the last events.
 	eventPoll = 5 * time.Millisecond
 )

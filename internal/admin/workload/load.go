@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	// ErrNoQuota means that a tenant would exceed its Room.
+	// ErrNoQuota means that a tenant would exceed its MaxGrowth.
 	ErrNoQuota = errors.New("the load would write more than it may")
 	// ErrWrong means that an answer or an event contradicts the acknowledged writes.
 	ErrWrong = errors.New("wrong answer")
@@ -34,8 +34,8 @@ type Tenant struct {
 	Conns []Conn
 	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need their own.
 	Subprefix string
-	// Room bounds the bytes by which the load lets the tenant's database grow, by a generous estimate. Zero means no bound.
-	Room int64
+	// MaxGrowth bounds the bytes by which the load lets the tenant's database grow, by a generous estimate. Zero means no bound.
+	MaxGrowth int64
 }
 
 // Config says how a mix is played.
@@ -58,13 +58,13 @@ type Config struct {
 type Load struct {
 	cfg      Config
 	tenants  []*tenant
-	born     time.Time
+	created  time.Time
 	schedule schedule
-	tally    atomic.Pointer[tally]
+	counters atomic.Pointer[counters]
 	stored   atomic.Int64
 
-	life     context.Context // of the streams
-	end      context.CancelFunc
+	ctx      context.Context // of the streams
+	cancel   context.CancelFunc
 	watching sync.WaitGroup
 }
 
@@ -78,7 +78,7 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 	}
 	cfg.Clients, cfg.Timeout = cmp.Or(cfg.Clients, defaultClients), cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.Mix.Resources = cmp.Or(cfg.Mix.Resources, cfg.Mix.Watches, 1)
-	l := &Load{cfg: cfg, born: time.Now()}
+	l := &Load{cfg: cfg, created: time.Now()}
 	for _, given := range tenants {
 		if len(given.Conns) == 0 {
 			return nil, fmt.Errorf("%s has no connection", given.Name)
@@ -90,8 +90,8 @@ func New(cfg Config, tenants []Tenant) (*Load, error) {
 		l.tenants = append(l.tenants, t)
 	}
 	l.schedule = newSchedule(cfg, len(tenants))
-	l.tally.Store(newTally())
-	l.life, l.end = context.WithCancel(context.Background())
+	l.counters.Store(newCounters())
+	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l, nil
 }
 
@@ -106,8 +106,8 @@ func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*t
 func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	r := &round{Load: l, counts: newTally(), began: time.Now(), length: d, stop: stop}
-	l.tally.Store(r.counts)
+	r := &round{Load: l, counts: newCounters(), began: time.Now(), length: d, stop: stop}
+	l.counters.Store(r.counts)
 	play := r.atFullSpeed
 	if l.cfg.Paced {
 		play = r.paced
@@ -117,13 +117,13 @@ func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
 
 // Counts returns the keys that Prepare has stored plus the leases that KeepAlive has granted, and the requests of the latest Play so far.
 func (l *Load) Counts() (stored, succeeded, failed int64) {
-	t := l.tally.Load()
+	t := l.counters.Load()
 	return l.stored.Load(), t.succeeded.Load(), t.failed.Load()
 }
 
 // Close ends the streams of watches and leases.
 func (l *Load) Close() {
-	l.end()
+	l.cancel()
 	l.watching.Wait()
 }
 
@@ -144,7 +144,7 @@ func (l *Load) forTenants(ctx context.Context, do func(*tenant, context.Context)
 // round is one call of Play.
 type round struct {
 	*Load
-	counts  *tally
+	counts  *counters
 	began   time.Time
 	length  time.Duration
 	stop    context.CancelCauseFunc
@@ -157,7 +157,7 @@ func (r *round) atFullSpeed(ctx context.Context) Result {
 		r.clients.Go(func() {
 			for turn := client; ctx.Err() == nil && time.Since(r.began) < r.length; turn += r.cfg.Clients {
 				if !r.send(ctx, r.tenants[turn%len(r.tenants)], r.cfg.Mix.pick(rate*rand.Float64()), time.Now()) {
-					_ = syncutil.Sleep(ctx, failurePause) // the loop looks at ctx
+					_ = syncutil.Sleep(ctx, failureBackoff) // the loop checks ctx
 				}
 			}
 		})

@@ -65,18 +65,18 @@ func failNth[A any](n int64, edit func(A) error) func(any) error {
 
 func untouched(any) error { return nil }
 
-// bed is a node on fake time.
-type bed struct {
+// testNode is a node on fake time.
+type testNode struct {
 	*testing.T
 	cluster *etcdtest.Cluster
 	made    int
 }
 
-func simulate(t *testing.T, test func(*bed)) {
-	testenv.Bubble(t, func(t *testing.T) { test(&bed{T: t, cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 1})}) })
+func simulate(t *testing.T, test func(*testNode)) {
+	testenv.Bubble(t, func(t *testing.T) { test(&testNode{T: t, cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 1})}) })
 }
 
-func (b *bed) tenant(edit func(any) error) workload.Tenant {
+func (b *testNode) tenant(edit func(any) error) workload.Tenant {
 	b.made++
 	name := fmt.Sprint("t", b.made)
 	b.cluster.Create(name)
@@ -84,7 +84,7 @@ func (b *bed) tenant(edit func(any) error) workload.Tenant {
 }
 
 // play plays for a second, and returns the errors of Play and Check.
-func (b *bed) play(cfg workload.Config, tenants ...workload.Tenant) (workload.Result, workload.Checked, error) {
+func (b *testNode) play(cfg workload.Config, tenants ...workload.Tenant) (workload.Result, workload.Checked, error) {
 	b.Helper()
 	cfg.Prefix = "/p/"
 	load, err := workload.New(cfg, tenants)
@@ -109,7 +109,7 @@ func paced(rate float64, kinds ...workload.Kind) workload.Config {
 }
 
 func TestEveryKindIsSentAtItsRate(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		steady := []workload.Kind{
 			workload.Put, workload.Get, workload.Update, workload.List, workload.Count, workload.Grant, workload.Progress, workload.Status, workload.Compact,
 		}
@@ -130,7 +130,7 @@ func TestEveryKindIsSentAtItsRate(t *testing.T) {
 }
 
 func TestLeasesAreGrantedAndThenRenewed(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		cfg := paced(10, workload.KeepAlive)
 		cfg.Mix.Leases = 3
 		r, _, err := b.play(cfg, b.tenant(failNth(2, func(*pb.LeaseKeepAliveResponse) error { return errors.New("lost") })))
@@ -144,7 +144,7 @@ func TestLeasesAreGrantedAndThenRenewed(t *testing.T) {
 }
 
 func TestRangesAndCustomRequests(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		var calls [2]atomic.Int64
 		cfg := paced(5, workload.Get, workload.Custom)
 		cfg.Mix.Requests[0].Span = 3
@@ -157,7 +157,7 @@ func TestRangesAndCustomRequests(t *testing.T) {
 }
 
 func TestClientsAtFullSpeedMayWriteTheSameKey(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		cfg := paced(1, workload.Put, workload.Update, workload.Get)
 		cfg.Paced, cfg.Clients, cfg.Mix.Keys = false, 4, 1
 		r, _, err := b.play(cfg, b.tenant(atNth(0, func(any) { time.Sleep(50 * time.Millisecond) })))
@@ -168,7 +168,7 @@ func TestClientsAtFullSpeedMayWriteTheSameKey(t *testing.T) {
 }
 
 func TestAStallCountsForEveryRequestThatWaited(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		cfg := paced(50, workload.Status)
 		cfg.Clients = 1
 		r, _, err := b.play(cfg, b.tenant(atNth(1, func(*pb.StatusResponse) { time.Sleep(800 * time.Millisecond) })))
@@ -179,7 +179,7 @@ func TestAStallCountsForEveryRequestThatWaited(t *testing.T) {
 }
 
 func TestASlowTenantSaturatesAndDelaysNoOther(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		cfg := paced(50, workload.Status)
 		cfg.Clients = 1
 		for delay, misses := range map[time.Duration]bool{40 * time.Millisecond: false, time.Second: true} {
@@ -194,7 +194,7 @@ func TestASlowTenantSaturatesAndDelaysNoOther(t *testing.T) {
 func TestWrongAnswersAreFound(t *testing.T) {
 	read := func(edit func(*pb.RangeResponse)) func(any) error { return atNth(2, edit) } // the first is that of Prepare
 	event := func(edit func(*pb.WatchResponse)) func(any) error { return atNth(3, edit) }
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		for _, c := range []struct {
 			kind workload.Kind
 			want string
@@ -219,7 +219,7 @@ func TestWrongAnswersAreFound(t *testing.T) {
 
 func TestALostAnswerIsAFailureAndNotWrong(t *testing.T) {
 	lost := errors.New("lost")
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		for kind, edit := range map[workload.Kind]func(any) error{
 			workload.Put:    failNth(5, func(*pb.PutResponse) error { return lost }),
 			workload.Update: failNth(2, func(*pb.TxnResponse) error { return lost }),
@@ -235,7 +235,7 @@ func TestALostAnswerIsAFailureAndNotWrong(t *testing.T) {
 }
 
 func TestKeysAreCheckedAtAServerThatIsLeft(t *testing.T) {
-	simulate(t, func(b *bed) {
+	simulate(t, func(b *testNode) {
 		tenant := b.tenant(failNth(3, func(*pb.RangeResponse) error { return errors.New("lost") }))
 		tenant.Conns = append(tenant.Conns, tenant.Conns[0])
 		if _, checked, err := b.play(paced(5, workload.Put), tenant); err != nil || checked.Keys != 4 {
@@ -244,13 +244,13 @@ func TestKeysAreCheckedAtAServerThatIsLeft(t *testing.T) {
 	})
 }
 
-func TestALoadStopsWithinItsRoom(t *testing.T) {
-	simulate(t, func(b *bed) {
+func TestALoadStopsAtMaxGrowth(t *testing.T) {
+	simulate(t, func(b *testNode) {
 		tenant := b.tenant(untouched)
-		tenant.Room = 4096
+		tenant.MaxGrowth = 4096
 		r, _, err := b.play(paced(200, workload.Put), tenant)
 		st, _ := pb.NewMaintenanceClient(tenant.Conns[0]).Status(b.Context(), &pb.StatusRequest{})
-		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 || r.Failed != 0 || st.DbSize > tenant.Room {
+		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 || r.Failed != 0 || st.DbSize > tenant.MaxGrowth {
 			b.Errorf("%+v, %v, and a size of %d", r, err, st.DbSize)
 		}
 	})

@@ -11,24 +11,24 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// beat is one line of the mix at one tenant. next counts from the beginning of the round.
-type beat struct {
+// timer is one line of the mix at one tenant. next counts from the beginning of the round.
+type timer struct {
 	next, period time.Duration
 	tenant       int
 	request      *Request
 }
 
-// schedule is a heap with the earliest beat first.
-type schedule []beat
+// schedule is a heap with the earliest timer first.
+type schedule []timer
 
-// newSchedule gives each beat a random phase, as independent tenants have. Tenants in step would let a server batch their writes.
+// newSchedule gives each timer a random phase, as independent tenants have. Tenants in step would let a server batch their writes.
 func newSchedule(cfg Config, tenants int) (s schedule) {
 	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
 		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64())) // so a mix without its last line keeps the other phases
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
-			s = append(s, beat{time.Duration(period * random.Float64()), time.Duration(period), tenant, &cfg.Mix.Requests[i]})
+			s = append(s, timer{time.Duration(period * random.Float64()), time.Duration(period), tenant, &cfg.Mix.Requests[i]})
 		}
 	}
 	heap.Init(&s)
@@ -74,7 +74,7 @@ func (r *round) paced(ctx context.Context) Result {
 		b.next += b.period
 		heap.Fix(&r.schedule, 0)
 	}
-	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play looks at ctx
+	_ = syncutil.Sleep(ctx, r.length-time.Since(r.began)) // Play checks ctx
 	played, open := min(time.Since(r.began), r.length), p.open.Load()
 	for i := range r.schedule {
 		r.schedule[i].next -= played

@@ -80,7 +80,7 @@ func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
 		err = t.wrong("%s was written at revision %d after revision %d", key, revision, before)
 	}
 	if err != nil {
-		t.doubt(n)
+		t.markUncertain(n)
 		return err
 	}
 	t.acknowledge(kind, n, versionOf(key, value, revision))

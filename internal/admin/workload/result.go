@@ -38,8 +38,8 @@ type Result struct {
 // Rate returns the successful requests per second.
 func (r Result) Rate() float64 { return float64(r.All.Count) / max(r.Took, 1).Seconds() }
 
-// tally has the counters of one call of Play. It is safe for concurrent use.
-type tally struct {
+// counters has the counters of one call of Play. It is safe for concurrent use.
+type counters struct {
 	all, writes, events, lateness histogram
 	kinds                         [kinds]histogram
 	succeeded, failed             atomic.Int64
@@ -48,9 +48,9 @@ type tally struct {
 	causes map[string]int64
 }
 
-func newTally() *tally { return &tally{causes: map[string]int64{}} }
+func newCounters() *counters { return &counters{causes: map[string]int64{}} }
 
-func (t *tally) succeed(kind Kind, took time.Duration) {
+func (t *counters) succeed(kind Kind, took time.Duration) {
 	switch kind {
 	case Progress:
 		t.kinds[kind].add(0)
@@ -63,7 +63,7 @@ func (t *tally) succeed(kind Kind, took time.Duration) {
 	t.succeeded.Add(1)
 }
 
-func (t *tally) fail(cause string) {
+func (t *counters) fail(cause string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.causes[cause] == 0 && len(t.causes) >= maxCauses {
@@ -80,7 +80,7 @@ func causeOf(err error) string {
 	return status.Convert(err).Message()
 }
 
-func (t *tally) result(took time.Duration) Result {
+func (t *counters) result(took time.Duration) Result {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := Result{

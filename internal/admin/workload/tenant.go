@@ -20,7 +20,7 @@ const stampBytes = 8
 //
 // Keys have numbers. Those below Mix.Keys are the stored ones, and Create takes the later ones. Key n belongs to resource n modulo
 // Mix.Resources. Writes to one key may overlap, and the one with the highest revision counts. A write that failed may be applied at
-// any later time, so it makes its key and its resource unsure for good.
+// any later time, so it makes its key and its resource uncertain from then on.
 type tenant struct {
 	Tenant
 	index   int
@@ -38,26 +38,26 @@ type tenant struct {
 	stored    []version
 	created   map[int]version
 	deletable []int     // the created keys, oldest first
-	written   []history // by resource, since the watches began
-	unsure    []int64   // failed writes by resource
+	written   []summary // by resource, since the watches began
+	uncertain []int64   // failed writes by resource
 	// revision is that of the latest write, and compactAt is what it was at the last Compact.
 	revision, compactAt int64
 }
 
 // version is the latest acknowledged write of a key.
 type version struct {
-	revision int64
-	checksum uint32
-	unsure   bool
+	revision  int64
+	checksum  uint32
+	uncertain bool
 }
 
-// history sums up writes, or their events, in a way that does not depend on their order.
-type history struct {
+// summary sums up writes, or their events, in a way that does not depend on their order.
+type summary struct {
 	count, latest int64
 	digest        uint64
 }
 
-func (h *history) add(v version) {
+func (h *summary) add(v version) {
 	h.count++
 	h.latest = max(h.latest, v.revision)
 	h.digest += uint64(v.revision) * (uint64(v.checksum) + 1)
@@ -71,7 +71,7 @@ func newTenant(l *Load, given Tenant) *tenant {
 	mix := &l.cfg.Mix
 	return &tenant{
 		Tenant: given, load: l, mix: mix, prefix: l.cfg.Prefix + given.Subprefix, stored: make([]version, mix.Keys), created: map[int]version{},
-		index: len(l.tenants), written: make([]history, mix.Resources), unsure: make([]int64, mix.Resources),
+		index: len(l.tenants), written: make([]summary, mix.Resources), uncertain: make([]int64, mix.Resources),
 	}
 }
 
@@ -129,17 +129,17 @@ func (t *tenant) bounds(resource int) (from, to []byte) {
 }
 
 func (t *tenant) value(size int) []byte {
-	value := binary.LittleEndian.AppendUint64(make([]byte, 0, size+stampBytes), uint64(time.Since(t.load.born)))
+	value := binary.LittleEndian.AppendUint64(make([]byte, 0, size+stampBytes), uint64(time.Since(t.load.created)))
 	for len(value) < size {
 		value = binary.LittleEndian.AppendUint64(value, rand.Uint64())
 	}
 	return value[:size]
 }
 
-// spend takes the room for some writes. It counts each twice, because the pages of a database may be half empty.
+// spend counts some writes against MaxGrowth. It counts each twice, because the pages of a database may be half empty.
 func (t *tenant) spend(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
-	if t.Room > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.Room {
+	if t.MaxGrowth > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.MaxGrowth {
 		return fmt.Errorf("%s: %w", t.Name, ErrNoQuota)
 	}
 	return nil
@@ -155,7 +155,7 @@ func (t *tenant) known(n int) version {
 	return t.created[n]
 }
 
-// acknowledge notes a write of key n that succeeded.
+// acknowledge records a write of key n that succeeded.
 func (t *tenant) acknowledge(kind Kind, n int, v version) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,15 +171,15 @@ func (t *tenant) acknowledge(kind Kind, n int, v version) {
 	}
 }
 
-// doubt notes a write of key n that failed.
-func (t *tenant) doubt(n int) {
+// markUncertain records a write of key n that failed.
+func (t *tenant) markUncertain(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.unsure[n%t.mix.Resources]++
+	t.uncertain[n%t.mix.Resources]++
 	if n < len(t.stored) {
-		t.stored[n].unsure = true
+		t.stored[n].uncertain = true
 	} else {
-		t.created[n] = version{unsure: true}
+		t.created[n] = version{uncertain: true}
 	}
 }
 

@@ -35,7 +35,7 @@ type stream struct {
 type watch struct {
 	resource int
 	next     int64 // the revision to go on from
-	seen     history
+	seen     summary
 }
 
 func newStream(t *tenant, conn int) *stream {
@@ -58,14 +58,14 @@ func (s *stream) start(ctx context.Context) error {
 		s.broken = err
 		s.mu.Unlock()
 		if was == nil && err != nil {
-			l.tally.Load().fail("watch: " + causeOf(err))
+			l.counters.Load().fail("watch: " + causeOf(err))
 		}
 	}
 	l.watching.Go(func() {
 		for {
-			err := s.run(l.life, func() { setBroken(nil) })
+			err := s.run(l.ctx, func() { setBroken(nil) })
 			setBroken(err)
-			if errors.Is(err, errCancelled) || syncutil.Sleep(l.life, failurePause) != nil {
+			if errors.Is(err, errCancelled) || syncutil.Sleep(l.ctx, failureBackoff) != nil {
 				return
 			}
 		}
@@ -160,7 +160,7 @@ func (s *stream) receive(r *pb.WatchResponse) {
 		w.seen.add(versionOf(key, value, revision))
 		w.next, s.lastEvent = revision+1, time.Now()
 		if len(value) >= stampBytes {
-			l.tally.Load().events.add(s.lastEvent.Sub(l.born) - time.Duration(binary.LittleEndian.Uint64(value)))
+			l.counters.Load().events.add(s.lastEvent.Sub(l.created) - time.Duration(binary.LittleEndian.Uint64(value)))
 		}
 	}
 }

@@ -145,9 +145,9 @@ func (b *loadRun) newLoad() (*workload.Load, error) {
 	}
 	tenants := make([]workload.Tenant, len(b.tenants))
 	for i, t := range b.tenants {
-		tenants[i] = workload.Tenant{Name: t.name, Room: b.maxGrowth}
+		tenants[i] = workload.Tenant{Name: t.name, MaxGrowth: b.maxGrowth}
 		if !b.temporary && b.maxGrowth == 0 {
-			tenants[i].Room = max(t.free/2/sharing[t.clusterID], 1)
+			tenants[i].MaxGrowth = max(t.free/2/sharing[t.clusterID], 1)
 		}
 		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants would overwrite each other's keys.
 		if sharing[t.clusterID] > 1 {

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/tests/v3/framework/interfaces"
 )
 
-// keyspace is what a test takes for a cluster of etcd.
+// keyspace stands in for a cluster of etcd in one test.
 type keyspace struct {
 	runner  *Runner
 	t       testing.TB

@@ -20,26 +20,26 @@ import (
 	"go.uber.org/zap"
 )
 
-// authority is a tenant's own certificate authority, as it had one for its etcd. It is made without flotilla's code.
-type authority struct {
+// testCA is a tenant's own CA, as it had one for its etcd. It is made without flotilla's code.
+type testCA struct {
 	t    *testing.T
 	dir  string
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// newAuthority makes an authority, and a certificate for a server on loopback.
-func newAuthority(t *testing.T) *authority {
-	a := &authority{t: t, dir: t.TempDir()}
+// newTestCA makes a CA, and a certificate for a server on loopback.
+func newTestCA(t *testing.T) *testCA {
+	a := &testCA{t: t, dir: t.TempDir()}
 	a.cert, a.key = a.issue("ca", &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign})
 	a.issue("server", &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	return a
 }
 
-func (a *authority) path(file string) string { return filepath.Join(a.dir, file) }
+func (a *testCA) path(file string) string { return filepath.Join(a.dir, file) }
 
 // issue writes NAME.crt and NAME.key, with name as the common name. The first certificate signs itself.
-func (a *authority) issue(name string, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
+func (a *testCA) issue(name string, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(a.t, err)
 	template.Subject, template.NotBefore, template.NotAfter = pkix.Name{CommonName: name}, time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
@@ -58,8 +58,8 @@ func (a *authority) issue(name string, template *x509.Certificate) (*x509.Certif
 	return cert, key
 }
 
-// settings returns those of a client that trusts the authority. Unless commonName is empty, it has a certificate with only that name.
-func (a *authority) settings(commonName string) clientv3.Config {
+// settings returns the configuration of a client that trusts the CA. Unless commonName is empty, it has a certificate with only that name.
+func (a *testCA) settings(commonName string) clientv3.Config {
 	info := transport.TLSInfo{TrustedCAFile: a.path("ca.crt")}
 	if commonName != "" {
 		a.issue(commonName, &x509.Certificate{})
@@ -70,8 +70,8 @@ func (a *authority) settings(commonName string) clientv3.Config {
 	return clientv3.Config{TLS: config}
 }
 
-// etcdFlags make an etcd show the server's certificate and, if asked to, demand certificates of the authority.
-func (a *authority) etcdFlags(clientCertificates bool) []string {
+// etcdFlags make an etcd present the server's certificate and, if asked to, demand certificates of the CA.
+func (a *testCA) etcdFlags(clientCertificates bool) []string {
 	flags := []string{"--cert-file", a.path("server.crt"), "--key-file", a.path("server.key")}
 	if clientCertificates {
 		flags = append(flags, "--client-cert-auth", "--trusted-ca-file", a.path("ca.crt"))
@@ -79,8 +79,8 @@ func (a *authority) etcdFlags(clientCertificates bool) []string {
 	return flags
 }
 
-// flotillaFlags make a node show the server's certificate to etcd's clients.
-func (a *authority) flotillaFlags() []string {
+// flotillaFlags make a node present the server's certificate to etcd's clients.
+func (a *testCA) flotillaFlags() []string {
 	return []string{"--etcd-cert", a.path("server.crt"), "--etcd-key", a.path("server.key")}
 }
 
@@ -104,7 +104,7 @@ func mustConnectWith(t *testing.T, settings clientv3.Config, c *rig.Cluster) *cl
 // admin runs a command of flotilla that must succeed, and returns what it printed.
 func admin(t *testing.T, c *rig.Cluster, args ...string) string {
 	t.Helper()
-	said, err := c.Admin(patient(t), args...)
+	said, err := c.Admin(testContext(t), args...)
 	must(t, err)
 	return said
 }

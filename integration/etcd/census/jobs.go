@@ -15,26 +15,26 @@ const (
 	leaders = 4 // the scheduler, the controller manager and two operators
 )
 
-// maxLate is how far a chore may fall behind. The count of a slower API server would be too low.
+// maxLate is how far a job may fall behind. The count of a slower API server would be too low.
 const maxLate = 20 * time.Second
 
 // call is a request to the API server.
 type call struct{ method, path, body string }
 
-// chore is what a part of Kubernetes does again and again.
-type chore struct {
+// job is a series of requests that a component of Kubernetes repeats.
+type job struct {
 	interval time.Duration
 	calls    func(turn int) []call
 }
 
 // probes are those that kubeadm gives the API server's pod.
-var probes = []chore{
+var probes = []job{
 	{time.Second, func(int) []call { return []call{{"GET", "/readyz", ""}} }},
 	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
 }
 
-// clusterChores renew leases and report nodes at the default periods of Kubernetes. The rates of pods and lists are our choice.
-var clusterChores = []chore{
+// clusterJobs renew leases and report nodes at the default periods of Kubernetes. The rates of pods and lists are our choice.
+var clusterJobs = []job{
 	{2 * time.Second / leaders, func(turn int) []call { return []call{renewLease(leaderLeases, turn%leaders)} }},
 	{10 * time.Second / nodes, func(turn int) []call { return []call{renewLease(nodeLeases, turn%nodes)} }},
 	{5 * time.Minute / nodes, func(turn int) []call { return []call{reportNode(turn % nodes)} }},
@@ -45,7 +45,7 @@ var clusterChores = []chore{
 	}},
 }
 
-func (c chore) repeat(ctx context.Context, server *rig.APIServer) error {
+func (c job) repeat(ctx context.Context, server *rig.APIServer) error {
 	for turn, due := 0, time.Now(); rig.Pause(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.interval) {
 		if late := time.Since(due); late > maxLate {
 			return fmt.Errorf("the API server is %v behind its load", late)

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// hosting is one system with the tenants of a cell of the scenario fleets: one cluster of flotilla, or one of etcd for each tenant.
-type hosting struct {
+// deployment is one system with the tenants of a cell of the scenario fleets: one cluster of flotilla, or one of etcd for each tenant.
+type deployment struct {
 	system *rig.Program
 	site   *site
 	cell   subject
@@ -27,13 +27,13 @@ type hosting struct {
 	parent   *syncs.Parent
 	clusters []*cluster
 	conns    []*grpc.ClientConn
-	load     *workload.Load // nil if all tenants rest
+	load     *workload.Load // nil if no tenant has a load
 	warm     bool           // it has played since its start or its last pause
 	samples  []sample
 }
 
 // start must be followed by close, even if it fails.
-func (h *hosting) start(ctx context.Context) (err error) {
+func (h *deployment) start(ctx context.Context) (err error) {
 	began := time.Now()
 	h.cell.System = h.system.Name
 	if h.parent, err = syncs.NewParent(h.site.syncDelay); err != nil {
@@ -46,7 +46,7 @@ func (h *hosting) start(ctx context.Context) (err error) {
 		return err
 	}
 	err = inParallel(h.cell.Tenants-h.cell.Active, 32, func(i int) error {
-		return h.clusterOf(h.cell.Active+i).fillTenant(ctx, h.cell.Active+i, *restingKeys)
+		return h.clusterOf(h.cell.Active+i).fillTenant(ctx, h.cell.Active+i, *inactiveKeys)
 	})
 	if err == nil && h.cell.Active > 0 {
 		err = h.prepareLoad(ctx, tenantLoads[h.cell.Load].mix)
@@ -58,7 +58,7 @@ func (h *hosting) start(ctx context.Context) (err error) {
 	return nil
 }
 
-func (h *hosting) startClusters(ctx context.Context) error {
+func (h *deployment) startClusters(ctx context.Context) error {
 	started := make([]*cluster, 1)
 	if h.system == rig.Etcd {
 		started = make([]*cluster, h.cell.Tenants)
@@ -77,16 +77,16 @@ func (h *hosting) startClusters(ctx context.Context) error {
 	return err
 }
 
-func (h *hosting) clusterOf(tenant int) *cluster { return h.clusters[tenant%len(h.clusters)] }
+func (h *deployment) clusterOf(tenant int) *cluster { return h.clusters[tenant%len(h.clusters)] }
 
-func (h *hosting) members() (all []*rig.Member) {
+func (h *deployment) members() (all []*rig.Member) {
 	for _, c := range h.clusters {
 		all = append(all, c.Members...)
 	}
 	return all
 }
 
-func (h *hosting) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
+func (h *deployment) prepareLoad(ctx context.Context, mix workload.Mix) (err error) {
 	// An API server pings this often. Its timeout is shorter, but the connections must outlast a pause.
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 24 * time.Hour})
 	tenants := make([]workload.Tenant, h.cell.Active)
@@ -107,7 +107,7 @@ func (h *hosting) prepareLoad(ctx context.Context, mix workload.Mix) (err error)
 	return h.load.Prepare(ctx)
 }
 
-func (h *hosting) play(ctx context.Context, d time.Duration) (workload.Result, error) {
+func (h *deployment) play(ctx context.Context, d time.Duration) (workload.Result, error) {
 	h.warm = true
 	if h.load == nil {
 		return workload.Result{}, sleepFor(d)(ctx)
@@ -115,20 +115,20 @@ func (h *hosting) play(ctx context.Context, d time.Duration) (workload.Result, e
 	return h.load.Play(ctx, d)
 }
 
-func (h *hosting) signal(sig syscall.Signal) (err error) {
+func (h *deployment) signal(sig syscall.Signal) (err error) {
 	for _, m := range h.members() {
 		err = errors.Join(err, m.Signal(sig))
 	}
 	return err
 }
 
-func (h *hosting) pause() error {
+func (h *deployment) pause() error {
 	h.warm = false
 	return h.signal(syscall.SIGSTOP)
 }
 
 // resume plays the load while the nodes connect to each other again. It goes on longer if requests fail or wait for that.
-func (h *hosting) resume(ctx context.Context) error {
+func (h *deployment) resume(ctx context.Context) error {
 	if err := h.signal(syscall.SIGCONT); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (h *hosting) resume(ctx context.Context) error {
 }
 
 // round measures for -duration, and records all rounds so far.
-func (h *hosting) round(ctx context.Context) error {
+func (h *deployment) round(ctx context.Context) error {
 	if !h.warm {
 		if err := h.resume(ctx); err != nil {
 			return err
@@ -167,17 +167,17 @@ func (h *hosting) round(ctx context.Context) error {
 	return record(h.cell, h.samples...)
 }
 
-// finish checks the keys and events of the active tenants, and times the first request to some that have rested.
-func (h *hosting) finish(ctx context.Context) error {
+// finish checks the keys and events of the active tenants, and times the first request to some inactive ones.
+func (h *deployment) finish(ctx context.Context) error {
 	if h.load != nil {
 		if _, err := h.load.Check(ctx); err != nil {
 			return err
 		}
 	}
-	resting := rand.Perm(h.cell.Tenants - h.cell.Active)
+	inactive := rand.Perm(h.cell.Tenants - h.cell.Active)
 	var ms [2][]float64
 	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
-	for i, k := range resting[:min(len(resting), 2**samples)] {
+	for i, k := range inactive[:min(len(inactive), 2**samples)] {
 		tenant, began := h.cell.Active+k, time.Now()
 		if err := h.clusterOf(tenant).first(ctx, tenantName(tenant), ops[i%2]); err != nil {
 			return err
@@ -190,7 +190,7 @@ func (h *hosting) finish(ctx context.Context) error {
 	return nil
 }
 
-func (h *hosting) close() (err error) {
+func (h *deployment) close() (err error) {
 	if h.load != nil {
 		h.load.Close()
 	}

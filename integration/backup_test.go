@@ -16,8 +16,8 @@ import (
 	"flotilla/internal/testutil/history"
 )
 
-// saved is what snapshot save prints.
-type saved struct {
+// savedSnapshot is what snapshot save prints.
+type savedSnapshot struct {
 	File      string `json:"file"`
 	ClusterID string `json:"cluster_id"`
 	Epoch     uint64 `json:"epoch"`
@@ -27,8 +27,8 @@ type saved struct {
 	} `json:"groups"`
 }
 
-// save has a running cluster saved to a new file.
-func (c *testCluster) save(t *testing.T, name string) (s saved) {
+// save saves a snapshot of the running cluster to a new file.
+func (c *testCluster) save(t *testing.T, name string) (s savedSnapshot) {
 	t.Helper()
 	out, err := c.Command("snapshot", "save", filepath.Join(c.Dir, name))
 	if err == nil {
@@ -40,7 +40,7 @@ func (c *testCluster) save(t *testing.T, name string) (s saved) {
 	return s
 }
 
-// contents is all keys with values and revisions.
+// contents returns all keys with their values and revisions.
 func (c *testCluster) contents(t *testing.T) string {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "")
@@ -62,7 +62,7 @@ func restoredFrom(t *testing.T, old *testCluster, file string, n int, addrs ...s
 	return c
 }
 
-// lowestEpoch is that of the node that knows the least.
+// lowestEpoch returns the lowest epoch that any node reports.
 func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 	t.Helper()
 	lowest := ^uint64(0)
@@ -77,7 +77,7 @@ func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 }
 
 // TestSaveUnderLoadAndRestore: three nodes are saved while they are written to and restored as three others: everything
-// acknowledged before the command is there, in the very revisions, and whatever else is there was written; epochs are higher; the new
+// acknowledged before the command is there, at the same revisions, and whatever else is there was written; epochs are higher; the new
 // cluster takes writes; and a node of the old one, which finds the new ones where its own peers were, is refused by them and
 // never serves.
 func TestSaveUnderLoadAndRestore(t *testing.T) {
@@ -105,7 +105,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if err := before.Verify(t.Context(), fresh[0]); err != nil {
 		t.Error(err)
 	}
-	if n := now.checkDuring(t, during); n == 0 {
+	if n := now.checkConcurrentWrites(t, during); n == 0 {
 		t.Error("nothing that was written during the save is in it: it was no save under load")
 	}
 	if got := now.lowestEpoch(t); got <= epoch || got <= s.Epoch {
@@ -130,8 +130,8 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	old.eventually(t, "the old node is told why it is refused", func() error {
-		if words := old.said(t, 3); !strings.Contains(words, "wrong cluster") {
-			return errors.New(words)
+		if logged := old.readLog(t, 3); !strings.Contains(logged, "wrong cluster") {
+			return errors.New(logged)
 		}
 		return nil
 	})
@@ -150,8 +150,8 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	}
 }
 
-// said is all that node id has logged.
-func (c *testCluster) said(t *testing.T, id int) string {
+// readLog returns all that node id has logged.
+func (c *testCluster) readLog(t *testing.T, id int) string {
 	t.Helper()
 	raw, err := os.ReadFile(c.logPath(id))
 	if err != nil {
@@ -160,8 +160,8 @@ func (c *testCluster) said(t *testing.T, id int) string {
 	return string(raw)
 }
 
-// checkDuring compares what is there of a load with what was acknowledged of it, and counts it.
-func (c *testCluster) checkDuring(t *testing.T, l *WriteLoad) (n int) {
+// checkConcurrentWrites compares the restored keys of the concurrent load with its acknowledged writes, and counts them.
+func (c *testCluster) checkConcurrentWrites(t *testing.T, l *WriteLoad) (n int) {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "during")
 	if err != nil {
@@ -183,8 +183,8 @@ func (c *testCluster) checkDuring(t *testing.T, l *WriteLoad) (n int) {
 	return n
 }
 
-// TestRestoreToOtherNumbers: three nodes at rest are saved and restored as one, as five, and what the one holds as three again: the same contents,
-// byte for byte, each time.
+// TestRestoreToOtherNumbers: three idle nodes are saved, and restored as one and as five. The one is saved too, and restored as three.
+// The contents are the same each time, byte for byte.
 func TestRestoreToOtherNumbers(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)
@@ -203,7 +203,7 @@ func TestRestoreToOtherNumbers(t *testing.T) {
 		if got := next.lowestEpoch(t); got <= epoch {
 			t.Fatalf("%d nodes: epoch %d after %d", n, got, epoch)
 		}
-		if n == 1 { // and on from there
+		if n == 1 { // the later restores use this cluster's archive
 			epoch, s = next.lowestEpoch(t), next.save(t, "again")
 		}
 		next.Kill()

@@ -3,6 +3,7 @@
 package integration
 
 import (
+	"slices"
 	"context"
 	"flag"
 	"fmt"
@@ -38,7 +39,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	if long {
 		c.settleSnapshots(t, victim)
 	} else {
-		c.outrun(t, stores[0], victim)
+		c.writeUntilCompacted(t, stores[0], victim)
 	}
 	t.Logf("snapshots settled after another %v", time.Since(began).Round(time.Second))
 
@@ -60,7 +61,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	part := filepath.Join(c.DataDir(victim), "recv", "*.part")
 	began = time.Now()
 	arrived := time.Duration(0)
-	timeout := recovery * time.Duration(1+*stateMiB/100)
+	timeout := waitTimeout * time.Duration(1+*stateMiB/100)
 	for deadline := time.Now().Add(timeout); ; {
 		if time.Now().After(deadline) {
 			t.Fatalf("no snapshot was installed in %v", timeout)
@@ -86,18 +87,18 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		}
 	}
 	t.Logf("writes: p99 %v of %d before, %v of %d during; memory of the sender at most %d MiB more, of the receiver %d to %d MiB while receiving",
-		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during), sender.most>>20, receiver.least>>20, receiver.most>>20)
+		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during), sender.maximum>>20, receiver.minimum>>20, receiver.maximum>>20)
 	if long {
 		if latency.Quantile(during, 0.99) > 2*latency.Quantile(quiet, 0.99) {
 			missedTiming(t, "p99 of writes more than doubled")
 		}
-		if sender.most > 64<<20 || receiver.most-receiver.least > 64<<20 {
+		if sender.maximum > 64<<20 || receiver.maximum-receiver.minimum > 64<<20 {
 			t.Errorf("a transfer takes more than 64 MiB")
 		}
 	}
 }
 
-// write writes n values of 1 KiB under as many keys.
+// write writes n keys with values of 1 KiB.
 func (c *testCluster) write(t *testing.T, stores []Store, n int) {
 	t.Helper()
 	value := make([]byte, 1000)
@@ -107,7 +108,7 @@ func (c *testCluster) write(t *testing.T, stores []Store, n int) {
 	for w := range writers {
 		wg.Go(func() {
 			for i := w; i < n; i += writers {
-				ctx, cancel := context.WithTimeout(t.Context(), recovery)
+				ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 				_, err := stores[w%len(stores)].Put(ctx, fmt.Sprintf("bulk-%012d", i), value, nil)
 				cancel()
 				if err != nil {
@@ -124,14 +125,14 @@ func (c *testCluster) write(t *testing.T, stores []Store, n int) {
 	}
 }
 
-// settleSnapshots waits until the nodes but one make no more snapshots.
-func (c *testCluster) settleSnapshots(t *testing.T, but int) {
+// settleSnapshots waits until no node other than except makes snapshots any more.
+func (c *testCluster) settleSnapshots(t *testing.T, except int) {
 	t.Helper()
-	last, still := -1.0, time.Now()
-	for time.Since(still) < 3*time.Second {
+	last, unchangedSince := -1.0, time.Now()
+	for time.Since(unchangedSince) < 3*time.Second {
 		made := 0.0
 		for id := 1; id <= c.Size(); id++ {
-			if id == but {
+			if id == except {
 				continue
 			}
 			n, err := c.Metric(id, "flotilla_snapshot_made_total")
@@ -140,11 +141,11 @@ func (c *testCluster) settleSnapshots(t *testing.T, but int) {
 			}
 			made += n
 			if staged, _ := filepath.Glob(filepath.Join(c.DataDir(id), "snap", "*", "*.tmp")); len(staged) > 0 {
-				still = time.Now() // one is being written
+				unchangedSince = time.Now() // one is being written
 			}
 		}
 		if made != last {
-			last, still = made, time.Now()
+			last, unchangedSince = made, time.Now()
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -185,7 +186,7 @@ func pause(t *testing.T, d time.Duration, long bool) {
 	}
 }
 
-// steadyLoad writes at a rate that leaves the machine room, and keeps how long each write took.
+// steadyLoad writes at a rate that does not saturate the machine, and records the latency of each write.
 type steadyLoad struct {
 	end context.CancelFunc
 	wg  sync.WaitGroup
@@ -234,18 +235,18 @@ func (l *steadyLoad) stop() {
 	l.wg.Wait()
 }
 
-// peak keeps the least and the most of what it was given.
+// peak keeps the minimum and the maximum of its samples.
 type peak struct {
-	least, most int64
-	seen        bool
+	minimum, maximum int64
+	seen             bool
 }
 
 func (p *peak) add(n int64) {
-	if !p.seen || n < p.least {
-		p.least = n
+	if !p.seen || n < p.minimum {
+		p.minimum = n
 	}
-	if !p.seen || n > p.most {
-		p.most = n
+	if !p.seen || n > p.maximum {
+		p.maximum = n
 	}
 	p.seen = true
 }

@@ -12,8 +12,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// recovery bounds every wait. It only ends a test that hangs, so it is far above what a busy machine needs.
-const recovery = time.Minute
+// waitTimeout bounds every wait. It only ends a test that hangs, so it is far above what a busy machine needs.
+const waitTimeout = time.Minute
 
 // Cluster is a testbed.Cluster whose nodes are named by their ids. Its methods are for one goroutine, except those that only read.
 type Cluster struct {
@@ -56,7 +56,7 @@ func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, err
 		return nil, err
 	}
 	c := &Cluster{bin: bin, extra: serveFlags}
-	c.Cluster, err = testbed.New(context.Background(), testbed.Config{Dir: dir, CertDir: certDir, Bin: bin, HTTPTimeout: recovery})
+	c.Cluster, err = testbed.New(context.Background(), testbed.Config{Dir: dir, CertDir: certDir, Bin: bin, HTTPTimeout: waitTimeout})
 	for err == nil && c.Size() < n {
 		err = c.Prepare(testbed.Found)
 	}
@@ -74,7 +74,7 @@ func (c *Cluster) Prepare(origin testbed.Origin) error {
 
 // run executes a program to its end and returns its standard output.
 func run(bin string, args ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*recovery)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
 	defer cancel()
 	out, err := testbed.Output(testbed.Command(ctx, bin, args...))
 	return []byte(out), err
@@ -82,10 +82,10 @@ func run(bin string, args ...string) ([]byte, error) {
 
 // Command runs a client command against the running nodes and returns what it printed.
 func (c *Cluster) Command(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*recovery)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
 	defer cancel()
 	peers := testbed.Map(c.Running(), func(id int) string { return c.nodes[id-1].Peer })
-	return testbed.Output(testbed.Command(ctx, c.bin, c.ClientArgs(peers, recovery, args...)...))
+	return testbed.Output(testbed.Command(ctx, c.bin, c.ClientArgs(peers, waitTimeout, args...)...))
 }
 
 // Running lists the ids of the nodes that were started, and that the test has not seen end.

@@ -81,13 +81,13 @@ func (d *disasters) offline(args ...string) string {
 
 func (d *disasters) admin(args ...string) string {
 	d.t.Helper()
-	return d.offline(d.ClientArgs(d.Peers(), recovery, args...)...)
+	return d.offline(d.ClientArgs(d.Peers(), waitTimeout, args...)...)
 }
 
 func (d *disasters) inKeyspace(name string, args ...string) string {
 	d.t.Helper()
 	return d.offline(append(append([]string{"etcd"}, args...),
-		"--keyspace", name, "--etcd-endpoints", d.nodes[0].Addr, "--tls-dir", d.AdminCertificate(), "--timeout", recovery.String())...)
+		"--keyspace", name, "--etcd-endpoints", d.nodes[0].Addr, "--tls-dir", d.AdminCertificate(), "--timeout", waitTimeout.String())...)
 }
 
 func (d *disasters) readKeys(name string) string {

@@ -1,6 +1,5 @@
 // Package integration runs clusters of real flotilla processes on loopback: real sockets, real bbolt
-// files, kill -9 and SIGSTOP. It hides how a process is started, found ready and killed; the tests
-// say what must come of it. Everything a cluster makes lives in one directory that the caller owns.
+// files, kill -9 and SIGSTOP. Package internal/testbed runs the processes.
 //
 // Each test has a small size and takes flags for the long runs. All but TestLeaderKilled have the build tag e2e:
 //

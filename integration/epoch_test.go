@@ -17,10 +17,10 @@ const (
 	acquisitions  = "flotilla_metadata_acquisitions_total"
 )
 
-// TestPausedMetadataLeader stops the metadata leader with SIGSTOP until another one is elected, and lets it go on:
+// TestPausedMetadataLeader stops the metadata leader with SIGSTOP until another one is elected, and resumes it:
 // its frames are refused, it heals without a restart, and the epoch rose by at most one per acquisition (with -timing, exactly one).
 //
-// A node that goes on may happen to hear the new epoch before it has sent a single frame; then there is nothing to refuse. So
+// A resumed node may happen to hear the new epoch before it has sent a single frame; then there is nothing to refuse. So
 // leaders are paused until a frame was refused, a few times at most; everything else must hold each time.
 func TestPausedMetadataLeader(t *testing.T) {
 	c := startCluster(t)
@@ -36,7 +36,7 @@ func TestPausedMetadataLeader(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			won := c.sum(t, acquisitions) // counted before its epoch is proposed, and looked at after
+			won := c.sum(t, acquisitions) // counted before its epoch is proposed, and read after
 			if float64(st.Epoch) > won {
 				t.Fatalf("epoch %d after only %v acquisitions of metadata leadership", st.Epoch, won)
 			}
@@ -49,13 +49,13 @@ func TestPausedMetadataLeader(t *testing.T) {
 	t.Logf("%v frames refused after %d pauses", refused()-before, pauses)
 }
 
-// pauseMetadataLeader stops the leader of group 0 until the others have another one and its epoch, lets it go on, and
+// pauseMetadataLeader stops the leader of group 0 until the others have another one and its epoch, resumes it, and
 // waits until it has healed.
 func (c *testCluster) pauseMetadataLeader(t *testing.T) {
 	t.Helper()
 	old := c.leaderOf(t, 0)
 	witness := old%c.Size() + 1
-	before := c.marks(t).epoch
+	before := c.termsAndEpoch(t).epoch
 	if err := c.Signal(old, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}

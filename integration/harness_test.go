@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 
 // bounded returns a context that ends a wait which hangs.
 func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -110,8 +110,8 @@ func (c *testCluster) waitReady(t *testing.T, id int) {
 // eventually polls check until it returns nil, at most for as long as a cluster may take to recover.
 func (c *testCluster) eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
-	if err := testbed.Retry(t.Context(), recovery, 20*time.Millisecond, func(context.Context) error { return check() }); err != nil {
-		t.Fatalf("%s: not within %v: %v", what, recovery, err)
+	if err := testbed.Retry(t.Context(), waitTimeout, 20*time.Millisecond, func(context.Context) error { return check() }); err != nil {
+		t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
 	}
 }
 
@@ -173,7 +173,7 @@ func (c *testCluster) dial(t *testing.T, endpoints ...string) Store {
 		t.Fatalf("client certificate: %v", err)
 	}
 	conf := source.DialNode(pki.ClientProtocol, wire.NoNode)
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	cl, err := client.Dial(ctx, client.Config{Endpoints: endpoints, TLS: conf})
 	if err != nil {
@@ -190,7 +190,7 @@ func (c *testCluster) dial(t *testing.T, endpoints ...string) Store {
 // probeKey finds a key of a group by writing.
 func (c *testCluster) probeKey(t *testing.T, s Store, group uint64, prefix string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for i := range 1000 {
 		key := fmt.Sprintf("%s-%d", prefix, i)
@@ -210,10 +210,10 @@ func (c *testCluster) probeKey(t *testing.T, s Store, group uint64, prefix strin
 func (c *testCluster) firstWrite(t *testing.T, s Store, key string) time.Duration {
 	t.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if _, err := s.Put(ctx, key, []byte("after the fault"), nil); err != nil {
-		t.Fatalf("no write of %s within %v: %v", key, recovery, err)
+		t.Fatalf("no write of %s within %v: %v", key, waitTimeout, err)
 	}
 	return time.Since(began)
 }

@@ -17,15 +17,15 @@ var (
 	workers = flag.Int("clients", 16, "concurrent writers of the loads")
 )
 
-// marks are what only rises, as of one moment.
-type marks struct {
+// termsAndEpoch are the epoch and the terms at one moment. They must never fall.
+type termsAndEpoch struct {
 	epoch uint64
 	terms map[uint64]uint64 // by group
 }
 
-func (c *testCluster) marks(t *testing.T) marks {
+func (c *testCluster) termsAndEpoch(t *testing.T) termsAndEpoch {
 	t.Helper()
-	m := marks{terms: map[uint64]uint64{}}
+	m := termsAndEpoch{terms: map[uint64]uint64{}}
 	for id := 1; id <= c.Size(); id++ {
 		st, err := c.Status(id)
 		if err != nil {
@@ -39,9 +39,9 @@ func (c *testCluster) marks(t *testing.T) marks {
 	return m
 }
 
-// mustFollow fails unless m can be the state after a restart of everything at old: a fresh metadata leader had to be
+// mustFollow fails unless m can be the state after all nodes were restarted in the state old: a new metadata leader had to be
 // elected, so term and epoch of group 0 rose; no other term fell.
-func (m marks) mustFollow(t *testing.T, old marks) {
+func (m termsAndEpoch) mustFollow(t *testing.T, old termsAndEpoch) {
 	t.Helper()
 	if m.epoch <= old.epoch {
 		t.Errorf("epoch did not rise over a restart of all nodes: %d, then %d", old.epoch, m.epoch)
@@ -79,9 +79,9 @@ func TestLeaderKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	slices.Sort(gaps)
-	total, unsure, refused := writes.Counts()
+	total, unknown, refused := writes.Counts()
 	t.Logf("%d leaders killed; next acknowledged write after p50 %v, max %v; %d acknowledged writes there, %d unknown, %d refused",
-		*tries, gaps[len(gaps)/2].Round(time.Millisecond), gaps[len(gaps)-1].Round(time.Millisecond), total, unsure, refused)
+		*tries, gaps[len(gaps)/2].Round(time.Millisecond), gaps[len(gaps)-1].Round(time.Millisecond), total, unknown, refused)
 	slow := 0
 	for _, gap := range gaps {
 		if gap > 3*time.Second {

@@ -20,7 +20,7 @@ func TestKillAllAtOnce(t *testing.T) {
 		t.Fatalf("only %d of %d writes acknowledged before any fault, %d refused", acked, *puts, refused)
 	}
 	for round := range *rounds {
-		before := c.marks(t)
+		before := c.termsAndEpoch(t)
 		load, stop := context.WithCancel(t.Context())
 		stores := c.stores(t)
 		var wg sync.WaitGroup
@@ -39,7 +39,7 @@ func TestKillAllAtOnce(t *testing.T) {
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
-		after := c.marks(t)
+		after := c.termsAndEpoch(t)
 		after.mustFollow(t, before)
 		total, unsure, refused := writes.Counts()
 		t.Logf("round %d: %d acknowledged writes there, %d unknown, %d refused; ready after %v; epoch %d to %d",

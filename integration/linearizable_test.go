@@ -46,7 +46,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 		select {
 		case <-done:
 			alive = false
-		case <-time.After(time.Duration(1+rand.IntN(3)) * time.Second): // the pace of the chaos, nothing waits for it
+		case <-time.After(time.Duration(1+rand.IntN(3)) * time.Second): // spaces the kills; no check depends on it
 		}
 	}
 	recorded, unsure, failed := h.Counts()
@@ -62,8 +62,8 @@ func TestLinearizableUnderKills(t *testing.T) {
 	}
 }
 
-// TestStaleReadsAreFound shows that the check bites: with reads served from whatever a node happens to have in
-// memory the history is found not to be linearizable.
+// TestStaleReadsAreFound shows that the check can fail: if reads are served from whatever a node happens to have in
+// memory, the history is not linearizable.
 func TestStaleReadsAreFound(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
@@ -78,7 +78,7 @@ func TestStaleReadsAreFound(t *testing.T) {
 	}
 }
 
-// staleReader reads from one node's memory without asking anybody.
+// staleReader reads from one node's memory without asking the leader.
 type staleReader interface {
 	GetStale(ctx context.Context, key string) (value []byte, revision uint64, found bool, err error)
 }
@@ -101,7 +101,7 @@ func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause 
 				}
 				// Four keys at a time, each for a stretch of the history.
 				key := fmt.Sprintf("h-%d-%d", i/(4*opsPerKey), rand.IntN(4))
-				attempt, cancel := context.WithTimeout(ctx, recovery)
+				attempt, cancel := context.WithTimeout(ctx, waitTimeout)
 				op := history.Op{Client: worker, Kind: history.Get, Key: key, Begin: h.Now()}
 				if rand.IntN(2) == 0 {
 					op.Kind, op.Value = history.Put, fmt.Sprintf("v%d", i)

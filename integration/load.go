@@ -83,7 +83,7 @@ func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefi
 					return
 				}
 				key := fmt.Sprintf("%s-%06d", prefix, i)
-				attempt, cancel := context.WithTimeout(ctx, recovery)
+				attempt, cancel := context.WithTimeout(ctx, waitTimeout)
 				done := l.Put(key, "v-"+key)
 				revision, err := store.Put(attempt, key, []byte("v-"+key), nil)
 				cancel()

@@ -188,7 +188,7 @@ func (r *reader) await(s step, output func() (string, error)) {
 		if shows(out, s.want) && (err == nil || s.want != "") {
 			return
 		}
-		if time.Since(start) > recovery {
+		if time.Since(start) > waitTimeout {
 			r.t.Fatal(s.mismatch(out, err))
 		}
 		time.Sleep(100*time.Millisecond + time.Since(start)/4) // each try may start a process

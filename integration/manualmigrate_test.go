@@ -28,7 +28,7 @@ func (r *reader) migrate(blocks []block) {
 	go func() { written <- keepPutting(ctx, client, r.address(oldEtcdPorts+1), began) }()
 	select {
 	case <-began:
-	case <-time.After(recovery):
+	case <-time.After(waitTimeout):
 		r.t.Fatal("etcd takes no writes")
 	}
 	r.running["node forgotten"] = &job{kill: stop}

@@ -108,7 +108,7 @@ func (r *reader) run(command string) (string, error) {
 			r.t.Fatalf("$ %s\n%s is not on this machine, so the block needs the mark unrun", command, address)
 		}
 	}
-	ctx, cancel := context.WithTimeout(r.t.Context(), 2*recovery)
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*waitTimeout)
 	defer cancel()
 	if m := plainCurl.FindStringSubmatch(command); m != nil {
 		return curl(ctx, m[1], m[2])
@@ -145,7 +145,7 @@ func (r *reader) start(command string) *job {
 
 func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-ec", ". ~/.variables; set -a\n"+script)
-	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, testbed.EndWithParent(), recovery
+	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, testbed.EndWithParent(), waitTimeout
 	port := strconv.Itoa(r.port)
 	// The developer's own variables could name a real cluster. A reader has a terminal, and so gets tables.
 	cmd.Env = []string{

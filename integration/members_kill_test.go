@@ -14,8 +14,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// place is a moment of a join or a removal at which somebody is killed: once reached returns nil.
-type place struct {
+// killPoint is a moment of a join or a removal at which a node is killed. The moment has come when reached returns nil.
+type killPoint struct {
 	name string
 	// leaves says that the moment is one of the removal, else it is one of the join.
 	leaves  bool
@@ -24,20 +24,20 @@ type place struct {
 	victim func(t *testing.T, c *testCluster, id int) int
 }
 
-// somePlaces are ten: joiner and leaders, before and after each thing that is agreed on.
-func somePlaces() []place {
+// killPoints returns ten kill points: of the joiner and of leaders, before and after each committed change.
+func killPoints() []killPoint {
 	itself := func(_ *testing.T, _ *testCluster, id int) int { return id }
 	leads := func(group uint64) func(*testing.T, *testCluster, int) int {
 		return func(t *testing.T, c *testCluster, _ int) int { return c.leaderNow(t, group) }
 	}
-	return []place{
+	return []killPoint{
 		{"joiner, at once", false, func(*testCluster, int) error { return nil }, itself},
 		{"joiner, admitted", false, nodeIs("up"), itself},
-		{"joiner, a learner", false, member(false), itself},
-		{"joiner, a voter", false, member(true), itself},
+		{"joiner, a learner", false, hasReplica(false), itself},
+		{"joiner, a voter", false, hasReplica(true), itself},
 		{"metadata leader, joiner admitted", false, nodeIs("up"), leads(0)},
-		{"metadata leader, replicas move", false, member(false), leads(0)},
-		{"leader of data, replicas move", false, member(false), leads(1)},
+		{"metadata leader, replicas move", false, hasReplica(false), leads(0)},
+		{"leader of data, replicas move", false, hasReplica(false), leads(1)},
 		{"metadata leader, removal agreed on", true, nodeIs("leaving"), leads(0)},
 		{"leaving node", true, nodeIs("leaving"), itself},
 		{"leader of data, node leaves", true, nodeIs("leaving"), leads(2)},
@@ -60,8 +60,8 @@ func nodeIs(state string) func(*testCluster, int) error {
 	}
 }
 
-// member waits until the node is in some data group: as a learner or more, or as a voter.
-func member(votes bool) func(*testCluster, int) error {
+// hasReplica waits until the node is in some data group: as a learner or more, or as a voter.
+func hasReplica(votes bool) func(*testCluster, int) error {
 	return func(c *testCluster, id int) error {
 		st, err := c.Status(c.Running()[0])
 		if err != nil {
@@ -93,8 +93,8 @@ func (c *testCluster) leaderNow(t *testing.T, group uint64) (leader int) {
 	return leader
 }
 
-// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with SIGKILL the node that matters at a place;
-// each time the cluster comes to the same end as without, once the victim runs again, and has all that was acknowledged.
+// TestMembersUnderKills lets a fourth node join three and leave again, under load, and kills with SIGKILL the victim of a kill point.
+// Once the victim runs again, the cluster must reach the same state as without the kill, and have every acknowledged write.
 func TestMembersUnderKills(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)
@@ -104,7 +104,7 @@ func TestMembersUnderKills(t *testing.T) {
 	defer stop()
 	stores := paced(c.dialAll(t))
 	wg.Go(func() { writes.Fill(load, stores, 4, "kills", 0) })
-	all := somePlaces()
+	all := killPoints()
 	for i := range min(*places, len(all)) {
 		p := all[i*len(all)/min(*places, len(all))]
 		if err := c.Prepare(testbed.Join); err != nil {
@@ -128,7 +128,7 @@ func TestMembersUnderKills(t *testing.T) {
 		if p.leaves {
 			c.killAt(t, p, id)
 		}
-		if err := <-removal; err != nil { // the metadata leader may have gone in the middle of it: again
+		if err := <-removal; err != nil { // the metadata leader may have been killed during the command, so repeat it
 			if _, err := c.Command("member", "remove", strconv.Itoa(id)); err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +149,7 @@ func TestMembersUnderKills(t *testing.T) {
 }
 
 // killAt kills p's victim when p is reached, and starts it again.
-func (c *testCluster) killAt(t *testing.T, p place, id int) {
+func (c *testCluster) killAt(t *testing.T, p killPoint, id int) {
 	t.Helper()
 	c.eventually(t, p.name, func() error { return p.reached(c, id) })
 	victim := p.victim(t, c, id)

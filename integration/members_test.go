@@ -22,7 +22,7 @@ import (
 
 var places = flag.Int("places", 2, "places at which TestMembersUnderKills kills somebody, of 10; 10 is the long run")
 
-// settled says why the cluster is not yet what it is to be: every group in rest, with so many voters, among members alone.
+// settled returns nil if no group moves, each data group has that many voters, and all replicas are on the given members.
 func (c *testCluster) settled(voters int, members ...int) error {
 	at := c.Running()
 	if len(at) == 0 {
@@ -96,7 +96,7 @@ func TestMembersUnderLoad(t *testing.T) {
 		c.awaitSettled(t, 3, 1, 2, 3, 4, 5)
 	})
 	step("5 to 3", func() {
-		for _, id := range []int{1, 4} { // the first one, which has led the cluster into being, among them
+		for _, id := range []int{1, 4} { // node 1 has bootstrapped the cluster
 			if _, err := c.Command("member", "remove", strconv.Itoa(id), "--wait"); err != nil {
 				t.Fatal(err)
 			}
@@ -170,7 +170,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	if refused == 0 {
 		t.Error("nobody refused the new directory under the old identity")
 	}
-	c.Kill(1) // what is left decides with the node that came back
+	c.Kill(1) // now a quorum needs the node that came back
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := writes.Verify(ctx, c.dial(t, c.Endpoints()[2])); err != nil {
@@ -178,7 +178,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	}
 }
 
-// TestRemovedWhileDown: a node that was removed while it was down starts, is told, and exits with the documented code.
+// TestRemovedWhileDown: a node that was removed while it was down starts, learns of its removal, and exits with the documented code.
 // With -timing, no term rises.
 func TestRemovedWhileDown(t *testing.T) {
 	c := startCluster(t)

@@ -28,7 +28,7 @@ var (
 )
 
 const (
-	keyedGroups  = 6 // born with the cluster; keys are routed to them
+	keyedGroups  = 6 // created with the cluster; keys are routed to them
 	creators     = 512
 	scaleTimeout = 5 * time.Minute
 )
@@ -39,7 +39,7 @@ type fleet struct {
 	t *testing.T
 }
 
-// TestScale takes a cluster of many groups through its life and prints what each stage takes. It fails if a stage does not end.
+// TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes. It fails if a stage does not end.
 func TestScale(t *testing.T) {
 	if *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
@@ -47,7 +47,7 @@ func TestScale(t *testing.T) {
 	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}
 	empty := f.memory()
 	f.stage("create", f.create)
-	f.stage("  then at rest", func() { f.await(1, atRest) })
+	f.stage("  then at rest", func() { f.await(1, isBalanced) })
 	stages := map[string]func(){
 		"idle": func() { f.idle(empty) }, "crash": f.crash, "restart": f.restart, "kill": f.kill, "join": f.join, "save": f.save,
 	}
@@ -62,7 +62,7 @@ func TestScale(t *testing.T) {
 // resume starts the nodes that are down.
 func (f fleet) resume(stage string) {
 	f.stage(stage, func() { f.startAll(f.t) })
-	f.stage("  then at rest", func() { f.await(1, atRest) })
+	f.stage("  then at rest", func() { f.await(1, isBalanced) })
 }
 
 func (f fleet) crash() {
@@ -121,15 +121,15 @@ func (f fleet) create() {
 	f.check(context.Cause(ctx))
 }
 
-// await polls node id until wrong finds nothing, and returns that status. It pauses, because a status lists all groups.
-func (f fleet) await(id int, wrong func(*client.Status) error) client.Status {
+// await polls node id until check returns nil, and returns that status. It pauses, because a status lists all groups.
+func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 	f.t.Helper()
 	for began := time.Now(); ; time.Sleep(max(250*time.Millisecond, time.Since(began)/20)) {
 		var s client.Status
 		body, err := f.Get(id, "/v1/status?local")
 		if err == nil {
 			f.check(json.Unmarshal([]byte(body), &s))
-			if err = wrong(&s); err == nil {
+			if err = check(&s); err == nil {
 				return s
 			}
 		}
@@ -139,8 +139,8 @@ func (f fleet) await(id int, wrong func(*client.Status) error) client.Status {
 	}
 }
 
-// atRest requires that all groups exist, none moves, and those of the answering node have their preferred leaders.
-func atRest(s *client.Status) error {
+// isBalanced requires that all groups exist, none moves, and those of the answering node have their preferred leaders.
+func isBalanced(s *client.Status) error {
 	if len(s.Groups) != *scaleGroups+1 {
 		return fmt.Errorf("%d groups", len(s.Groups))
 	}
@@ -152,11 +152,11 @@ func atRest(s *client.Status) error {
 	return nil
 }
 
-// fallAsleep is how long idle groups are given to go to sleep.
-const fallAsleep = 4 * time.Second
+// sleepDelay is how long idle groups are given to go to sleep.
+const sleepDelay = 4 * time.Second
 
 func (f fleet) idle(empty int64) {
-	time.Sleep(fallAsleep)
+	time.Sleep(sleepDelay)
 	used := f.cpu()
 	time.Sleep(*scaleIdle)
 	fmt.Printf("%-28s %6.1f %% of a core, %d MiB more than with %d groups\n", "idle, all nodes together",
@@ -165,7 +165,7 @@ func (f fleet) idle(empty int64) {
 
 // kill kills node 3 while a client writes to a group that another node leads.
 func (f fleet) kill() {
-	s, store := f.await(1, atRest), f.dial(f.t, f.Endpoints()[0])
+	s, store := f.await(1, isBalanced), f.dial(f.t, f.Endpoints()[0])
 	other := s.Groups[1]
 	for _, g := range s.Groups[1 : keyedGroups+1] {
 		if g.Leader != 3 {
@@ -173,7 +173,7 @@ func (f fleet) kill() {
 		}
 	}
 	key := f.probeKey(f.t, store, uint64(other.ID), "other")
-	time.Sleep(fallAsleep)
+	time.Sleep(sleepDelay)
 	var stall time.Duration
 	var writing sync.WaitGroup
 	ctx, cancel := context.WithCancel(f.t.Context())
@@ -217,7 +217,7 @@ func (f fleet) join() {
 		})
 	})
 	fmt.Printf("  %d replicas, %.0f a second\n", share, float64(share)/took.Seconds())
-	f.stage("  then at rest", func() { f.await(4, atRest) })
+	f.stage("  then at rest", func() { f.await(4, isBalanced) })
 }
 
 func (f fleet) memory() (sum int64) {

@@ -33,27 +33,27 @@ var (
 	soak     = flag.Duration("soak", 0, "how long TestDiskStaysBounded writes at full speed; an hour is the long run")
 )
 
-// snapshotFlags have snapshots made early and often, of one data group.
+// snapshotFlags give the cluster one data group, which makes snapshots early and often.
 var snapshotFlags = []string{"--groups", "1", "--snapshot-threshold", "64KiB", "--snapshot-chunk", "4KiB"}
 
-// fillBehind writes n keys while node id is down, and others again and again until the nodes have let go of what it lacks.
+// fillBehind writes n keys while node id is down, and others again and again until the nodes have compacted the entries that it lacks.
 func (c *testCluster) fillBehind(t *testing.T, writes *WriteLoad, id, n int, name string) {
 	t.Helper()
 	c.Kill(id)
 	stores := c.storesWithout(t, id)
 	writes.Fill(t.Context(), stores, *workers, name, n)
-	c.outrun(t, stores[0], id)
+	c.writeUntilCompacted(t, stores[0], id)
 	for _, s := range stores {
 		_ = s.(kvStore).c.Close() // an idle client keeps its connections busy
 	}
 }
 
-// outrun writes until the running nodes have dropped entries of group 1 that node down lacks.
-func (c *testCluster) outrun(t *testing.T, s Store, down int) {
+// writeUntilCompacted writes until the running nodes have dropped entries of group 1 that node down lacks.
+func (c *testCluster) writeUntilCompacted(t *testing.T, s Store, down int) {
 	t.Helper()
 	value := make([]byte, 64<<10)
 	write := func() { // the same keys each time: the state does not grow, and a window of it is some chunks
-		ctx, cancel := context.WithTimeout(t.Context(), recovery)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		for i := range 20 {
 			if _, err := s.Put(ctx, fmt.Sprintf("ballast-%d", i), value, nil); err != nil {
@@ -97,7 +97,7 @@ func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func(
 // lastSnapshot returns the index of the last snapshot that node id has logged as "made" or "installed", or 0.
 func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb string) (index uint64) {
 	t.Helper()
-	log, prefix := c.said(t, id), fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
+	log, prefix := c.readLog(t, id), fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
 	if at := strings.LastIndex(log, prefix); at >= 0 {
 		_, _ = fmt.Sscan(log[at+len(prefix):], &index) // fails only on a line that is still being written
 	}
@@ -220,7 +220,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 			// With the snapshot on its disk, the victim may be up to date before the leader has heard of it. The leader would then keep
 			// its log for the broken transfer, and the next step would need no snapshot. A new entry reaches it only after the transfer.
 			c.eventually(t, "a further write is committed", func() error {
-				ctx, cancel := context.WithTimeout(t.Context(), recovery)
+				ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 				defer cancel()
 				_, err := stores[victim%c.Size()].Put(ctx, "after-install", []byte(point), nil)
 				return err
@@ -245,7 +245,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.Install()), acked)
 }
 
-// TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has let go of some files of its log: what
+// TestDiskStaysBounded writes with small thresholds, for the time of -soak and until every node has deleted some files of its log. What
 // its directory takes stays below four times its state and the log's tail, however long that lasts.
 func TestDiskStaysBounded(t *testing.T) {
 	c := startCluster(t, "--groups", "2", "--snapshot-threshold", "1MiB")
@@ -270,7 +270,7 @@ func TestDiskStaysBounded(t *testing.T) {
 	var most int64
 	began := time.Now()
 	for oldest := 0; time.Since(began) < *soak || oldest <= gone; {
-		if time.Since(began) > *soak+2*recovery {
+		if time.Since(began) > *soak+2*waitTimeout {
 			t.Fatalf("some node still has file %d of its log", oldest)
 		}
 		<-time.After(500 * time.Millisecond)
@@ -317,7 +317,7 @@ func diskUse(dir string) (int64, error) {
 	var sum int64
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // removed between the list and the look
+			return nil // removed since the listing
 		}
 		if err != nil || d.IsDir() {
 			return err

@@ -63,16 +63,16 @@ func TestRollingUpgrade(t *testing.T) {
 			c.startBehind(t, id, groups)
 		}
 		t.Logf("%d upgraded: all nodes are killed", upgraded)
-		before := c.marks(t)
+		before := c.termsAndEpoch(t)
 		c.Kill()
 		c.startAll(t)
 		c.awaitWrites(t, writes, 20)
-		c.marks(t).mustFollow(t, before)
+		c.termsAndEpoch(t).mustFollow(t, before)
 	}
 	stop()
 	wg.Wait()
 
-	ctx, cancel := context.WithTimeout(t.Context(), 2*recovery)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
 	if err := writes.Verify(ctx, c.dialAll(t)); err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func (c *testCluster) surveysAll(t *testing.T, id int) {
 func (c *testCluster) stopAndIdentify(t *testing.T, id int) catalog.Identity {
 	t.Helper()
 	must(t, c.nodes[id-1].Stop(bounded(t)))
-	state, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), recovery)
+	state, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), waitTimeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 	admin := c.dialAll(t).(kvStore).c
 	for range 2 { // the log behind the first snapshot may be kept as its tail
 		c.snapshotPastCommit(t, 0, func() {
-			ctx, cancel := context.WithTimeout(t.Context(), recovery)
+			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
 			for range 20 {
 				group, err := admin.CreateGroup(ctx, "", nil)

@@ -39,7 +39,7 @@ func TestAuthBesideOlderNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Host, r.Close = k.name+".localhost", true
-		response, err := (&http.Client{Timeout: recovery, Transport: &http.Transport{}}).Do(r)
+		response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)
 		if err != nil {
 			t.Fatalf("%s: %v", x[0], err)
 		}

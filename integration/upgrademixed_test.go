@@ -251,7 +251,7 @@ func callEtcd(ctx context.Context, addr, keyspace, token, path string, request f
 	if r.Host, r.Close = keyspace+".localhost", true; token != "" {
 		r.Header.Set("Authorization", token)
 	}
-	response, err := (&http.Client{Timeout: recovery, Transport: &http.Transport{}}).Do(r)
+	response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)
 	if err != nil {
 		return etcdAnswer{}, err
 	}

@@ -25,19 +25,19 @@ import (
 )
 
 const (
-	diaryName = "diary"
-	// diaryPause lies before and after each recorded time. It is more than the precision of a restore.
-	diaryPause = 200 * time.Millisecond
-	// restorePause is the wait before a restore is tried again. It is long because each try starts a process that reads the bucket.
-	restorePause = 2 * time.Second
-	// minRestores is how many restores judge a stretch of the diary.
+	recordedName = "recorded"
+	// checkpointMargin lies before and after each recorded time. It is more than the precision of a restore.
+	checkpointMargin = 200 * time.Millisecond
+	// restoreBackoff is the wait before a restore is tried again. It is long because each try starts a process that reads the bucket.
+	restoreBackoff = 2 * time.Second
+	// minRestores is how many restores judge a stretch of the recording.
 	minRestores = 10
 	// restoresAtOnce shortens the judging, because a restore mostly waits.
 	restoresAtOnce = 3
 )
 
-// page is the state of the diary's keyspace at one time.
-type page struct {
+// checkpoint is the state of the recorded keyspace at one time.
+type checkpoint struct {
 	time     time.Time
 	revision int64
 	// sum covers all keys with their revisions and leases, all leases, and all users.
@@ -49,49 +49,49 @@ type page struct {
 	keysOnly bool
 }
 
-func (p page) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
-func (p page) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
+func (p checkpoint) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
+func (p checkpoint) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
 
-// diary has the recorded past of a keyspace that one writer changes throughout the run.
-type diary struct {
+// recording has the recorded past of a keyspace that one writer changes throughout the run.
+type recording struct {
 	started bool
-	// whole is from when on the backup must have every page. It is zero until the bucket loses objects.
-	whole    time.Time
-	restores int
+	// completeFrom is from when on the backup must have every checkpoint. It is zero until the bucket loses objects.
+	completeFrom time.Time
+	restores     int
 
-	mu    sync.Mutex
-	pages []page
+	mu          sync.Mutex
+	checkpoints []checkpoint
 }
 
-// since returns the pages that were recorded after t.
-func (d *diary) since(t time.Time) []page {
+// since returns the checkpoints that were recorded after t.
+func (d *recording) since(t time.Time) []checkpoint {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(d.pages), func(p page) bool { return !p.time.After(t) })
+	return slices.DeleteFunc(slices.Clone(d.checkpoints), func(p checkpoint) bool { return !p.time.After(t) })
 }
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
 
-// startDiary starts the backup and the writer, if the run has a fault of the bucket or an outage.
-func (r *run) startDiary(ctx context.Context) error {
+// startRecording starts the backup and the writer, if the run has a fault of the bucket or an outage.
+func (r *run) startRecording(ctx context.Context) error {
 	hasOutage := slices.ContainsFunc(r.Kinds, schedule.Kind.IsOutage)
-	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) && !hasOutage || r.diary.started {
+	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) && !hasOutage || r.recording.started {
 		return nil
 	}
-	if err := r.insist(ctx, "keyspace", "create", diaryName); err != nil {
+	if err := r.retryCommand(ctx, "keyspace", "create", recordedName); err != nil {
 		return err
 	}
-	if err := r.insist(ctx, "backup", "configure", "--to", r.bucketPath()); err != nil {
+	if err := r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath()); err != nil {
 		return err
 	}
-	if err := r.insist(ctx, "backup", "verify", diaryName); err != nil { // this waits for the first base
+	if err := r.retryCommand(ctx, "backup", "verify", recordedName); err != nil { // this waits for the first base
 		return err
 	}
-	r.diary.started = true
+	r.recording.started = true
 	r.background.Go(func() {
-		for turn, n := 0, 0; testbed.Sleep(ctx, diaryPause); n++ {
-			write := func(ctx context.Context, conn *grpc.ClientConn) error { return r.diary.write(ctx, conn, n) }
-			if !r.ballast.quiet.Load() && r.callAt(ctx, turn, diaryName, write) != nil {
+		for turn, n := 0, 0; testbed.Sleep(ctx, checkpointMargin); n++ {
+			write := func(ctx context.Context, conn *grpc.ClientConn) error { return r.recording.write(ctx, conn, n) }
+			if !r.churn.quiet.Load() && r.callAt(ctx, turn, recordedName, write) != nil {
 				turn++
 			}
 		}
@@ -101,7 +101,7 @@ func (r *run) startDiary(ctx context.Context) error {
 
 // write makes the nth change. It records the state only if that stands still for a while, because an earlier change whose outcome is
 // unknown may come at any time.
-func (d *diary) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
+func (d *recording) write(ctx context.Context, conn *grpc.ClientConn, n int) (err error) {
 	var put *pb.PutResponse
 	switch key := fmt.Appendf(nil, "key-%d", n%17); n % 5 {
 	case 0:
@@ -120,35 +120,35 @@ func (d *diary) write(ctx context.Context, conn *grpc.ClientConn, n int) (err er
 	if err != nil {
 		return err
 	}
-	before, err := readPage(ctx, conn)
+	before, err := readCheckpoint(ctx, conn)
 	if err != nil {
 		return err
 	}
-	testbed.Sleep(ctx, diaryPause)
+	testbed.Sleep(ctx, checkpointMargin)
 	at := time.Now()
-	testbed.Sleep(ctx, diaryPause)
-	after, err := readPage(ctx, conn)
+	testbed.Sleep(ctx, checkpointMargin)
+	after, err := readCheckpoint(ctx, conn)
 	if err == nil && after == before {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		after.time, after.byPut = at, put.GetHeader().GetRevision() == after.revision
-		d.pages = append(d.pages, after)
+		d.checkpoints = append(d.checkpoints, after)
 	}
 	return err
 }
 
-func readPage(ctx context.Context, conn *grpc.ClientConn) (page, error) {
+func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, error) {
 	keys, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	if err != nil {
-		return page{}, err
+		return checkpoint{}, err
 	}
 	leases, err := pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
-		return page{}, err
+		return checkpoint{}, err
 	}
 	users, err := pb.NewAuthClient(conn).UserList(ctx, &pb.AuthUserListRequest{})
 	if err != nil {
-		return page{}, err
+		return checkpoint{}, err
 	}
 	lines := slices.Clone(users.Users)
 	for _, l := range leases.Leases {
@@ -157,18 +157,18 @@ func readPage(ctx context.Context, conn *grpc.ClientConn) (page, error) {
 	for _, kv := range keys.Kvs {
 		lines = append(lines, fmt.Sprintln(kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease))
 	}
-	p := page{revision: keys.Header.Revision, keys: sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n")))}
+	p := checkpoint{revision: keys.Header.Revision, keys: sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n")))}
 	slices.Sort(lines)
 	p.sum = sha256.Sum256([]byte(strings.Join(lines, "\n")))
 	return p, nil
 }
 
 // takeBucketAway moves the backup's directory for a while, as if it were not mounted.
-func (r *run) takeBucketAway(ctx context.Context, x *strike) error {
-	if x.missed = !r.diary.started; x.missed {
+func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
+	if x.missed = !r.recording.started; x.missed {
 		return nil
 	}
-	// Only the folder for new objects moves. The nodes would make the others anew, which they cannot below a real mount.
+	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot below a real mount.
 	folder := filepath.Join(r.bucketPath(), ".partial")
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
@@ -177,14 +177,14 @@ func (r *run) takeBucketAway(ctx context.Context, x *strike) error {
 	return os.Rename(folder+"-away", folder)
 }
 
-// checkBackup is the last judgement of the backup. It brings the restores of the diary to 100, unless the run is a short one.
+// checkBackup is the last judgement of the backup. It brings the restores of the recorded keyspace to 100, unless the run is a short one.
 func (r *run) checkBackup(ctx context.Context) error {
-	if !r.diary.started {
+	if !r.recording.started {
 		return nil
 	}
 	restores := minRestores
 	if r.Time >= 3*time.Minute {
-		restores = max(restores, 100-r.diary.restores)
+		restores = max(restores, 100-r.recording.restores)
 	}
 	if err := r.checkRestores(ctx, restores); err != nil {
 		return err
@@ -192,14 +192,14 @@ func (r *run) checkBackup(ctx context.Context) error {
 	return r.checkLatest(ctx, judgeBackup)
 }
 
-// shippedPages waits until the backup has the last recorded revision, and returns the pages before that.
-func (r *run) shippedPages(ctx context.Context) ([]page, error) {
-	pages := r.diary.since(r.diary.whole)
-	if len(pages) == 0 {
+// shippedCheckpoints waits until the backup has the last recorded revision, and returns the checkpoints before that.
+func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
+	checkpoints := r.recording.since(r.recording.completeFrom)
+	if len(checkpoints) == 0 {
 		return nil, nil
 	}
-	last := pages[len(pages)-1].revision
-	return slices.DeleteFunc(pages, func(p page) bool { return p.revision == last }), r.awaitShipping(ctx, judgeBackup, diaryName, last)
+	last := checkpoints[len(checkpoints)-1].revision
+	return slices.DeleteFunc(checkpoints, func(p checkpoint) bool { return p.revision == last }), r.awaitShipping(ctx, judgeBackup, recordedName, last)
 }
 
 func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
@@ -217,24 +217,24 @@ func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, rev
 	})
 }
 
-// checkRestores restores the diary to random times and revisions.
+// checkRestores restores the recorded keyspace to random times and revisions.
 func (r *run) checkRestores(ctx context.Context, restores int) error {
-	pages, err := r.shippedPages(ctx)
-	if err != nil || !slices.ContainsFunc(pages, func(p page) bool { return p.byPut }) {
+	checkpoints, err := r.shippedCheckpoints(ctx)
+	if err != nil || !slices.ContainsFunc(checkpoints, func(p checkpoint) bool { return p.byPut }) {
 		return err
 	}
-	verify := []string{"backup", "verify", diaryName}
-	if !r.diary.whole.IsZero() { // after a loss, the past has gaps
+	verify := []string{"backup", "verify", recordedName}
+	if !r.recording.completeFrom.IsZero() { // after a loss, the past has gaps
 		verify = append(verify, "--latest")
 	}
-	if err := r.insist(ctx, verify...); err != nil {
+	if err := r.retryCommand(ctx, verify...); err != nil {
 		return err
 	}
-	byTime, dice := 0, rand.New(rand.NewPCG(r.Seed, uint64(r.diary.restores)))
+	byTime, rng := 0, rand.New(rand.NewPCG(r.Seed, uint64(r.recording.restores)))
 	restoring, ctx := errgroup.WithContext(ctx)
 	restoring.SetLimit(restoresAtOnce)
 	for i := 0; i < restores; {
-		want := pages[dice.IntN(len(pages))]
+		want := checkpoints[rng.IntN(len(checkpoints))]
 		moment := want.byRevision()
 		if i%2 == 0 && r.clocksAreTrue() {
 			moment, byTime = want.byTime(), byTime+1
@@ -242,19 +242,19 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 			continue
 		}
 		restoring.Go(func() error {
-			name, err := r.restore(ctx, judgeBackup, diaryName, moment)
+			name, err := r.restore(ctx, judgeBackup, recordedName, moment)
 			if err != nil {
 				return err
 			}
-			return r.checkPage(ctx, name, moment, want)
+			return r.checkCheckpoint(ctx, name, moment, want)
 		})
 		i++
 	}
 	if err := restoring.Wait(); err != nil {
 		return err
 	}
-	r.diary.restores += restores
-	r.say("%d restores among %d recorded states, %d of them by time", restores, len(pages), byTime)
+	r.recording.restores += restores
+	r.say("%d restores among %d recorded states, %d of them by time", restores, len(checkpoints), byTime)
 	return nil
 }
 
@@ -287,7 +287,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 func (r *run) restore(ctx context.Context, by judge.Name, source string, flags ...string) (name string, _ error) {
 	err := r.within(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
 		if name, err = r.tryRestore(ctx, source, flags...); err != nil {
-			testbed.Sleep(ctx, restorePause)
+			testbed.Sleep(ctx, restoreBackoff)
 		}
 		return err
 	})
@@ -304,12 +304,12 @@ func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (s
 	return name, err
 }
 
-// checkPage judges a restored diary, and deletes it.
-func (r *run) checkPage(ctx context.Context, name, moment string, want page) error {
-	var got page
+// checkCheckpoint judges a restored copy of the recorded keyspace, and deletes it.
+func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want checkpoint) error {
+	var got checkpoint
 	err := r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
 		return r.callAt(ctx, 0, name, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-			got, err = readPage(ctx, conn)
+			got, err = readCheckpoint(ctx, conn)
 			return err
 		})
 	})
@@ -327,5 +327,5 @@ func (r *run) checkPage(ctx context.Context, name, moment string, want page) err
 }
 
 func (r *run) discard(ctx context.Context, name string) error {
-	return r.insist(ctx, "keyspace", "delete", name, "--yes")
+	return r.retryCommand(ctx, "keyspace", "delete", name, "--yes")
 }

@@ -15,9 +15,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// The nodes look at the bucket four times in a retention, so it is short while they are to notice a loss. That also has them sort
+// The nodes check the bucket four times in a retention, so it is short while they are to notice a loss. That also has them sort
 // packs and delete what has expired.
-const shortKeep = time.Minute
+const shortRetention = time.Minute
 
 // object is a file of the backup.
 type object struct {
@@ -43,14 +43,14 @@ func (r *run) listBucket() (objects []object) {
 
 // loseObjects deletes objects of the backup. With no command after the loss, the present must become restorable again. A moment before
 // it may be refused, but never restored wrongly. The past is judged first, while the backup still has it.
-func (r *run) loseObjects(ctx context.Context, x *strike) error {
+func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
 	}
-	if err := r.insist(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortKeep.String()); err != nil {
+	if err := r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortRetention.String()); err != nil {
 		return err
 	}
-	past, objects := r.diary.since(time.Now().Add(-shortKeep/2)), r.listBucket()
+	past, objects := r.recording.since(time.Now().Add(-shortRetention/2)), r.listBucket()
 	lost := objects
 	if x.Variant == schedule.SomeObjects {
 		x.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
@@ -69,37 +69,37 @@ func (r *run) loseObjects(ctx context.Context, x *strike) error {
 		if err := r.awaitRefill(ctx); err != nil {
 			return err
 		}
-		if err := r.checkLostPages(ctx, past[:min(len(past), 4)]); err != nil {
+		if err := r.checkLostCheckpoints(ctx, past[:min(len(past), 4)]); err != nil {
 			return err
 		}
-		r.diary.whole = time.Now().Add(shortKeep / 4) // a look at the bucket that is under way may still begin a new span
-		return r.insist(ctx, "backup", "configure", "--to", r.bucketPath())
+		r.recording.completeFrom = time.Now().Add(shortRetention / 4) // a check of the bucket that is under way may still begin a new span
+		return r.retryCommand(ctx, "backup", "configure", "--to", r.bucketPath())
 	}
 	return nil
 }
 
 // awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole cluster can be assembled.
 func (r *run) awaitRefill(ctx context.Context) error {
-	var want page
+	var want checkpoint
 	var name, moment string
 	loss := time.Now()
 	err := r.within(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
-		testbed.Sleep(ctx, restorePause)
-		pages := slices.DeleteFunc(r.diary.since(loss), func(p page) bool { return !p.byPut })
+		testbed.Sleep(ctx, restoreBackoff)
+		pages := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool { return !p.byPut })
 		if len(pages) == 0 {
 			return errors.New("none is recorded")
 		}
 		moment, want = r.nearLoss(pages[len(pages)-1])
-		if err := r.awaitShipping(ctx, judgeRefill, diaryName, want.revision); err != nil {
+		if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
 			return err
 		}
-		name, err = r.tryRestore(ctx, diaryName, moment)
+		name, err = r.tryRestore(ctx, recordedName, moment)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := r.checkPage(ctx, name, moment, want); err != nil {
+	if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {
 		return err
 	}
 	if err := r.checkLatest(ctx, judgeRefill); err != nil {
@@ -111,18 +111,18 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		_, err := r.cluster.Run(ctx, "backup", "assemble", path, "--from", r.bucketPath())
 		if err != nil {
 			r.note("%v", err)
-			testbed.Sleep(ctx, restorePause)
+			testbed.Sleep(ctx, restoreBackoff)
 		}
 		return err
 	})
 }
 
-// checkLostPages tries each page once, and judges those that are not refused.
-func (r *run) checkLostPages(ctx context.Context, pages []page) error {
+// checkLostCheckpoints tries each checkpoint once, and judges those that are not refused.
+func (r *run) checkLostCheckpoints(ctx context.Context, pages []checkpoint) error {
 	for _, p := range pages {
 		moment, want := r.nearLoss(p)
-		if name, refusal := r.tryRestore(ctx, diaryName, moment); refusal == nil {
-			if err := r.checkPage(ctx, name, moment, want); err != nil {
+		if name, refusal := r.tryRestore(ctx, recordedName, moment); refusal == nil {
+			if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {
 				return err
 			}
 		}
@@ -131,9 +131,9 @@ func (r *run) checkLostPages(ctx context.Context, pages []page) error {
 	return nil
 }
 
-// nearLoss returns how to ask for p, and what to expect, if the backup may have begun anew at about its time. Leases and users make no
+// nearLoss returns how to ask for p, and what to expect, if the backup may have started over at about its time. Leases and users make no
 // revision, so a new base can have p's revision and more of them.
-func (r *run) nearLoss(p page) (moment string, want page) {
+func (r *run) nearLoss(p checkpoint) (moment string, want checkpoint) {
 	if r.clocksAreTrue() {
 		return p.byTime(), p
 	}

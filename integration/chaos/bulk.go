@@ -23,7 +23,7 @@ const (
 	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that does not fit in memory.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
-	// minSizeMiB has room for txnOps values.
+	// minSizeMiB is large enough for txnOps values.
 	minSizeMiB = 6
 	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the 4 MiB that gRPC takes.
 	bulkPuts, bulkPage = 25, 64
@@ -32,14 +32,14 @@ const (
 )
 
 // bulk is the large keyspace. A key always gets the same value, and its revision shows whether a write was lost.
-// It rests between the faults that use it, of which a step has one at most.
+// It is idle between the faults that use it, of which a step has one at most.
 type bulk struct {
 	// written has for each key the revision of its last acknowledged write.
 	written []int64
 	// next is the key that is overwritten next, and turn the member that is asked next.
 	next, turn int
-	// crowds counts the calls of writeManyKeys that have ended.
-	crowds int64
+	// manyKeysRounds counts the calls of writeManyKeys that have ended.
+	manyKeysRounds int64
 }
 
 func (b *bulk) exists() bool { return len(b.written) > 0 }
@@ -65,7 +65,7 @@ func (r *run) startBulk(ctx context.Context) error {
 	if !slices.ContainsFunc(needs, r.has) {
 		return nil
 	}
-	if err := r.insist(ctx, "keyspace", "create", bulkName); err != nil {
+	if err := r.retryCommand(ctx, "keyspace", "create", bulkName); err != nil {
 		return err
 	}
 	r.bulk.written = make([]int64, r.sizeMiB<<20/bulkValueBytes)
@@ -75,7 +75,7 @@ func (r *run) startBulk(ctx context.Context) error {
 // callBulk repeats call until it succeeds. After an error it goes on at the next node.
 func (r *run) callBulk(ctx context.Context, what string, call func(context.Context, *grpc.ClientConn) error) error {
 	return r.within(ctx, judgeHealing, "the large keyspace serves "+what, func(ctx context.Context) error {
-		if err := r.reviveDue(); err != nil {
+		if err := r.restartDue(); err != nil {
 			return err
 		}
 		members := r.cluster.Members()

@@ -28,7 +28,7 @@ func (r *run) setSyncTime(t time.Duration) {
 
 // catchUp keeps a replica of the large keyspace down until it needs a snapshot. It must then catch up while up to 4 MiB a second are
 // written. The writer waits for each answer, so a busy machine slows it as it slows the transfer.
-func (r *run) catchUp(ctx context.Context, x *strike) error {
+func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	cluster.Kill(n)
 	if err := r.overwrite(ctx, len(r.bulk.written)); err != nil {
@@ -49,7 +49,7 @@ func (r *run) catchUp(ctx context.Context, x *strike) error {
 			return err
 		}
 		writes++
-		// The wait is short, because a writer that rests would let any replica catch up.
+		// The wait is short, because an idle writer would let any replica catch up.
 		return callNode(ctx, n, bulkName, 500*time.Millisecond, func(ctx context.Context, conn *grpc.ClientConn) error {
 			answer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
 			if last := slices.Max(r.bulk.written); err == nil && answer.Header.Revision < last-nearRevisions {
@@ -68,7 +68,7 @@ func (r *run) catchUp(ctx context.Context, x *strike) error {
 
 // awaitShippedBulk waits until the backup, if there is one, has all values of the large keyspace.
 func (r *run) awaitShippedBulk(ctx context.Context, by judge.Name) error {
-	if !r.diary.started {
+	if !r.recording.started {
 		return nil
 	}
 	return r.awaitShipping(ctx, by, bulkName, slices.Max(r.bulk.written))

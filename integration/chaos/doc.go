@@ -4,7 +4,7 @@
 // schedule one by one: it ranks the nodes, injects the step's faults, ends them, and waits until the cluster has healed. At the end
 // it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
 //
-// Package schedule plans, cluster runs the nodes, disk, clock, nameserver and the rig's network make the faults, load and judge are the
+// Package schedule plans, cluster sets up the nodes, disk, clock, nameserver and the rig's network make the faults, load and judge are the
 // clients and their judges, report draws the page, and cover reads the counters of coverage.
 //
 // # Files
@@ -23,7 +23,7 @@
 //	majority.go  judges that a keyspace with its majority serves, is backed up and can be exported
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
-//	ballast.go   a writer that keeps snapshots, flushes, sweeps and rewrites going
+//	churn.go     a writer that keeps snapshots, flushes, sweeps and rewrites going
 //	bucket.go    a bucket that loses objects, and its judge
 //	bulk.go      the large keyspace, and the judge of its values
 //	large.go     writes to it that pass the thresholds of memory
@@ -36,5 +36,5 @@
 //	observer.go  follows leaders and samples what the processes hold
 //	leaks.go     judges those samples
 //	plants.go    the faults that can be planted in the program, and what finds each
-//	result.go    the verdict, the page and the evidence
+//	result.go    the result, the page and the evidence
 package main

@@ -78,7 +78,7 @@ func TestShapesOfPartitions(t *testing.T) {
 		{schedule.OneWay, "deaf", []network.Link{{From: 3, To: 1}, {From: 3, To: 2}}},
 		{schedule.Bridge, "", []network.Link{{From: 1, To: 3}, {From: 3, To: 1}}},
 	} {
-		x := &strike{Fault: schedule.Fault{Kind: c.kind, Variant: c.variant}, rand: rand.New(rand.NewPCG(1, 1))}
+		x := &activeFault{Fault: schedule.Fault{Kind: c.kind, Variant: c.variant}, rand: rand.New(rand.NewPCG(1, 1))}
 		if fault, links := linkFault(x, []int{1, 2}, []int{3}); !fault.Cut || !slices.Equal(links, c.want) {
 			t.Errorf("%s: %+v on %v, want a cut of %v", x.Name(), fault, links, c.want)
 		}
@@ -89,7 +89,7 @@ func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 	nodes := []*cluster.Node{testNode(1), testNode(2), testNode(3), testNode(4), testNode(5)}
 	group := func(voters ...wire.NodeID) protocol.GroupStatus { return protocol.GroupStatus{Voters: voters} }
 	for _, c := range []struct {
-		mortal            int
+		killable          int
 		catalog, keyspace protocol.GroupStatus
 		want              []int
 	}{
@@ -98,27 +98,27 @@ func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 		{5, group(1, 2, 3), group(1, 2, 3), nil},
 		{4, group(1, 2, 3, 4, 5), group(1, 2, 3), nil},
 	} {
-		if got := cluster.IDs(victims(nodes, nodes[:c.mortal], c.catalog, c.keyspace)); !slices.Equal(got, c.want) {
-			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v", c.catalog.Voters, c.keyspace.Voters, c.mortal, got, c.want)
+		if got := cluster.IDs(victims(nodes, nodes[:c.killable], c.catalog, c.keyspace)); !slices.Equal(got, c.want) {
+			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v", c.catalog.Voters, c.keyspace.Voters, c.killable, got, c.want)
 		}
 	}
 }
 
 func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
 	var e exits
-	struck, other := testNode(1), testNode(2)
-	e.excuse(struck, &strike{}, wipeAndJoin, exitCorrupt)
+	target, other := testNode(1), testNode(2)
+	e.expect(target, &activeFault{}, wipeAndJoin, exitCorrupt)
 	if _, ok := e.explain(other, exitCorrupt); ok {
 		t.Error("the fault of one node explains the end of another")
 	}
-	if _, ok := e.explain(struck, 2); ok {
+	if _, ok := e.explain(target, 2); ok {
 		t.Error("damage explains a panic")
 	}
-	if _, ok := e.explain(struck, exitCorrupt); !ok || e.take(struck) != wipeAndJoin || e.take(struck) != 0 {
+	if _, ok := e.explain(target, exitCorrupt); !ok || e.take(target) != wipeAndJoin || e.take(target) != 0 {
 		t.Error("the documented end does not lead to its remedy, once")
 	}
 	e.forget()
-	if _, ok := e.explain(struck, exitCorrupt); ok {
+	if _, ok := e.explain(target, exitCorrupt); ok {
 		t.Error("a fault that has healed explains an end")
 	}
 }
@@ -136,13 +136,13 @@ func TestAReportMustNameTheNodeAndTheFault(t *testing.T) {
 		{protocol.Healthy, protocol.Finding{Code: "node_down", Text: "no contact with node 3"}, false},
 	} {
 		status := &protocol.Status{Verdict: c.verdict, Findings: []protocol.Finding{c.finding}}
-		if got := reports(status, symptoms[schedule.Kill], 3); got != c.want {
+		if got := reports(status, expectedFindings[schedule.Kill], 3); got != c.want {
 			t.Errorf("%s: %v, want %v", describe(status), got, c.want)
 		}
 	}
 }
 
-func TestALeakIsToldFromWarmingUpAndFromSwings(t *testing.T) {
+func TestALeakDiffersFromWarmingUpAndFromSwings(t *testing.T) {
 	for name, c := range map[string]struct {
 		usage func(i float64) cluster.Usage
 		flat  bool
@@ -157,8 +157,8 @@ func TestALeakIsToldFromWarmingUpAndFromSwings(t *testing.T) {
 		for i := range 100 {
 			samples = append(samples, usageSample{time.Duration(i) * usageInterval, c.usage(float64(i))})
 		}
-		if words, flat := trend(samples); flat != c.flat {
-			t.Errorf("%s: flat is %v for %s", name, flat, words)
+		if summary, flat := trend(samples); flat != c.flat {
+			t.Errorf("%s: flat is %v for %s", name, flat, summary)
 		}
 	}
 }

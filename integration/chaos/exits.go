@@ -28,20 +28,20 @@ const (
 	stayDown
 )
 
-// excuse says that a fault may make a node end with a code.
-type excuse struct {
+// expectedExit says that a fault may make a node end with a code.
+type expectedExit struct {
 	node   *cluster.Node
 	code   int
-	fault  *strike
+	fault  *activeFault
 	remedy remedy
 }
 
 // exits knows which ends of nodes the faults of this step explain. Any other end fails the run.
 type exits struct {
-	mu      sync.Mutex
-	excuses []excuse
-	due     map[*cluster.Node]excuse // by the nodes that have ended, and wait for their remedy
-	damaged []*cluster.Node          // these may give up their directories
+	mu       sync.Mutex
+	expected []expectedExit
+	due      map[*cluster.Node]expectedExit // by the nodes that have ended, and wait for their remedy
+	damaged  []*cluster.Node                // these may give up their directories
 }
 
 func (e *exits) noteDamage(n *cluster.Node) {
@@ -56,31 +56,31 @@ func (e *exits) isDamaged(n *cluster.Node) bool {
 	return slices.Contains(e.damaged, n)
 }
 
-func (e *exits) excuse(n *cluster.Node, x *strike, then remedy, code int) {
+func (e *exits) expect(n *cluster.Node, x *activeFault, then remedy, code int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.excuses = append(e.excuses, excuse{n, code, x, then})
+	e.expected = append(e.expected, expectedExit{n, code, x, then})
 }
 
-// forget ends the excuses, once the cluster has healed.
+// forget drops the expected exits, once the cluster has healed.
 func (e *exits) forget() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.excuses, e.due, e.damaged = nil, nil, nil
+	e.expected, e.due, e.damaged = nil, nil, nil
 }
 
-// explain finds the excuse for an end, and makes its remedy due.
-func (e *exits) explain(n *cluster.Node, code int) (excuse, bool) {
+// explain finds the expected exit that matches, and makes its remedy due.
+func (e *exits) explain(n *cluster.Node, code int) (expectedExit, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	i := slices.IndexFunc(e.excuses, func(x excuse) bool { return x.node == n && x.code == code })
+	i := slices.IndexFunc(e.expected, func(x expectedExit) bool { return x.node == n && x.code == code })
 	if i < 0 {
-		return excuse{}, false
+		return expectedExit{}, false
 	}
 	if e.due == nil {
-		e.due = map[*cluster.Node]excuse{}
+		e.due = map[*cluster.Node]expectedExit{}
 	}
-	e.due[n] = e.excuses[i]
+	e.due[n] = e.expected[i]
 	return e.due[n], true
 }
 
@@ -112,8 +112,8 @@ func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
 	r.note("node %d ended with code %d, which %s explains", n.ID, exit.Code, x.fault.Name())
 }
 
-// revive starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
-func (r *run) revive(n *cluster.Node) error {
+// restartIfDown starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
+func (r *run) restartIfDown(n *cluster.Node) error {
 	r.reviving.Lock()
 	defer r.reviving.Unlock()
 	if n.Running() {
@@ -131,11 +131,11 @@ func (r *run) revive(n *cluster.Node) error {
 	return n.Start()
 }
 
-// reviveDue starts the nodes that a failed disk has ended, once it works again. A request within a step may need them.
-func (r *run) reviveDue() error {
+// restartDue starts the nodes that a failed disk has ended, once it works again. A request within a step may need them.
+func (r *run) restartDue() error {
 	for _, n := range r.cluster.Members() {
 		if r.exits.isDue(n) {
-			if err := r.revive(n); err != nil {
+			if err := r.restartIfDown(n); err != nil {
 				return err
 			}
 		}

@@ -28,7 +28,7 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	serves := func(ctx context.Context) error {
 		var errs []error
 		for _, n := range r.cluster.Members() {
-			errs = append(errs, r.searchLog(n), r.revive(n))
+			errs = append(errs, r.searchLog(n), r.restartIfDown(n))
 		}
 		for _, n := range r.cluster.Members() {
 			errs = append(errs, n.Ready(ctx), n.Whole(ctx))
@@ -105,12 +105,12 @@ func describe(status *protocol.Status) string {
 	return text
 }
 
-// reportTime is how long status and health may take to tell of a fault. The docs give a few election timeouts for each.
+// reportTimeout is how long status and health may take to report a fault. The docs give a few election timeouts for each.
 // It grows with --heal, which is raised for a busy machine.
-const reportTime = 20 * time.Second
+const reportTimeout = 20 * time.Second
 
-// symptoms has for each fault the findings that tell the truth about it, if they name its node.
-var symptoms = map[schedule.Kind][]string{
+// expectedFindings has for each fault the findings that report it correctly, if they name its node.
+var expectedFindings = map[schedule.Kind][]string{
 	schedule.Kill:      {"node_down"},
 	schedule.Pause:     {"node_down", "node_silent"},
 	schedule.Partition: {"node_down"},
@@ -118,14 +118,14 @@ var symptoms = map[schedule.Kind][]string{
 	schedule.FullDisk:  {"disk", "node_failed", "node_down"},
 }
 
-// witness waits until the node that x has struck is not ready, and another node's status says what is wrong with it.
+// awaitReport waits until the node that x has struck is not ready, and another node's status says what is wrong with it.
 // x is the only fault in force.
-func (r *run) witness(ctx context.Context, x *strike) error {
+func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
 		return nil // nothing may be written there
 	}
-	limit := max(reportTime, r.heal/3)
+	limit := max(reportTimeout, r.heal/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
 		if x.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
@@ -135,7 +135,7 @@ func (r *run) witness(ctx context.Context, x *strike) error {
 			}
 		}
 		status, err := r.survey(ctx, x.others)
-		if err == nil && !reports(status, symptoms[x.Kind], n.ID) {
+		if err == nil && !reports(status, expectedFindings[x.Kind], n.ID) {
 			err = errors.New(describe(status))
 		}
 		return err
@@ -227,9 +227,9 @@ func (r *run) countChecks(ctx context.Context) error {
 	})
 }
 
-// lastChecks judges the cluster at rest, stops it and has its files verified.
+// lastChecks judges the idle cluster, stops it and has its files verified.
 func (r *run) lastChecks(ctx context.Context) error {
-	r.ballast.quiet.Store(true)
+	r.churn.quiet.Store(true)
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // writeLarge makes a write that takes the paths for large data, while the other faults of the step strike.
-func (r *run) writeLarge(ctx context.Context, x *strike) (err error) {
+func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
 	x.then = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {
 			return err
@@ -83,18 +83,18 @@ func watchRevision(ctx context.Context, conn *grpc.ClientConn, watch *pb.WatchCr
 	}
 }
 
-// crowdKeyBytes is the length of the many keys. The cache holds keys and not large values, so long keys fill it at little cost.
-const crowdKeyBytes = 1 << 10
+// longKeyBytes is the length of the many keys. The cache holds keys and not large values, so long keys fill it at little cost.
+const longKeyBytes = 1 << 10
 
 // writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in one command.
 func (r *run) writeManyKeys(ctx context.Context) error {
-	keys := r.sizeMiB << 20 / 2 / crowdKeyBytes
+	keys := r.sizeMiB << 20 / 2 / longKeyBytes
 	first, end, counter := []byte("crowd/"), []byte("crowd0"), []byte("crowds")
 	// The deletion raises the counter's version, so that a try which arrives after it has no effect.
-	open := []*pb.Compare{{Key: counter, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: r.bulk.crowds}}}
+	open := []*pb.Compare{{Key: counter, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: r.bulk.manyKeysRounds}}}
 	var puts, gets []*pb.RequestOp
 	for i := range keys {
-		key := fmt.Appendf(nil, "%s%-*d", first, crowdKeyBytes-len(first), 1_000_000+i)
+		key := fmt.Appendf(nil, "%s%-*d", first, longKeyBytes-len(first), 1_000_000+i)
 		puts, gets = append(puts, putOp(&pb.PutRequest{Key: key})), append(gets, rangeOp(&pb.RangeRequest{Key: key}))
 	}
 	for ops := range slices.Chunk(puts, txnOps) {
@@ -118,8 +118,8 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.bulk.crowds++
-	r.sizes.note(crowdSize, int64(keys)*crowdKeyBytes)
+	r.bulk.manyKeysRounds++
+	r.sizes.note(manyKeysSize, int64(keys)*longKeyBytes)
 	return r.countKeys(ctx, 0, newest)
 }
 

@@ -11,8 +11,8 @@ import (
 // soakTime is how long a process must have lived before its samples can tell a leak from caches that fill.
 const soakTime = 10 * time.Minute
 
-// life names one process of a node.
-type life struct{ node, pid int }
+// processID names one process of a node.
+type processID struct{ node, pid int }
 
 type usageSample struct {
 	at time.Duration
@@ -34,9 +34,9 @@ func (o *observer) noteUsage(node int, at time.Duration, u cluster.Usage) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.usage == nil {
-		o.usage = map[life][]usageSample{}
+		o.usage = map[processID][]usageSample{}
 	}
-	o.usage[life{node, u.Pid}] = append(o.usage[life{node, u.Pid}], usageSample{at, u})
+	o.usage[processID{node, u.Pid}] = append(o.usage[processID{node, u.Pid}], usageSample{at, u})
 }
 
 // judgeLeaks judges every process that has lived long enough.
@@ -44,17 +44,17 @@ func (r *run) judgeLeaks() {
 	r.observer.mu.Lock()
 	defer r.observer.mu.Unlock()
 	judged := false
-	for who, samples := range r.observer.usage {
-		lived := samples[len(samples)-1].at - samples[0].at
-		if lived < soakTime || len(samples) < 8 {
+	for process, samples := range r.observer.usage {
+		uptime := samples[len(samples)-1].at - samples[0].at
+		if uptime < soakTime || len(samples) < 8 {
 			continue
 		}
 		judged = true
-		words, flat := trend(samples)
-		words = fmt.Sprintf("node %d in %v: %s", who.node, lived.Round(time.Second), words)
-		r.record.fact("soak", words)
+		summary, flat := trend(samples)
+		summary = fmt.Sprintf("node %d in %v: %s", process.node, uptime.Round(time.Second), summary)
+		r.record.fact("soak", summary)
 		if r.board.Count(judgeLeaks, len(samples)); !flat {
-			r.board.Reject(judgeLeaks, "%s", words)
+			r.board.Reject(judgeLeaks, "%s", summary)
 		}
 	}
 	if !judged {
@@ -62,8 +62,8 @@ func (r *run) judgeLeaks() {
 	}
 }
 
-// trend compares the median of the second quarter of a life with that of the last. The first quarter is for warming up.
-func trend(samples []usageSample) (words string, flat bool) {
+// trend compares the median of the second quarter of a process's samples with that of the last. The first quarter is for warming up.
+func trend(samples []usageSample) (summary string, flat bool) {
 	quarter, flat := len(samples)/4, true
 	for i, g := range gauges {
 		median := func(part []usageSample) float64 {
@@ -76,10 +76,10 @@ func trend(samples []usageSample) (words string, flat bool) {
 		}
 		early, late := median(samples[quarter:2*quarter]), median(samples[len(samples)-quarter:])
 		if i > 0 {
-			words += ", "
+			summary += ", "
 		}
-		words += fmt.Sprintf("%.0f to %.0f %s", early, late, g.name)
+		summary += fmt.Sprintf("%.0f to %.0f %s", early, late, g.name)
 		flat = flat && late <= early*1.1+g.slack
 	}
-	return words, flat
+	return summary, flat
 }

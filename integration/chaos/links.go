@@ -12,8 +12,8 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// disturb injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
-func (r *run) disturb(ctx context.Context, x *strike) error {
+// injectNetworkFault injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
+func (r *run) injectNetworkFault(ctx context.Context, x *activeFault) error {
 	fault, links := linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others))
 	before := r.network.Counts()
 	heal, err := r.network.Inject(fault, links)
@@ -24,11 +24,11 @@ func (r *run) disturb(ctx context.Context, x *strike) error {
 	after := r.network.Counts()
 	x.missed = after.Seen == before.Seen
 	x.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
-		inWords(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
+		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
 }
 
-func inWords(f network.Fault) string {
+func description(f network.Fault) string {
 	switch {
 	case f.Flap > 0:
 		return fmt.Sprint("links go down and up every ", f.Flap)
@@ -47,7 +47,7 @@ func inWords(f network.Fault) string {
 // pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps
 // down before its successor begins. So the leader is paused with its clock, like a suspended virtual machine. Afterwards only its
 // question to a majority keeps its reads fresh. In a run without faults of clocks, it sees that time has passed.
-func (r *run) pauseCut(ctx context.Context, x *strike) error {
+func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
 	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
 	if err != nil {
 		return err
@@ -59,19 +59,19 @@ func (r *run) pauseCut(ctx context.Context, x *strike) error {
 }
 
 // linkFault says what x does to which links. side has the ids of its nodes, and rest those of the other members.
-func linkFault(x *strike, side, rest []int) (network.Fault, []network.Link) {
-	between := func(least, most int) int { return least + x.rand.IntN(most-least+1) }
+func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Link) {
+	between := func(low, high int) int { return low + x.rand.IntN(high-low+1) }
 	cut, everywhere := network.Fault{Cut: true}, network.OneWay(side, side)
 	switch x.Kind {
 	case schedule.OneWay:
 		if x.Variant == "deaf" {
-			return cut, network.OneWay(rest, side)
+			return cut, network.OneWay(others, side)
 		}
-		return cut, network.OneWay(side, rest)
+		return cut, network.OneWay(side, others)
 	case schedule.Bridge:
 		// The first node is cut off from all but the bridge and its own side, so a leader there loses its direct majority.
 		last := len(side) - 1
-		return cut, network.Between(side[:last], rest)
+		return cut, network.Between(side[:last], others)
 	case schedule.Flap:
 		cut.Flap = time.Duration(between(200, 1500)) * time.Millisecond
 	case schedule.Loss:
@@ -81,8 +81,8 @@ func linkFault(x *strike, side, rest []int) (network.Fault, []network.Link) {
 		return network.Fault{Delay: delay, Jitter: delay / 2}, everywhere
 	case schedule.Duplicate:
 		return network.Fault{Duplicate: float64(between(10, 50)) / 100}, everywhere
-	case schedule.SmallMTU: // from the least that IPv6 allows to that of a tunnel
+	case schedule.SmallMTU: // from the minimum that IPv6 allows to that of a tunnel
 		return network.Fault{MTU: between(1280, 1420)}, everywhere
 	}
-	return cut, network.Between(side, rest)
+	return cut, network.Between(side, others)
 }

@@ -35,9 +35,9 @@ func (c *passwordClient) disconnect() {
 	}
 }
 
-// restartUnderLogins kills and starts the nodes under a crowd of password clients. Each must come back with the watch that it had,
+// restartUnderLogins kills and starts the nodes under many password clients. Each must come back with the watch that it had,
 // and keyspaces without passwords must work beside them.
-func (r *run) restartUnderLogins(ctx context.Context, x *strike) error {
+func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, 1+loginKeyspaces)
 	if err != nil {
 		return err
@@ -115,12 +115,12 @@ func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 			select {
 			case <-bounded.Done():
 				err = errors.New("its watch is silent")
-			case news, open := <-c.watch:
-				if (!open || news.Canceled) && ctx.Err() == nil {
-					r.board.Reject(judgeLogins, "the watch of %s has ended: %v", c.key, news.Err())
+			case response, open := <-c.watch:
+				if (!open || response.Canceled) && ctx.Err() == nil {
+					r.board.Reject(judgeLogins, "the watch of %s has ended: %v", c.key, response.Err())
 					return errRejected
 				}
-				for _, e := range news.Events {
+				for _, e := range response.Events {
 					if string(e.Kv.Value) == value {
 						return nil
 					}

@@ -12,23 +12,23 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-func (r *run) slowDisk(ctx context.Context, x *strike) error {
+func (r *run) slowDisk(ctx context.Context, x *activeFault) error {
 	d, delay := x.nodes[0].Disk, time.Duration(10+x.rand.IntN(290))*time.Millisecond
 	if err := d.Slow(delay); err != nil {
 		return err
 	}
 	before := d.Stats()
 	err := r.hold(ctx, x)
-	x.met(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
+	x.noteAffected(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
 	return errors.Join(err, d.Slow(0))
 }
 
-// met notes how many calls a fault of a disk has met. One that met none has missed.
-func (x *strike) met(calls int64, how string) {
+// noteAffected records how many calls a fault of a disk has affected. One that affected none has missed.
+func (x *activeFault) noteAffected(calls int64, how string) {
 	x.detail, x.missed = fmt.Sprintf("%d calls %s", calls, how), calls == 0
 }
 
-func (r *run) hangDisk(ctx context.Context, x *strike) error {
+func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
 	d := x.nodes[0].Disk
 	before := d.Stats()
 	if err := d.Hang(); err != nil {
@@ -36,16 +36,16 @@ func (r *run) hangDisk(ctx context.Context, x *strike) error {
 	}
 	defer d.Heal()
 	err := r.hold(ctx, x)
-	x.met(d.Stats().Hung-before.Hung, "hung")
+	x.noteAffected(d.Stats().Hung-before.Hung, "hung")
 	return err
 }
 
 // fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the node: see docs/reference/limits.md.
-func (r *run) fillDisk(ctx context.Context, x *strike) error {
+func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
 	n, leave := x.nodes[0], int64(20<<20)
 	if x.rand.IntN(2) == 0 {
 		leave = 0
-		r.exits.excuse(n, x, restart, exitUnhealthy)
+		r.exits.expect(n, x, restart, exitUnhealthy)
 	}
 	before := n.Disk.Stats()
 	if err := n.Disk.Fill(leave); err != nil {
@@ -58,17 +58,17 @@ func (r *run) fillDisk(ctx context.Context, x *strike) error {
 }
 
 // failDisk answers calls with EIO. A node whose commit fails must end, and is started again when its disk works.
-func (r *run) failDisk(ctx context.Context, x *strike) error {
+func (r *run) failDisk(ctx context.Context, x *activeFault) error {
 	n, i := x.nodes[0], x.rand.IntN(4)
 	calls := []disk.Calls{disk.Syncs, disk.Writes, disk.Reads, disk.Reads | disk.Writes | disk.Syncs}[i]
-	r.exits.excuse(n, x, restart, exitUnhealthy)
+	r.exits.expect(n, x, restart, exitUnhealthy)
 	before := n.Disk.Stats()
 	defer n.Disk.Heal()
 	if err := n.Disk.Fail(calls); err != nil {
 		return err
 	}
 	err := r.hold(ctx, x)
-	x.met(n.Disk.Stats().Failed-before.Failed, "failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i])
+	x.noteAffected(n.Disk.Stats().Failed-before.Failed, "failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i])
 	return err
 }
 
@@ -77,30 +77,30 @@ var fileKinds = map[string]disk.Kind{
 	schedule.SnapshotFile: disk.Snapshot, schedule.KeyspaceFile: disk.Keyspace, schedule.RecordFile: disk.Small,
 }
 
-// damage flips a bit or cuts a file. The step does not end before the node has looked at all its files, because damage that is
+// damage flips a bit or cuts a file. The step does not end before the node has read all its files, because damage that is
 // yet to be found would add to that of later steps. Only a start reads every kind of file, so most damage meets a node that is down.
-func (r *run) damage(ctx context.Context, x *strike) error {
+func (r *run) damage(ctx context.Context, x *activeFault) error {
 	running := (x.Variant == schedule.SnapshotFile || x.Variant == schedule.KeyspaceFile) && x.rand.IntN(2) == 0
 	if !running {
 		cluster.Kill(x.nodes...)
 	}
-	var harms []string
+	var damages []string
 	scrubs := map[*cluster.Node]float64{} // the count of passes that shows a whole pass since the damage
 	for _, n := range x.nodes {
-		harm := n.Disk.Flip
+		corrupt := n.Disk.Flip
 		if x.Kind == schedule.CutFile {
-			harm = n.Disk.Cut
+			corrupt = n.Disk.Cut
 		}
 		if x.Variant == schedule.CatalogFile {
-			r.exits.excuse(n, x, wipeAndJoin, exitCorrupt)
+			r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
 		}
-		words, err := harm(fileKinds[x.Variant])
+		description, err := corrupt(fileKinds[x.Variant])
 		if errors.Is(err, disk.ErrNoFile) {
 			continue
 		} else if err != nil {
 			return err
 		}
-		harms, scrubs[n] = append(harms, fmt.Sprintf("node %d: %s", n.ID, words)), 1
+		damages, scrubs[n] = append(damages, fmt.Sprintf("node %d: %s", n.ID, description)), 1
 		r.exits.noteDamage(n)
 		x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
 		if running {
@@ -108,7 +108,7 @@ func (r *run) damage(ctx context.Context, x *strike) error {
 			scrubs[n] = passes + 2
 		}
 	}
-	x.detail, x.missed = strings.Join(harms, "; "), len(harms) == 0
+	x.detail, x.missed = strings.Join(damages, "; "), len(damages) == 0
 	x.then = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
 	return r.restartLater(ctx, x)
 }
@@ -120,11 +120,11 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 	limit := r.heal + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
 		err := r.withinLimit(ctx, limit, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
-			if err := r.revive(n); err != nil {
+			if err := r.restartIfDown(n); err != nil {
 				return err
 			}
 			passes, err := n.Metric(ctx, scrubPasses)
-			if err == nil && passes < want-2 { // it has joined anew, and counts from 0
+			if err == nil && passes < want-2 { // it has rejoined, and counts from 0
 				want = 1
 			}
 			if err == nil && passes < want {
@@ -140,11 +140,11 @@ func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64)
 }
 
 // jumpClock moves the wall clock by a second to some hours. A node that starts before its certificate begins rightly refuses to.
-func (r *run) jumpClock(ctx context.Context, x *strike) error {
+func (r *run) jumpClock(ctx context.Context, x *activeFault) error {
 	n, by := x.nodes[0], time.Second<<x.rand.IntN(16)
 	if x.Variant == "back" {
 		by = -by
-		r.exits.excuse(n, x, restart, exitAuth)
+		r.exits.expect(n, x, restart, exitAuth)
 	}
 	x.detail, x.missed = fmt.Sprint("by ", by), n.Clock.Processes() == 0
 	n.Clock.Jump(by)
@@ -152,7 +152,7 @@ func (r *run) jumpClock(ctx context.Context, x *strike) error {
 	return r.hold(ctx, x)
 }
 
-func (r *run) driftClock(ctx context.Context, x *strike) error {
+func (r *run) driftClock(ctx context.Context, x *activeFault) error {
 	n, rate := x.nodes[0], 1.1+float64(x.rand.IntN(20))/10
 	if x.Variant == "slow" {
 		rate = 1 / rate

@@ -23,19 +23,19 @@ const (
 	// canaries is how many keyspaces an outage makes for its judge. They have three voters, whatever the run's replication is, so that
 	// they can keep a majority that group 0 loses. They are deleted within the step, because the next may damage two nodes.
 	canaries = 3
-	// probeTime bounds one try of a few requests.
-	probeTime = 10 * time.Second
+	// probeTimeout bounds one try of a few requests.
+	probeTimeout = 10 * time.Second
 )
 
 // makeCanaries makes keyspaces that last until the faults of x's step have ended, and waits until they serve at all nodes.
-func (r *run) makeCanaries(ctx context.Context, x *strike, count int) (names []string, _ error) {
+func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (names []string, _ error) {
 	for range count {
 		name := "canary-" + r.tenants.newName()
-		if err := r.insist(ctx, "keyspace", "create", name); err != nil {
+		if err := r.retryCommand(ctx, "keyspace", "create", name); err != nil {
 			return nil, err
 		}
 		if r.Replication != 3 {
-			if err := r.insist(ctx, "keyspace", "set", name, "replication", "3"); err != nil {
+			if err := r.retryCommand(ctx, "keyspace", "set", name, "replication", "3"); err != nil {
 				return nil, err
 			}
 		}
@@ -78,12 +78,12 @@ func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (gr
 	return groups, err
 }
 
-// checkMajorities judges those of the named keyspaces and the ballast that have a majority among the working nodes. If there is
+// checkMajorities judges those of the named keyspaces and the churn writer that have a majority among the working nodes. If there is
 // none, x has missed. The caller keeps its fault in force meanwhile. So a slow machine has all the time for healing, and a cluster
 // that needs the fault to end never passes.
-func (r *run) checkMajorities(ctx context.Context, x *strike, working []*cluster.Node, names []string) error {
+func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
-	names = append(slices.Clone(names), ballastName)
+	names = append(slices.Clone(names), churnName)
 	groups, err := r.groupsAt(ctx, working[0], names)
 	if err != nil {
 		return err
@@ -97,14 +97,14 @@ func (r *run) checkMajorities(ctx context.Context, x *strike, working []*cluster
 
 // checkMajority demands that a keyspace serves at each working node, that its voters among them ask for traffic, and that a write
 // which is made now gets into an export and into the bucket.
-func (r *run) checkMajority(ctx context.Context, x *strike, working []*cluster.Node, g protocol.GroupStatus) error {
+func (r *run) checkMajority(ctx context.Context, x *activeFault, working []*cluster.Node, g protocol.GroupStatus) error {
 	name := g.Keyspace
-	demand := func(what string, try func(context.Context) error) error {
+	require := func(what string, try func(context.Context) error) error {
 		return r.within(ctx, judgeMajority, fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what), try)
 	}
 	var last written
 	for _, n := range working {
-		err := demand(fmt.Sprint("serves at node ", n.ID), func(ctx context.Context) (err error) {
+		err := require(fmt.Sprint("serves at node ", n.ID), func(ctx context.Context) (err error) {
 			last, err = probe(ctx, n, name)
 			return err
 		})
@@ -113,11 +113,11 @@ func (r *run) checkMajority(ctx context.Context, x *strike, working []*cluster.N
 		}
 	}
 	for _, n := range cluster.Among(working, g.Voters) {
-		if err := demand(fmt.Sprint("gets traffic at node ", n.ID), n.Ready); err != nil {
+		if err := require(fmt.Sprint("gets traffic at node ", n.ID), n.Ready); err != nil {
 			return err
 		}
 	}
-	err := demand("can be exported", func(ctx context.Context) error {
+	err := require("can be exported", func(ctx context.Context) error {
 		err := r.cluster.Export(ctx, working, name, last.value)
 		if errors.Is(err, cluster.ErrStaleExport) {
 			r.board.Reject(judgeMajority, "during %s: %v", x.Name(), err)
@@ -127,8 +127,8 @@ func (r *run) checkMajority(ctx context.Context, x *strike, working []*cluster.N
 	if err != nil {
 		return err
 	}
-	return demand("is backed up", func(ctx context.Context) error {
-		testbed.Sleep(ctx, restorePause)
+	return require("is backed up", func(ctx context.Context) error {
+		testbed.Sleep(ctx, restoreBackoff)
 		return r.inBucket(ctx, name, last.revision)
 	})
 }
@@ -142,7 +142,7 @@ type written struct {
 // probe grants a lease, puts a new value, and gets that back from a linearizable read and from a watch, all at one node.
 func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
 	w, key := written{value: rand.Text()}, fmt.Append(nil, "probe-", n.ID)
-	err := callNode(ctx, n, name, probeTime, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err := callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		if _, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}); err != nil {
 			return fmt.Errorf("grant a lease: %w", err)
 		}

@@ -11,7 +11,7 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-func (r *run) join(ctx context.Context, x *strike) error {
+func (r *run) join(ctx context.Context, x *activeFault) error {
 	n, err := r.cluster.Add(ctx)
 	if err != nil {
 		return err
@@ -21,21 +21,21 @@ func (r *run) join(ctx context.Context, x *strike) error {
 }
 
 // drain moves all replicas off a node, and lets them come back.
-func (r *run) drain(ctx context.Context, x *strike) error {
+func (r *run) drain(ctx context.Context, x *activeFault) error {
 	id := strconv.Itoa(x.nodes[0].ID)
-	if err := r.insist(ctx, "member", "drain", id, "--wait"); err != nil {
+	if err := r.retryCommand(ctx, "member", "drain", id, "--wait"); err != nil {
 		return err
 	}
 	if err := r.hold(ctx, x); err != nil {
 		return err
 	}
-	return r.insist(ctx, "member", "drain", id, "--undo")
+	return r.retryCommand(ctx, "member", "drain", id, "--undo")
 }
 
 // leave removes a node, which must then end by itself.
-func (r *run) leave(ctx context.Context, x *strike) error {
+func (r *run) leave(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
-	r.exits.excuse(n, x, stayDown, exitRemoved)
+	r.exits.expect(n, x, stayDown, exitRemoved)
 	x.then = func(ctx context.Context) error {
 		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d ends after its removal", n.ID), func(context.Context) error {
 			if n.Running() {
@@ -48,10 +48,10 @@ func (r *run) leave(ctx context.Context, x *strike) error {
 		}
 		return errors.Join(r.searchLog(n), r.cluster.Retire(n))
 	}
-	return r.insist(ctx, "member", "remove", strconv.Itoa(n.ID), "--wait")
+	return r.retryCommand(ctx, "member", "remove", strconv.Itoa(n.ID), "--wait")
 }
 
-func (r *run) loseDisk(ctx context.Context, x *strike) error {
+func (r *run) loseDisk(ctx context.Context, x *activeFault) error {
 	cluster.Kill(x.nodes...)
 	if err := r.wipe(x.nodes[0]); err != nil {
 		return err
@@ -65,12 +65,12 @@ func (r *run) wipe(n *cluster.Node) error {
 	return n.Wipe()
 }
 
-// insist repeats a command until it succeeds, as an operator would while other faults make it fail. If a try has had an unknown
+// retryCommand repeats a command until it succeeds, as an operator would while other faults make it fail. If a try has had an unknown
 // outcome, "exists already" and "not found" count as success.
-func (r *run) insist(ctx context.Context, args ...string) error {
+func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	unknown := false
 	return r.within(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
-		if err := r.reviveDue(); err != nil {
+		if err := r.restartDue(); err != nil {
 			return err
 		}
 		err := r.cluster.Command(ctx, r.cluster.Members(), args...)

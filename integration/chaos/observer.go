@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// lookInterval is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
-	lookInterval = 400 * time.Millisecond
+	// pollInterval is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
+	pollInterval = 400 * time.Millisecond
 	// usageInterval is the pause between two samples of what the processes hold.
 	usageInterval = 10 * time.Second
 )
@@ -40,14 +40,14 @@ type observer struct {
 	history []report.Leader
 	// written has for each group with a steady writer when its latest acknowledged write began.
 	written map[string]time.Time
-	usage   map[life][]usageSample
+	usage   map[processID][]usageSample
 	// busiest is the highest load average of the machine.
 	busiest float64
 }
 
 // observe follows leaders and samples the processes until ctx ends.
 func (r *run) observe(ctx context.Context) {
-	for sampled := time.Now(); testbed.Sleep(ctx, lookInterval); {
+	for sampled := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		members := r.cluster.Members()
 		claims := make([]map[uint64]uint64, len(members))
 		sample := time.Since(sampled) >= usageInterval
@@ -61,7 +61,7 @@ func (r *run) observe(ctx context.Context) {
 				continue
 			}
 			asking.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, lookInterval)
+				ctx, cancel := context.WithTimeout(ctx, pollInterval)
 				defer cancel()
 				claims[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
 				r.sizes.noteFiles(n.Disk)
@@ -92,11 +92,11 @@ func (o *observer) noteLoadAverage() {
 func (o *observer) machine() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	words := fmt.Sprintf("%d processors, load average up to %.1f", runtime.NumCPU(), o.busiest)
+	text := fmt.Sprintf("%d processors, load average up to %.1f", runtime.NumCPU(), o.busiest)
 	if o.busiest > 4*float64(runtime.NumCPU()) {
-		words += ": that lengthens gaps, and can make healing or the load fail without a fault of the cluster"
+		text += ": that lengthens gaps, and can make healing or the load fail without a fault of the cluster"
 	}
-	return words
+	return text
 }
 
 // noteLeaders takes for each group the claim with the highest term.
@@ -116,7 +116,7 @@ func (o *observer) noteLeaders(at time.Duration, members []*cluster.Node, claims
 			}
 		}
 	}
-	for _, name := range o.aimsLocked() {
+	for _, name := range o.targetGroupsLocked() {
 		last := len(o.history) - 1
 		for last >= 0 && o.history[last].Group != name {
 			last--
@@ -143,14 +143,14 @@ func (o *observer) learn(status *protocol.Status) {
 	}
 }
 
-// aims returns the groups whose leaders faults aim at: those with a steady writer, and the catalog's. There is one at least.
-func (o *observer) aims() []string {
+// targetGroups returns the groups whose leaders are the targets of faults: those with a steady writer, and the catalog's. There is one at least.
+func (o *observer) targetGroups() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.aimsLocked()
+	return o.targetGroupsLocked()
 }
 
-func (o *observer) aimsLocked() []string {
+func (o *observer) targetGroupsLocked() []string {
 	names := slices.Sorted(maps.Keys(o.written))
 	if o.names == nil { // etcd
 		return []string{rig.Default}

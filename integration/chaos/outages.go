@@ -19,7 +19,7 @@ import (
 )
 
 // takeCatalogDown takes the majority from group 0, and leaves a keyspace its own. Three nodes are too few for that.
-func (r *run) takeCatalogDown(ctx context.Context, x *strike) error {
+func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func (r *run) takeCatalogDown(ctx context.Context, x *strike) error {
 		return err
 	}
 	for i := 0; i < len(names) && x.nodes == nil; i++ {
-		x.nodes = victims(x.others, r.mortal(x.others), groups[cluster.Catalog], groups[names[i]])
+		x.nodes = victims(x.others, r.killable(x.others), groups[cluster.Catalog], groups[names[i]])
 	}
 	if x.missed = x.nodes == nil; x.missed {
 		x.detail = "no keyspace would keep its majority"
@@ -40,7 +40,7 @@ func (r *run) takeCatalogDown(ctx context.Context, x *strike) error {
 	case x.Variant == schedule.VotersCutOff && r.network.LeftOut() == "":
 		end, err = r.isolate(x.nodes)
 	case x.Variant == schedule.ColdStart:
-		cluster.Kill(r.mortal(x.others)...)
+		cluster.Kill(r.killable(x.others)...)
 		err = cluster.Start(working...)
 	default:
 		cluster.Kill(x.nodes...)
@@ -60,11 +60,11 @@ func (r *run) takeCatalogDown(ctx context.Context, x *strike) error {
 
 // victims chooses nodes among mortal without which the members have a majority of keep, and none of lose. It returns nil if there
 // are no such nodes.
-func victims(members, mortal []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
-	for _, n := range cluster.Among(mortal, lose.Voters) {
-		rest := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool { return m == n })
-		if cluster.HaveMajority(rest, keep) {
-			members, chosen = rest, append(chosen, n)
+func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
+	for _, n := range cluster.Among(killable, lose.Voters) {
+		others := slices.DeleteFunc(slices.Clone(members), func(m *cluster.Node) bool { return m == n })
+		if cluster.HaveMajority(others, keep) {
+			members, chosen = others, append(chosen, n)
 		}
 		if !cluster.HaveMajority(members, lose) {
 			return chosen
@@ -73,8 +73,8 @@ func victims(members, mortal []*cluster.Node, lose, keep protocol.GroupStatus) (
 	return nil
 }
 
-// mortal returns nodes without the spared one.
-func (r *run) mortal(nodes []*cluster.Node) []*cluster.Node {
+// killable returns nodes without the one that --spare protects.
+func (r *run) killable(nodes []*cluster.Node) []*cluster.Node {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n *cluster.Node) bool { return r.Spare && n.ID == r.Nodes })
 }
 
@@ -84,7 +84,7 @@ func (r *run) isolate(nodes []*cluster.Node) (heal func() error, err error) {
 }
 
 // silenceNameServers makes the nodes dial each other again while name servers are dead. They are dead for the commands too.
-func (r *run) silenceNameServers(ctx context.Context, x *strike) error {
+func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {
 		return err
@@ -117,15 +117,15 @@ func (r *run) silenceNameServers(ctx context.Context, x *strike) error {
 }
 
 const (
-	// loopLife is how long a node in a crash loop lives after it first answers.
-	loopLife = 4 * time.Second
+	// loopUptime is how long a node in a crash loop lives after it first answers.
+	loopUptime = 4 * time.Second
 	// orphanSeconds is the time to live of a lease that nobody renews. It is longer than a turn of the loop, so the lease never ends if
 	// each turn brings a new leader, which gives it its full time again.
 	orphanSeconds = 10
 )
 
 // crashInLoop kills the leader of a keyspace again and again, until the other nodes have been judged.
-func (r *run) crashInLoop(ctx context.Context, x *strike) error {
+func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 	names, err := r.makeCanaries(ctx, x, canaries)
 	if err != nil {
 		return err
@@ -134,8 +134,8 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 	if err != nil {
 		return err
 	}
-	x.nodes = x.others[:1] // in case the keyspace has no leader, or the spared one
-	for _, n := range r.mortal(r.cluster.Members()) {
+	x.nodes = x.others[:1] // in case the keyspace has no leader, or the one that --spare protects
+	for _, n := range r.killable(r.cluster.Members()) {
 		if n.ID == int(groups[names[0]].Leader) {
 			x.nodes = []*cluster.Node{n}
 		}
@@ -150,8 +150,8 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 			if err := n.Start(); err != nil {
 				return err
 			}
-			_ = retry(looping, probeTime, n.Ready) // a node that does not get so far is killed all the same
-			testbed.Sleep(looping, loopLife)
+			_ = retry(looping, probeTimeout, n.Ready) // a node that does not get so far is killed all the same
+			testbed.Sleep(looping, loopUptime)
 		}
 		return nil
 	})
@@ -174,7 +174,7 @@ func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) err
 	var lease *pb.LeaseGrantResponse
 	return r.within(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {
 		testbed.Sleep(ctx, time.Second)
-		return callNode(ctx, n, name, probeTime, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		return callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			leases := pb.NewLeaseClient(conn)
 			if lease == nil {
 				if lease, err = leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: orphanSeconds}); err != nil {

@@ -15,7 +15,7 @@ import (
 const zones = 3
 
 // killZone kills the nodes of one zone. Unless the cluster itself says that they cannot stop, all groups must take writes without them.
-func (r *run) killZone(ctx context.Context, x *strike) error {
+func (r *run) killZone(ctx context.Context, x *activeFault) error {
 	zone := x.nodes[0].Zone
 	x.nodes = slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool { return n.Zone != zone || r.Spare && n.ID == r.Nodes })
 	x.detail = fmt.Sprintf("zone %s, nodes %v", zone, cluster.IDs(x.nodes))
@@ -36,9 +36,9 @@ func (r *run) awaitWrites(ctx context.Context, when string) error {
 }
 
 // killForLong keeps a node down until all data groups have their voters again without it. No command tells the cluster of its death.
-func (r *run) killForLong(ctx context.Context, x *strike) error {
+func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 	dead := wire.NodeID(x.nodes[0].ID)
-	if err := r.insist(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {
+	if err := r.retryCommand(ctx, "cluster", "set", "replace-after", schedule.ReplaceAfter.String()); err != nil {
 		return err
 	}
 	cluster.Kill(x.nodes...)
@@ -60,6 +60,6 @@ func (r *run) killForLong(ctx context.Context, x *strike) error {
 	if err := r.awaitWrites(ctx, fmt.Sprint("without node ", dead)); err != nil {
 		return err
 	}
-	x.then = func(ctx context.Context) error { return r.insist(ctx, "cluster", "set", "replace-after", "15m") }
+	x.then = func(ctx context.Context) error { return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m") }
 	return r.restartLater(ctx, x)
 }

@@ -16,7 +16,7 @@ import (
 	"flotilla/internal/testutil/mutant/active"
 )
 
-// divergingApply is the plant that the product itself must find and heal. Only divergingNode has it.
+// divergingApply is the planted fault that the product itself must find and heal. Only divergingNode has it.
 const (
 	divergingApply = "diverging-apply"
 	divergingNode  = 1
@@ -44,8 +44,8 @@ func (r *run) plantedEnv(node int) []string {
 	return []string{active.Variable + "=" + string(plants[r.plant].row)}
 }
 
-// plantVerdict replaces the exit code and the verdict of a run with a plant that has passed or failed.
-func (r *run) plantVerdict(code int, judges []report.Judge) (int, string) {
+// plantResult replaces the exit code and the result of a run with a planted fault that has passed or failed.
+func (r *run) plantResult(code int, judges []report.Judge) (int, string) {
 	finds := func(j report.Judge) bool {
 		return !j.Passed && slices.Contains(plants[r.plant].finders, judge.Name(j.Name))
 	}
@@ -58,7 +58,7 @@ func (r *run) plantVerdict(code int, judges []report.Judge) (int, string) {
 	return exitFailed, "the planted fault was NOT FOUND"
 }
 
-// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has noticed and made that replica anew.
+// diverge makes one replica of a keyspace store a wrong value, and waits until the cluster has noticed and rebuilt that replica.
 // No load runs, because its judges would see the wrong value first.
 func (r *run) diverge(ctx context.Context) error {
 	var name string
@@ -69,7 +69,7 @@ func (r *run) diverge(ctx context.Context) error {
 		}
 	}
 	r.say("node %d stores a wrong value in keyspace %s", divergingNode, name)
-	if err := r.fill(ctx, name); err != nil { // the plant strikes at the 50th put of a key that exists
+	if err := r.fill(ctx, name); err != nil { // the planted fault acts at the 50th put of a key that exists
 		return err
 	}
 	err := r.within(ctx, judgeDiverged, "the replica is reported and made anew", func(ctx context.Context) error {

@@ -13,26 +13,26 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-func (r *run) kill(ctx context.Context, x *strike) error {
+func (r *run) kill(ctx context.Context, x *activeFault) error {
 	cluster.Kill(x.nodes...)
 	return r.restartLater(ctx, x)
 }
 
 // restartLater keeps the nodes of x down for its time, and starts them.
-func (r *run) restartLater(ctx context.Context, x *strike) error {
+func (r *run) restartLater(ctx context.Context, x *activeFault) error {
 	if err := r.hold(ctx, x); err != nil {
 		return err
 	}
 	return cluster.Start(x.nodes...)
 }
 
-func (r *run) pause(ctx context.Context, x *strike) error {
+func (r *run) pause(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	return errors.Join(n.Signal(syscall.SIGSTOP), r.hold(ctx, x), n.Signal(syscall.SIGCONT))
 }
 
 // upgrade replaces one node's program as docs/upgrading.md says.
-func (r *run) upgrade(ctx context.Context, x *strike) error {
+func (r *run) upgrade(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	x.detail = "from " + n.Version()
 	if err := r.stop(ctx, n); err != nil {
@@ -54,20 +54,20 @@ func (r *run) stop(ctx context.Context, n *cluster.Node) error {
 	return err
 }
 
-// crashTime bounds the wait for a node to pass a crash point. The ballast makes it pass each within a few seconds.
-const crashTime = 10 * time.Second
+// crashTimeout bounds the wait for a node to pass a crash point. The churn writer makes it pass each within a few seconds.
+const crashTimeout = 10 * time.Second
 
 // crash has a node kill itself at a crash point. Every other time, the power fails at that moment too.
-func (r *run) crash(ctx context.Context, x *strike) error {
+func (r *run) crash(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
-	r.exits.excuse(n, x, restart, testbed.Killed)
+	r.exits.expect(n, x, restart, testbed.Killed)
 	if err := n.CrashAt(crashpoint.Point(x.Variant)); err != nil {
 		return err
 	}
 	if x.Kind == schedule.CrashImport {
 		r.importAt(ctx, x.nodes)
 	}
-	x.missed = nil != retry(ctx, crashTime, func(context.Context) error {
+	x.missed = nil != retry(ctx, crashTimeout, func(context.Context) error {
 		if n.Running() {
 			return errors.New("it runs")
 		}
@@ -85,7 +85,7 @@ func (r *run) crash(ctx context.Context, x *strike) error {
 
 // cutPower kills the nodes, and has their disks forget what was not synced. A sync in memory takes microseconds, so the cut would
 // hardly ever meet one. That is why the disks are slowed for a moment first.
-func (r *run) cutPower(ctx context.Context, x *strike) error {
+func (r *run) cutPower(ctx context.Context, x *activeFault) error {
 	var errs []error
 	for _, n := range x.nodes {
 		errs = append(errs, n.Disk.Slow(15*time.Millisecond))
@@ -99,7 +99,7 @@ func (r *run) cutPower(ctx context.Context, x *strike) error {
 }
 
 // forgetUnsynced is the power cut of nodes that have ended.
-func (r *run) forgetUnsynced(ctx context.Context, x *strike) error {
+func (r *run) forgetUnsynced(ctx context.Context, x *activeFault) error {
 	var losses []string
 	for _, n := range x.nodes {
 		loss, err := n.Disk.PowerCut()

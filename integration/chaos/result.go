@@ -33,7 +33,7 @@ var colours = map[string]report.Family{
 }
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
-func (c *record) add(x *strike, leads bool, start, end time.Duration) {
+func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 	c.count(x.Kind, x.missed)
 	if x.missed {
 		return
@@ -67,8 +67,8 @@ func (c *record) count(k schedule.Kind, missed bool) {
 	}
 }
 
-// neverStruck returns those of kinds that the run has not got to.
-func (c *record) neverStruck(kinds []schedule.Kind) (names []string) {
+// neverInjected returns those of kinds that the run has not injected.
+func (c *record) neverInjected(kinds []schedule.Kind) (names []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range kinds {
@@ -115,7 +115,7 @@ func (c *record) summary() (facts []report.Fact) {
 	return append(facts, c.facts...)
 }
 
-// say tells the user what the run does, and notes it.
+// say prints what the run does, and logs it.
 func (r *run) say(format string, args ...any) {
 	fmt.Printf("%7.1fs  %s\n", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
 	r.note(format, args...)
@@ -132,10 +132,10 @@ func (r *run) note(format string, args ...any) {
 	fmt.Fprintf(log, "time=%s %.1fs %s\n", now.Format("2006-01-02T15:04:05.000Z07:00"), now.Sub(r.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// judges joins the verdicts of the driver and of all loads, by judge.
+// judges joins the results of the driver and of all loads, by judge.
 func (r *run) judges() (judges []report.Judge) {
 	var joined []judge.Result
-	for _, v := range slices.Concat(r.verdicts, r.board.Results()) {
+	for _, v := range slices.Concat(r.results, r.board.Results()) {
 		i := slices.IndexFunc(joined, func(old judge.Result) bool { return old.Judge == v.Judge })
 		if i < 0 {
 			i, joined = len(joined), append(joined, judge.Result{Judge: v.Judge})
@@ -156,10 +156,10 @@ func (r *run) judges() (judges []report.Judge) {
 	return judges
 }
 
-// conclude ends the cluster, writes the page and prints the verdict. cause is why the run has ended early, if it has.
+// conclude ends the cluster, writes the page and prints the result. cause is why the run has ended early, if it has.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
-	if unmet := r.record.neverStruck(r.Kinds); len(unmet) > 0 {
-		r.record.fact("not met", strings.Join(unmet, ", "))
+	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
+		r.record.fact("not met", strings.Join(uninjected, ", "))
 	}
 	for _, line := range r.sizes.lines() {
 		r.record.fact("largest", line)
@@ -201,7 +201,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	}
 	text := summarize(page)
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
-		code, verdict = r.plantVerdict(code, page.Judges)
+		code, verdict = r.plantResult(code, page.Judges)
 	}
 	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n", verdict, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
 	if keep {

@@ -16,15 +16,15 @@ import (
 )
 
 // rot flips a bit below the page cache of a running node. After a whole pass of its scrub the node is stopped and the cache emptied,
-// and its files must be sound. That judges the disk and not a counter, since the node may have replaced the bytes without seeing them.
-func (r *run) rot(ctx context.Context, x *strike) (err error) {
+// and its files must be intact. That judges the disk and not a counter, since the node may have replaced the bytes without seeing them.
+func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	n := x.nodes[0]
 	var text []byte
 	switch x.Variant {
 	case schedule.KeyspaceFile:
-		text = bulkValue(x.rand.IntN(len(r.bulk.written))) // nothing but the scrub comes by there
+		text = bulkValue(x.rand.IntN(len(r.bulk.written))) // only the scrub reads those bytes
 	case schedule.CatalogFile:
-		r.exits.excuse(n, x, wipeAndJoin, exitCorrupt)
+		r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
 	}
 	r.exits.noteDamage(n)
 	x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID))
@@ -50,7 +50,7 @@ func (r *run) rot(ctx context.Context, x *strike) (err error) {
 }
 
 // awaitRepair waits until each node of x has made a whole pass of its scrub since the damage, and the cluster has healed.
-func (r *run) awaitRepair(ctx context.Context, x *strike) error {
+func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 	wanted := map[*cluster.Node]float64{}
 	for _, n := range x.nodes {
 		if x.Variant == schedule.Down && !r.Spare {
@@ -60,7 +60,7 @@ func (r *run) awaitRepair(ctx context.Context, x *strike) error {
 		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d has metrics", n.ID), func(ctx context.Context) error {
 			passes, err := n.Metric(ctx, scrubPasses)
 			wanted[n] = passes + 2
-			return errors.Join(err, r.revive(n))
+			return errors.Join(err, r.restartIfDown(n))
 		})
 		if err != nil {
 			return err
@@ -75,9 +75,9 @@ func (r *run) awaitRepair(ctx context.Context, x *strike) error {
 // recordsPerReplica is how many records damageAll spoils in each file.
 const recordsPerReplica = 3
 
-// damageAll flips bits in every replica of the large keyspace, in other records at each. No file is sound then, and every record is
-// sound somewhere. The keyspace must come back by itself with all values and the same hash.
-func (r *run) damageAll(ctx context.Context, x *strike) error {
+// damageAll flips bits in every replica of the large keyspace, in other records at each. No file is intact then, and every record is
+// intact somewhere. The keyspace must come back by itself with all values and the same hash.
+func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 	x.nodes = r.bulkHolders()
 	before, err := r.hashBulk(ctx, x.nodes[0])
 	if err != nil {
@@ -86,12 +86,12 @@ func (r *run) damageAll(ctx context.Context, x *strike) error {
 	if x.Variant == schedule.Down {
 		cluster.Kill(slices.DeleteFunc(slices.Clone(x.nodes), func(n *cluster.Node) bool { return r.Spare && n.ID == r.Nodes })...)
 	}
-	if err := r.spoilRecords(x); err != nil {
+	if err := r.corruptRecords(x); err != nil {
 		return err
 	}
 	x.then = func(ctx context.Context) error {
 		if x.Variant == schedule.Running { // here clients meet the damage before the scrub does
-			if err := r.checkBulkEverywhere(ctx, judgeMending); err != nil {
+			if err := r.checkBulkEverywhere(ctx, judgeRepair); err != nil {
 				return err
 			}
 		}
@@ -106,40 +106,40 @@ func (r *run) damageAll(ctx context.Context, x *strike) error {
 			if err != nil {
 				return err
 			} else if after != before {
-				r.board.Reject(judgeMending, "the hash was %x, and node %d now has %x", before, n.ID, after)
+				r.board.Reject(judgeRepair, "the hash was %x, and node %d now has %x", before, n.ID, after)
 				return errRejected
 			}
 		}
-		return r.checkBulkEverywhere(ctx, judgeMending)
+		return r.checkBulkEverywhere(ctx, judgeRepair)
 	}
 	return r.restartLater(ctx, x)
 }
 
-// spoilRecords counts x as missed if some replica had none of its records in the file yet.
-func (r *run) spoilRecords(x *strike) error {
-	var harms []string
+// corruptRecords counts x as missed if some replica had none of its records in the file yet.
+func (r *run) corruptRecords(x *activeFault) error {
+	var damages []string
 	records := x.rand.Perm(len(r.bulk.written))
 	for i, n := range x.nodes {
-		harm, earlier := n.Disk.FlipIn, len(harms)
+		corrupt, earlier := n.Disk.FlipIn, len(damages)
 		if x.Variant == schedule.Cached {
-			harm = n.Disk.Rot
+			corrupt = n.Disk.Rot
 		}
 		for _, record := range records[i*recordsPerReplica:][:recordsPerReplica] {
-			if _, err := harm(disk.Keyspace, bulkValue(record)); err == nil {
-				harms = append(harms, fmt.Sprintf("%s at node %d", bulkKey(record), n.ID))
+			if _, err := corrupt(disk.Keyspace, bulkValue(record)); err == nil {
+				damages = append(damages, fmt.Sprintf("%s at node %d", bulkKey(record), n.ID))
 			} else if !errors.Is(err, disk.ErrNoFile) {
 				return err
 			}
 		}
-		x.missed = x.missed || len(harms) == earlier
+		x.missed = x.missed || len(damages) == earlier
 	}
-	x.detail = strings.Join(harms, ", ")
+	x.detail = strings.Join(damages, ", ")
 	return nil
 }
 
 // hashBulk returns a node's hash of the large keyspace at its last acknowledged write.
 func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ error) {
-	err := r.within(ctx, judgeMending, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
+	err := r.within(ctx, judgeRepair, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
 		return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 			// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
 			if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true}); err != nil {

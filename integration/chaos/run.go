@@ -40,17 +40,17 @@ const (
 	judgeBulk      judge.Name = "the large keyspace keeps every value"
 	judgeCatchUp   judge.Name = "a replica catches up on slow disks"
 	judgeRot       judge.Name = "the scrub finds rot below the cache"
-	judgeMending   judge.Name = "a record intact anywhere is not lost"
+	judgeRepair    judge.Name = "a record intact anywhere is not lost"
 	judgeRefill    judge.Name = "the backup replaces lost objects"
 	judgeMemory    judge.Name = "nodes keep within their memory"
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
-// errRejected ends the work of a run after a judge has spoken. The board has the reason.
+// errRejected ends the work of a run after a judge has rejected something. The board has the reason.
 var errRejected = errors.New("rejected")
 
-// finishTime bounds the reading back, and the checks of the last histories.
-const finishTime = 3 * time.Minute
+// finishTimeout bounds the reading back, and the checks of the last histories.
+const finishTimeout = 3 * time.Minute
 
 // run is one run. One goroutine takes the steps, and starts one for each fault of a step. Fields without a lock of their own change
 // only between steps.
@@ -68,22 +68,22 @@ type run struct {
 	samples report.Samples
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers
-	// load is nil while none runs. verdicts are those of the loads that have ended, and loads counts all.
+	// load is nil while none runs. results are those of the loads that have ended, and loads counts all.
 	load     *load.Load
-	verdicts []judge.Result
+	results []judge.Result
 	loads    int
 	// loadFailed says that it was a judge of the load that ended the run.
 	loadFailed atomic.Bool
 
-	exits    exits
-	reviving sync.Mutex
-	observer observer
-	tenants  tenants
-	ballast  ballast
-	diary    diary
-	bulk     bulk
-	sizes    sizes
-	record   record
+	exits     exits
+	reviving  sync.Mutex
+	observer  observer
+	tenants   tenants
+	churn     churnWriter
+	recording recording
+	bulk      bulk
+	sizes     sizes
+	record    record
 	// background has the goroutines that last until the run's context ends.
 	background sync.WaitGroup
 	// surveys counts the surveys, so that the nodes can take turns.
@@ -272,10 +272,10 @@ func (r *run) startLoad(ctx context.Context) error {
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
-	// These faults strike files and keyspaces, which the ballast and the tenants supply.
+	// These faults strike files and keyspaces, which the churn writer and the tenants supply.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
-		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx), r.startBulk(ctx), r.startDiary(ctx)); err != nil {
+		if err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx)); err != nil {
 			return err
 		}
 	}
@@ -319,17 +319,17 @@ func (r *run) finishLoad(ctx context.Context) error {
 		return ctx.Err()
 	}
 	r.say("reading back, and judging the histories")
-	bounded, cancel := context.WithTimeout(ctx, max(finishTime, 3*r.heal))
+	bounded, cancel := context.WithTimeout(ctx, max(finishTimeout, 3*r.heal))
 	defer cancel()
-	verdicts := r.load.Finish(bounded)
+	results := r.load.Finish(bounded)
 	r.load.Close()
 	r.load = nil
 	r.observer.forgetWrites()
 	if ctx.Err() != nil && !r.loadFailed.Load() { // what it could not read back then is no fault of the cluster
 		return ctx.Err()
 	}
-	r.verdicts = append(r.verdicts, verdicts...)
-	if slices.ContainsFunc(verdicts, func(v judge.Result) bool { return !v.OK() }) {
+	r.results = append(r.results, results...)
+	if slices.ContainsFunc(results, func(v judge.Result) bool { return !v.OK() }) {
 		return errRejected
 	}
 	return nil
@@ -338,7 +338,7 @@ func (r *run) finishLoad(ctx context.Context) error {
 // keepFaults keeps what a load has found that is abandoned before its end.
 func (r *run) keepFaults(faults []judge.Violation) {
 	for _, f := range faults {
-		r.verdicts = append(r.verdicts, judge.Result{Judge: f.Judge, Rejected: 1, Violations: []judge.Violation{f}})
+		r.results = append(r.results, judge.Result{Judge: f.Judge, Rejected: 1, Violations: []judge.Violation{f}})
 	}
 }
 

@@ -16,7 +16,7 @@ const (
 	keyspaceSize measure = iota
 	fileSize
 	revisionSize
-	crowdSize
+	manyKeysSize
 	snapshotSize
 	logSize
 	baseSize
@@ -42,7 +42,7 @@ var thresholds = [measures]struct {
 	revisionSize: {"revision", []threshold{ // mvcc, server/keyspaces
 		{nodeMemory / 256, "a flush by size"}, {1 << 20, "watches in slices"}, {nodeMemory / 32, "a large batch"},
 	}},
-	crowdSize:    {"set of keys read and deleted", []threshold{{4096 * crowdKeyBytes, "deletion in slices"}, {nodeMemory / 16, "the cache"}}},
+	manyKeysSize: {"set of keys read and deleted", []threshold{{4096 * longKeyBytes, "deletion in slices"}, {nodeMemory / 16, "the cache"}}},
 	snapshotSize: {"snapshot on a disk", []threshold{{4 << 20, "a transfer's window and syncs"}, {16 << 20, "its recheck"}}}, // snapshotstream
 	logSize:      {"file of the log", nil},
 	baseSize: {"base in the backup", []threshold{ // server/backup

@@ -16,12 +16,12 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// strike is one fault on its way: the planned fault with the nodes that its ranks stand for.
-type strike struct {
+// activeFault is a fault in progress: the planned fault with the nodes that its ranks stand for.
+type activeFault struct {
 	schedule.Fault
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
-	witness       bool
+	awaitReport   bool
 	// detail says what the fault did, for the report. missed is set if it found nothing to act on, and then it is not counted.
 	detail string
 	missed bool
@@ -34,12 +34,12 @@ type strike struct {
 }
 
 // injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
-var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
+var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) error{
 	schedule.Kill: (*run).kill, schedule.KillMajority: (*run).kill, schedule.KillAll: (*run).kill,
 	schedule.Pause: (*run).pause, schedule.PauseCut: (*run).pauseCut, schedule.Upgrade: (*run).upgrade,
 
-	schedule.Partition: (*run).disturb, schedule.OneWay: (*run).disturb, schedule.Bridge: (*run).disturb, schedule.Flap: (*run).disturb,
-	schedule.Loss: (*run).disturb, schedule.Delay: (*run).disturb, schedule.Duplicate: (*run).disturb, schedule.SmallMTU: (*run).disturb,
+	schedule.Partition: (*run).injectNetworkFault, schedule.OneWay: (*run).injectNetworkFault, schedule.Bridge: (*run).injectNetworkFault, schedule.Flap: (*run).injectNetworkFault,
+	schedule.Loss: (*run).injectNetworkFault, schedule.Delay: (*run).injectNetworkFault, schedule.Duplicate: (*run).injectNetworkFault, schedule.SmallMTU: (*run).injectNetworkFault,
 
 	schedule.PowerCut: (*run).cutPower, schedule.PowerCutAll: (*run).cutPower,
 	schedule.SlowDisk: (*run).slowDisk, schedule.HungDisk: (*run).hangDisk, schedule.FullDisk: (*run).fillDisk, schedule.EIO: (*run).failDisk,
@@ -64,26 +64,26 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 
 // take does one step, and returns when the cluster has healed from it.
 func (r *run) take(ctx context.Context, s schedule.Step) error {
-	dice := rand.New(rand.NewPCG(s.Dice, 0))
+	rng := rand.New(rand.NewPCG(s.Seed, 0))
 	wake := func() {}
 	if s.Asleep {
-		wake = r.lull(ctx, time.Duration(dice.IntN(5000))*time.Millisecond)
+		wake = r.idleUntilAsleep(ctx, time.Duration(rng.IntN(5000))*time.Millisecond)
 	}
 	if s.SlowSyncs {
 		r.say("all syncs take %v", slowSync)
 		r.setSyncTime(slowSync)
 		defer r.setSyncTime(0)
 	}
-	ranked := r.rank(s, dice)
-	var strikes []*strike
+	ranked := r.rank(s, rng)
+	var active []*activeFault
 	faults, faultsCtx := errgroup.WithContext(ctx)
 	for _, f := range s.Faults {
-		x := &strike{Fault: f, rand: rand.New(rand.NewPCG(f.Dice, 0)), witness: s.Witness}
+		x := &activeFault{Fault: f, rand: rand.New(rand.NewPCG(f.Seed, 0)), awaitReport: s.AwaitReport}
 		for _, rank := range f.Ranks {
 			x.nodes = append(x.nodes, ranked[rank])
 		}
 		x.others = slices.DeleteFunc(slices.Clone(ranked), func(n *cluster.Node) bool { return slices.Contains(x.nodes, n) })
-		strikes = append(strikes, x)
+		active = append(active, x)
 		faults.Go(func() error { return r.inject(faultsCtx, x) })
 	}
 	err := faults.Wait()
@@ -92,7 +92,7 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 		return err
 	}
 	ended := time.Now()
-	for _, x := range strikes {
+	for _, x := range active {
 		if x.then != nil {
 			if err := x.then(ctx); err != nil {
 				return err
@@ -102,7 +102,7 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 	if err := r.awaitHealing(ctx); err != nil {
 		return err
 	}
-	for _, x := range strikes {
+	for _, x := range active {
 		for _, f := range x.healed {
 			f()
 		}
@@ -113,15 +113,15 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 	return r.checkTenants(ctx, onlyChanged)
 }
 
-// rank orders the members. Rank 0 is the node that the step aims at, and the spared one comes last.
-func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
+// rank orders the members. Rank 0 is the node that the step aims at, and the one that --spare protects comes last.
+func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	nodes := r.cluster.Members()
-	dice.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	mortal := len(nodes)
+	rng.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	killable := len(nodes)
 	if r.Spare {
-		mortal--
+		killable--
 		i := slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.ID == r.Nodes })
-		nodes[i], nodes[mortal] = nodes[mortal], nodes[i]
+		nodes[i], nodes[killable] = nodes[killable], nodes[i]
 	}
 	prefer := func(among int, wanted func(*cluster.Node) bool) {
 		if i := slices.IndexFunc(nodes[:among], wanted); i >= 0 {
@@ -132,24 +132,24 @@ func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
 	case first == schedule.Upgrade:
 		prefer(len(nodes), func(n *cluster.Node) bool { return n.Version() != "" })
 	case first == schedule.CrashFlush, first == schedule.CrashSweep, first == schedule.CrashRewrite:
-		prefer(mortal, func(n *cluster.Node) bool { return r.observer.votes(n.ID, ballastName) })
-		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(ballastName) == n.ID })
+		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, churnName) })
+		prefer(killable, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(churnName) == n.ID })
 	case first == schedule.SlowSyncs, first == schedule.Rot:
-		prefer(mortal, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
-		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(bulkName) == n.ID })
+		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
+		prefer(killable, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(bulkName) == n.ID })
 	case s.AtLeader:
-		groups := r.observer.aims()
+		groups := r.observer.targetGroups()
 		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured
 			groups = groups[:len(groups)-1]
 		}
-		leader := r.observer.leader(groups[dice.IntN(len(groups))])
-		prefer(mortal, func(n *cluster.Node) bool { return n.ID == leader })
+		leader := r.observer.leader(groups[rng.IntN(len(groups))])
+		prefer(killable, func(n *cluster.Node) bool { return n.ID == leader })
 	}
 	return nodes
 }
 
 // inject carries out x at its time, and records it.
-func (r *run) inject(ctx context.Context, x *strike) error {
+func (r *run) inject(ctx context.Context, x *activeFault) error {
 	if !testbed.Sleep(ctx, x.After) {
 		return ctx.Err()
 	}
@@ -173,25 +173,25 @@ func (r *run) inject(ctx context.Context, x *strike) error {
 	return nil
 }
 
-// hold lets a fault act for its time, and if it is to be witnessed, until status and health report it.
-func (r *run) hold(ctx context.Context, x *strike) error {
+// hold lets a fault act for its time, and with awaitReport, until status and health report it.
+func (r *run) hold(ctx context.Context, x *activeFault) error {
 	if !testbed.Sleep(ctx, x.For) {
 		return ctx.Err()
 	}
-	if x.witness && !r.cluster.IsEtcd() {
-		return r.witness(ctx, x)
+	if x.awaitReport && !r.cluster.IsEtcd() {
+		return r.awaitReport(ctx, x)
 	}
 	return nil
 }
 
-// dozeTime bounds the wait for groups to sleep. They need two election timeouts after the last request has ended.
-const dozeTime = 8 * time.Second
+// sleepTimeout bounds the wait for groups to sleep. They need two election timeouts after the last request has ended.
+const sleepTimeout = 8 * time.Second
 
-// lull stops the load and waits until the groups sleep. The load goes on after quiet, or when wake is called.
-func (r *run) lull(ctx context.Context, quiet time.Duration) (wake func()) {
+// idleUntilAsleep stops the load and waits until the groups sleep. The load goes on after quiet, or when wake is called.
+func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake func()) {
 	r.load.Quiet()
-	r.ballast.quiet.Store(true)
-	err := retry(ctx, dozeTime, func(ctx context.Context) error {
+	r.churn.quiet.Store(true)
+	err := retry(ctx, sleepTimeout, func(ctx context.Context) error {
 		for _, n := range r.cluster.Members() {
 			if err := n.Asleep(ctx); err != nil {
 				return err
@@ -208,7 +208,7 @@ func (r *run) lull(ctx context.Context, quiet time.Duration) (wake func()) {
 	waiting, stop := context.WithTimeout(ctx, quiet)
 	resumed := make(chan struct{})
 	context.AfterFunc(waiting, func() {
-		r.ballast.quiet.Store(false)
+		r.churn.quiet.Store(false)
 		r.load.Resume()
 		close(resumed)
 	})

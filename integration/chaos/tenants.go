@@ -36,7 +36,7 @@ type presence int
 const (
 	present presence = iota
 	absent
-	perhaps // it is there with all its keys, or not at all
+	uncertain // it is there with all its keys, or not at all
 )
 
 type tenant struct {
@@ -85,16 +85,16 @@ func (r *run) prepareTenants(ctx context.Context) error {
 	if err := r.makeTenant(ctx, originName); err != nil {
 		return err
 	}
-	return r.insist(ctx, "keyspace", "export", originName, r.exportPath(), "--force")
+	return r.retryCommand(ctx, "keyspace", "export", originName, r.exportPath(), "--force")
 }
 
-func (r *run) createTenant(ctx context.Context, x *strike) error {
+func (r *run) createTenant(ctx context.Context, x *activeFault) error {
 	x.detail = r.tenants.newName()
 	return r.makeTenant(ctx, x.detail)
 }
 
 func (r *run) makeTenant(ctx context.Context, name string) error {
-	if err := r.insist(ctx, "keyspace", "create", name); err != nil {
+	if err := r.retryCommand(ctx, "keyspace", "create", name); err != nil {
 		return err
 	}
 	return r.fill(ctx, name)
@@ -121,7 +121,7 @@ func (r *run) fill(ctx context.Context, name string) error {
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
 	turn := int(r.surveys.Load())
 	return r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
-		if err := r.reviveDue(); err != nil {
+		if err := r.restartDue(); err != nil {
 			return err
 		}
 		turn++
@@ -147,7 +147,7 @@ func callNode(ctx context.Context, n *cluster.Node, name string, limit time.Dura
 }
 
 // deleteTenant deletes the oldest keyspace, and any that are too many. If there is none, it makes one first.
-func (r *run) deleteTenant(ctx context.Context, x *strike) error {
+func (r *run) deleteTenant(ctx context.Context, x *activeFault) error {
 	if len(r.tenants.present()) == 0 {
 		if err := r.createTenant(ctx, x); err != nil {
 			return err
@@ -157,7 +157,7 @@ func (r *run) deleteTenant(ctx context.Context, x *strike) error {
 	names = names[:max(1, len(names)-maxTenants)]
 	x.detail = fmt.Sprint(names)
 	for _, name := range names {
-		if err := r.insist(ctx, "keyspace", "delete", name, "--yes"); err != nil {
+		if err := r.retryCommand(ctx, "keyspace", "delete", name, "--yes"); err != nil {
 			return err
 		}
 		r.tenants.note(name, absent)
@@ -165,7 +165,7 @@ func (r *run) deleteTenant(ctx context.Context, x *strike) error {
 	return nil
 }
 
-func (r *run) importTenant(ctx context.Context, x *strike) error {
+func (r *run) importTenant(ctx context.Context, x *activeFault) error {
 	x.detail = r.importAt(ctx, x.others)
 	return nil
 }
@@ -181,7 +181,7 @@ func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 		r.tenants.note(name, present)
 		return name
 	case exitUnknown, -1:
-		r.tenants.note(name, perhaps)
+		r.tenants.note(name, uncertain)
 	default:
 		r.tenants.note(name, absent)
 	}
@@ -199,7 +199,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 		}
 		t.changed = false
 		listed := false
-		// A node's catalog may be a moment behind, so the answer has its time.
+		// A node's catalog may be a moment behind, so the check is retried.
 		err := r.within(ctx, judgeTenants, "the list of keyspaces fits the answers to the commands", func(ctx context.Context) error {
 			status, err := r.survey(ctx, r.cluster.Members())
 			if err != nil {

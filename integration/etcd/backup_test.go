@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/integration/internal/testbed"
 	"flotilla/integration/etcd/rig"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -28,7 +29,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	writers, disconnect := f.connect(f.names, f.Members)
 	defer disconnect()
 	var acknowledged []time.Time
-	for began := time.Now(); time.Since(began) < 14*time.Second; rig.Pause(t.Context(), interval) {
+	for began := time.Now(); time.Since(began) < 14*time.Second; testbed.Sleep(t.Context(), interval) {
 		must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 			_, err := writers[0].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "n%06d", len(acknowledged))})
 			return err
@@ -70,7 +71,7 @@ func (f *fleet) total(d time.Duration, names ...string) (sums []float64) {
 	}
 	sums = make([]float64, len(names))
 	measure(-1)
-	rig.Pause(f.t.Context(), d)
+	testbed.Sleep(f.t.Context(), d)
 	measure(1)
 	return sums
 }
@@ -80,7 +81,7 @@ const requestsMetric = "flotilla_backup_requests_total"
 // A keyspace loses two of its three voters. The others are backed up nevertheless, and it comes back from its last replica.
 func TestKeyspaceWithoutAMajorityComesBack(t *testing.T) {
 	t.Parallel()
-	f, dir := startFleet(t, rig.Options{Nodes: 5, Brisk: true}, 1), t.TempDir()
+	f, dir := startFleet(t, rig.Options{Nodes: 5, FastElections: true}, 1), t.TempDir()
 	voters := f.awaitStable(f.Members[0], nil)["k0"].Voters
 	left := f.Members[voters[0]-1 : voters[0]]
 	writers, disconnect := f.connect(f.names, left)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
@@ -24,7 +25,7 @@ func TestCostOfBackup(t *testing.T) {
 	for round := range 4 {
 		if round%2 == 1 {
 			f.admin("backup", "configure", "--to", filepath.Join(t.TempDir(), "bucket"))
-			rig.Pause(t.Context(), 6*time.Second) // the first bases
+			testbed.Sleep(t.Context(), 6*time.Second) // the first bases
 		} else {
 			f.admin("backup", "stop")
 		}

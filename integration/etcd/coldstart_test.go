@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -31,7 +32,7 @@ func TestColdStartWithLogins(t *testing.T) {
 	if *coldMemory != "" {
 		flags = append(flags, "--memory", *coldMemory)
 	}
-	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, Brisk: *coldWithin == 0, Flags: flags})
+	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, FastElections: *coldWithin == 0, Flags: flags})
 	for i := range *coldKeyspaces {
 		addPasswordTenant(t, c, fmt.Sprint("t", i))
 	}
@@ -118,7 +119,7 @@ func (p *passwordClient) comeBack(ctx context.Context) error {
 		if cancel(); err == nil {
 			break
 		}
-		if !rig.Pause(ctx, time.Second) {
+		if !testbed.Sleep(ctx, time.Second) {
 			return fmt.Errorf("%s cannot write: %w", p.key, err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -93,7 +94,7 @@ func TestHeavyTenant(t *testing.T) {
 
 func runQuietTenant(ctx context.Context, t *testing.T, name string, client *clientv3.Client) {
 	var longest time.Duration
-	for rig.Pause(ctx, time.Second) {
+	for testbed.Sleep(ctx, time.Second) {
 		began := time.Now()
 		_, err := client.Put(ctx, "k", "v")
 		if err == nil {
@@ -112,7 +113,7 @@ func runQuietTenant(ctx context.Context, t *testing.T, name string, client *clie
 // watchMemory fails the test if a node has more memory of its own than a container would allow it. Mapped files can be dropped.
 func watchMemory(ctx context.Context, t *testing.T, m *rig.Member) {
 	peak, file := 0, fmt.Sprintf("/proc/%d/status", m.Pid())
-	for rig.Pause(ctx, 10*time.Millisecond) {
+	for testbed.Sleep(ctx, 10*time.Millisecond) {
 		text, _ := os.ReadFile(file) // the cluster's Close reports a node that has died
 		_, rest, _ := strings.Cut(string(text), "RssAnon:")
 		var kib int
@@ -125,7 +126,7 @@ func watchMemory(ctx context.Context, t *testing.T, m *rig.Member) {
 }
 
 func watchReadiness(ctx context.Context, t *testing.T, m *rig.Member) {
-	for rig.Pause(ctx, 200*time.Millisecond) {
+	for testbed.Sleep(ctx, 200*time.Millisecond) {
 		if err := askReady(ctx, m); err != nil && ctx.Err() == nil {
 			t.Errorf("node %d, at %s: %v", m.ID, time.Now().Format(time.TimeOnly), err)
 			return

@@ -32,7 +32,7 @@ var (
 // TestUnderKills kills nodes under clients of every kind: nothing is lost, no watch has a gap or a repetition, and the replicas agree.
 func TestUnderKills(t *testing.T) {
 	t.Parallel()
-	c := start(t, rig.Options{Server: subject, Nodes: *killNodes, Brisk: true, Flags: frequentSnapshots()})
+	c := start(t, rig.Options{Server: subject, Nodes: *killNodes, FastElections: true, Flags: frequentSnapshots()})
 	l := &load{t: t, cluster: c, client: connect(t, rig.Default, c.Endpoints()...), began: time.Now(), values: map[string]string{}, done: map[string]int{}}
 	for _, m := range c.Members {
 		l.conns = append(l.conns, dial(t, m))

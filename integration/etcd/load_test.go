@@ -14,6 +14,7 @@ import (
 
 	"flotilla/integration/etcd/check"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/history"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -77,7 +78,7 @@ func (l *load) activities() []activity {
 
 // repeat runs rounds until running ends. A kill may cost a client its answer, but causes no other error.
 func (l *load) repeat(running context.Context, a activity) {
-	for rig.Pause(running, a.pause) {
+	for testbed.Sleep(running, a.pause) {
 		ctx, cancel := context.WithTimeout(l.t.Context(), 5*time.Second)
 		err := a.round(ctx)
 		switch code := status.Code(err); {
@@ -205,7 +206,7 @@ func (l *load) watch(ctx context.Context) error {
 	}
 	go func() {
 		q := createWatch(&pb.WatchCreateRequest{Key: []byte(w.Prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.Prefix)), StartRevision: w.Start})
-		for stream.Send(q) == nil && rig.Pause(ctx, rand.N(40*time.Millisecond)) {
+		for stream.Send(q) == nil && testbed.Sleep(ctx, rand.N(40*time.Millisecond)) {
 			q = askProgress
 		}
 	}()
@@ -288,7 +289,7 @@ func (l *load) outliveLease(ctx context.Context) error {
 	if err != nil && rpctypes.Error(err) != rpctypes.ErrLeaseNotFound {
 		return err
 	}
-	if err == nil && rig.Pause(ctx, rand.N(time.Second)) {
+	if err == nil && testbed.Sleep(ctx, rand.N(time.Second)) {
 		asked := time.Now()
 		if _, err := l.client.KeepAliveOnce(ctx, id); err == nil {
 			renewed = asked

@@ -17,6 +17,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -76,7 +77,7 @@ func (f *fleet) awaitStable(at *rig.Member, check func(protocol.GroupStatus) boo
 	f.t.Helper()
 	must(f.t, rig.Eventually(f.t.Context(), func(ctx context.Context) (err error) {
 		before := last
-		rig.Pause(ctx, time.Second)
+		testbed.Sleep(ctx, time.Second)
 		if last, err = groups(ctx, at); err != nil {
 			return err
 		}
@@ -150,7 +151,7 @@ func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop fun
 	var all sync.WaitGroup
 	for i, w := range writers {
 		all.Go(func() {
-			rig.Pause(running, interval*time.Duration(i)/time.Duration(len(writers)))
+			testbed.Sleep(running, interval*time.Duration(i)/time.Duration(len(writers)))
 			for interrupted, ticks := false, time.Tick(interval); running.Err() == nil; <-ticks {
 				began := time.Now()
 				ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
@@ -181,7 +182,7 @@ func TestZonesAndADeadNode(t *testing.T) {
 		keyspaces, zones = 20, 1
 		t.Parallel()
 	}
-	f := startFleet(t, rig.Options{Nodes: 6, Zones: "aabbcc", Brisk: !*fullPlacement}, keyspaces)
+	f := startFleet(t, rig.Options{Nodes: 6, Zones: "aabbcc", FastElections: !*fullPlacement}, keyspaces)
 	for zone := range zones {
 		lost, others := f.Members[2*zone:2*zone+2], slices.Delete(slices.Clone(f.Members), 2*zone, 2*zone+2)
 		writers, disconnect := f.connect(f.names, others)
@@ -267,7 +268,7 @@ func (f *fleet) spreadOver(d time.Duration) (work, processor float64) {
 		return [2][]float64{f.counters("flotilla_applied_commands_total", "flotilla_work_total"), f.counters("process_cpu_seconds_total")}
 	}
 	before := measure()
-	rig.Pause(f.t.Context(), d)
+	testbed.Sleep(f.t.Context(), d)
 	var spread [2]float64
 	for i, now := range measure() {
 		for node := range now {

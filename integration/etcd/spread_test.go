@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // Twenty busy keyspaces begin on one leader, among eighty that sleep.
@@ -20,7 +21,7 @@ func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	stop := f.keepWriting(writers, 40*time.Millisecond)
 	work, processor := f.spreadOver(20 * time.Second)
 	t.Logf("at first the nodes differ by %.0f %% in work, and %.0f %% in processor time", work, processor)
-	rig.Pause(t.Context(), 100*time.Second)
+	testbed.Sleep(t.Context(), 100*time.Second)
 	even, err := groups(testContext(t), f.Members[0])
 	must(t, err)
 	work, processor = f.spreadOver(*stableFor)

@@ -13,7 +13,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // A counter is the only config map of a namespace. One writer increments it.
@@ -65,8 +65,8 @@ func keepCounting(t *testing.T, counters []*counter, planes ...*plane) (stop fun
 	var increments atomic.Int64
 	for i, c := range counters {
 		writers.Go(func() {
-			rig.Pause(ctx, interval*time.Duration(i)/time.Duration(len(counters))) // spreads the writes, so that some meet a short pause
-			for turn := i; rig.Pause(ctx, interval); turn++ {
+			testbed.Sleep(ctx, interval*time.Duration(i)/time.Duration(len(counters))) // spreads the writes, so that some meet a short pause
+			for turn := i; testbed.Sleep(ctx, interval); turn++ {
 				if err := c.increment(context.WithoutCancel(ctx), planes[turn%len(planes)]); err != nil {
 					t.Errorf("%s: %v", c.namespace, err)
 					return

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 const (
@@ -55,13 +56,13 @@ func killInTurn(t *testing.T, c *rig.Cluster) {
 	var killer errgroup.Group
 	kills := 0
 	killer.Go(func() error {
-		for wait := time.Second; rig.Pause(t.Context(), wait); wait = 7 * time.Second {
+		for wait := time.Second; testbed.Sleep(t.Context(), wait); wait = 7 * time.Second {
 			m := c.Members[kills%len(c.Members)]
 			if err := m.Kill(); err != nil {
 				return err
 			}
 			kills++
-			rig.Pause(t.Context(), 3*time.Second)
+			testbed.Sleep(t.Context(), 3*time.Second)
 			if err := m.Start(); err != nil {
 				return err
 			}

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/api/errors"
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
 )
 
@@ -26,7 +25,7 @@ func TestRewind(t *testing.T) {
 	p := startPlane(t, keyspaceFlags(t, c, "prod")...)
 	must(t, p.fill(ctx, "shop", "shop", 0, 50))
 	want, _ := p.list(t, 0)
-	rig.Pause(ctx, time.Minute)
+	testbed.Sleep(ctx, time.Minute)
 
 	// No controller runs here, so the test empties and finalizes the namespace in its place.
 	must(t, p.Namespaces().Delete(ctx, "shop", meta.DeleteOptions{}))

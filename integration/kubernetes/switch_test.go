@@ -42,7 +42,7 @@ func TestSwitch(t *testing.T) {
 
 	stop = keepCounting(t, counters, cached, uncached)
 	awaitInformed(t, informers, 2)
-	requests, troubles := requestsOf(informers), storageTroubles(t, cached, uncached)
+	requests, failures := requestsOf(informers), storageFailures(t, cached, uncached)
 	_, version := uncached.list(t, 0)
 	uncached.awaitCompacted(t, version) // by a forwarded request; this also outlasts the quiet period
 	cached.createEvent(t)
@@ -63,16 +63,16 @@ func TestSwitch(t *testing.T) {
 	if again := requestsOf(informers) - requests; again != 0 {
 		t.Errorf("the informers have listed or watched again %d times", again)
 	}
-	for _, line := range storageTroubles(t, cached, uncached) {
-		if !slices.Contains(troubles, line) {
+	for _, line := range storageFailures(t, cached, uncached) {
+		if !slices.Contains(failures, line) {
 			t.Error("a metric has risen across the switch:", line)
 		}
 	}
 }
 
-// storageTroubles returns the lines of the API servers' metrics that count failed requests to etcd, and lists by the watch caches of
+// storageFailures returns the lines of the API servers' metrics that count failed requests to etcd, and lists by the watch caches of
 // all resources. Lists of events are left out, because awaitCompacted makes them fail.
-func storageTroubles(t *testing.T, planes ...*plane) (lines []string) {
+func storageFailures(t *testing.T, planes ...*plane) (lines []string) {
 	for _, p := range planes {
 		request := p.RESTClient().Get().AbsPath("/metrics")
 		metrics, err := request.DoRaw(t.Context())

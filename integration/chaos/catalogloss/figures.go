@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// keptFaults bounds the faults in the verdict. One cause tends to strike all keyspaces.
+// keptFaults bounds the faults in the result. One cause tends to strike all keyspaces.
 const keptFaults = 20
 
-// demand says whether requests may fail in a phase.
-type demand int
+// failurePolicy says whether requests may fail in a phase.
+type failurePolicy int
 
 const (
-	someMayFail demand = iota
+	someMayFail failurePolicy = iota
 	noneMayFail
 )
 
@@ -35,7 +35,7 @@ func (l *longest) note(d time.Duration, of string) {
 // phase has the figures of one part of the run. They count a keyspace only while a majority of its voters runs.
 type phase struct {
 	name             string
-	demand           demand
+	failurePolicy    failurePolicy
 	began            time.Time
 	requests, failed int
 	firstFailure     error
@@ -56,10 +56,10 @@ func say(format string, args ...any) {
 	fmt.Printf("%s  %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-func (f *figures) begin(name string, d demand) {
+func (f *figures) begin(name string, d failurePolicy) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.phases = append(f.phases, &phase{name: name, demand: d, began: time.Now()})
+	f.phases = append(f.phases, &phase{name: name, failurePolicy: d, began: time.Now()})
 	say("%s", name)
 }
 
@@ -95,7 +95,7 @@ func (f *figures) print(w io.Writer) {
 		fmt.Fprintf(table, "%s\t%.0f s\t%d\t%d\t%.1f s\t%.1f s\t%.1f s\t%.1f s\n", p.name, end.Sub(p.began).Seconds(), p.requests, p.failed,
 			p.gap.Seconds(), p.unready.Seconds(), p.lag.Seconds(), p.age.Seconds())
 	}
-	_ = table.Flush() // the verdict does not depend on it
+	_ = table.Flush() // the result does not depend on it
 	for _, p := range f.phases {
 		if p.failed > 0 {
 			fmt.Fprintf(w, "%s: the first failure: %v\n", p.name, p.firstFailure)
@@ -103,8 +103,8 @@ func (f *figures) print(w io.Writer) {
 	}
 }
 
-// verdict joins the faults and the bounds that were missed.
-func (f *figures) verdict(o options) error {
+// result joins the faults and the bounds that were missed.
+func (f *figures) result(o options) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := errors.Join(f.faults...)
@@ -117,7 +117,7 @@ func (f *figures) verdict(o options) error {
 		bound(p.gap, o.gap, "did not work for")
 		bound(p.unready, o.gap, "was unready for")
 		bound(p.lag, o.lag, "was behind in the backup by")
-		if p.requests == p.failed || p.demand == noneMayFail && p.failed > 0 {
+		if p.requests == p.failed || p.failurePolicy == noneMayFail && p.failed > 0 {
 			err = errors.Join(err, fmt.Errorf("%s: %d of %d requests failed", p.name, p.failed, p.requests))
 		}
 	}

@@ -28,21 +28,21 @@ func TestDelaysCountFromTheOldestMissingWrite(t *testing.T) {
 	}
 }
 
-func TestEachBoundDecidesTheVerdict(t *testing.T) {
+func TestEachBoundDecidesTheResult(t *testing.T) {
 	o, above := options{lag: time.Second, gap: time.Second}, longest{Duration: 2 * time.Second}
 	for name, c := range map[string]struct {
 		phase
 		passes bool
 	}{
 		"a failure in a restart":    {phase{requests: 9, failed: 1, age: above}, true},
-		"a failure in the recovery": {phase{requests: 9, failed: 1, demand: noneMayFail}, false},
+		"a failure in the recovery": {phase{requests: 9, failed: 1, failurePolicy: noneMayFail}, false},
 		"no request":                {phase{}, false},
 		"a late backup":             {phase{requests: 9, lag: above}, false},
 		"a gap":                     {phase{requests: 9, gap: above}, false},
 		"an unready node":           {phase{requests: 9, unready: above}, false},
 	} {
 		f := figures{phases: []*phase{&c.phase}}
-		if err := f.verdict(o); (err == nil) != c.passes {
+		if err := f.result(o); (err == nil) != c.passes {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

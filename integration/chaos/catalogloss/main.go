@@ -65,28 +65,28 @@ func run(o options, isolation network.Isolation) (err error) {
 		return err
 	}
 	fmt.Println("the run's folder is", dir)
-	wires, err := network.New(isolation, 0)
+	fabric, err := network.New(isolation, 0)
 	if err != nil {
 		return err
 	}
-	defer wires.Close()
+	defer fabric.Close()
 	s := &scenario{options: o, bucket: filepath.Join(dir, "bucket")}
 	s.cluster, err = cluster.New(ctx, cluster.Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Program: cluster.Program{Path: program}, Founder: cluster.Program{Path: program},
-		Nodes: o.nodes, Replication: 3, Network: wires, Disk: disk.Plain, Defaults: true,
+		Nodes: o.nodes, Replication: 3, Network: fabric, Disk: disk.Plain, Defaults: true,
 		Exited: s.exited,
 	})
 	if err != nil {
 		return err
 	}
-	err = s.play(ctx)
+	err = s.runPhases(ctx)
 	stop()
 	s.background.Wait()
 	for _, t := range s.tenants {
 		_ = t.client.Close() // nothing is under way
 	}
 	s.figures.print(os.Stdout)
-	if err = errors.Join(err, s.figures.verdict(o), s.cluster.Close()); err != nil {
+	if err = errors.Join(err, s.figures.result(o), s.cluster.Close()); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

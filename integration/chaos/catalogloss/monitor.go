@@ -11,8 +11,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// lookInterval is the pause between two looks at the bucket or at a node. A figure may be too low by about that much.
-const lookInterval = 500 * time.Millisecond
+// pollInterval is the time between two polls of the bucket or of a node. A figure may be too low by about that much.
+const pollInterval = 500 * time.Millisecond
 
 // expect says which nodes are up. It is called before nodes are stopped, and as soon as started ones listen.
 func (s *scenario) expect(up []*cluster.Node) {
@@ -31,7 +31,7 @@ func (s *scenario) expect(up []*cluster.Node) {
 // followTenants measures the delays of all keyspaces until ctx ends. It reads the bucket itself, and asks no node.
 func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 	defer reader.Close()
-	for testbed.Sleep(ctx, lookInterval) {
+	for testbed.Sleep(ctx, pollInterval) {
 		now := time.Now() // before the listing, so that a slow one is not held against the nodes
 		spans, err := reader.List(ctx, "")
 		if ctx.Err() != nil {
@@ -55,12 +55,12 @@ func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 
 // followReadiness measures for how long n is up but asks for no traffic, until ctx ends.
 func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
-	for fine := time.Now(); testbed.Sleep(ctx, lookInterval); {
+	for lastReady := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		if n.Ready(ctx) == nil || ctx.Err() != nil || !slices.Contains(*s.up.Load(), n) {
-			fine = time.Now()
+			lastReady = time.Now()
 			continue
 		}
-		s.figures.update(func(p *phase) { p.unready.note(time.Since(fine), fmt.Sprint("node ", n.ID)) })
+		s.figures.update(func(p *phase) { p.unready.note(time.Since(lastReady), fmt.Sprint("node ", n.ID)) })
 	}
 }
 
@@ -69,10 +69,10 @@ const exitRemoved = 10
 
 // exited judges a node that has ended by itself.
 func (s *scenario) exited(n *cluster.Node, exit testbed.Exit) {
-	words := fmt.Errorf("node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
+	report := fmt.Errorf("node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
 	if up := s.up.Load(); up != nil && !slices.Contains(*up, n) && exit.Code == exitRemoved {
-		say("%v", words)
+		say("%v", report)
 	} else {
-		s.figures.reject(words)
+		s.figures.reject(report)
 	}
 }

@@ -16,10 +16,10 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// tryTime bounds one try of a command or a request that is repeated.
-const tryTime = time.Minute
+// tryTimeout bounds one try of a command or a request that is repeated.
+const tryTimeout = time.Minute
 
-// scenario is one run. One goroutine plays it, and the lists do not change once others read them.
+// scenario is one run. One goroutine runs it, and the lists do not change once others read them.
 type scenario struct {
 	options
 	cluster *cluster.Cluster
@@ -34,8 +34,8 @@ type scenario struct {
 	background sync.WaitGroup
 }
 
-// play returns an error if the run cannot go on. Other faults go to the figures.
-func (s *scenario) play(ctx context.Context) error {
+// runPhases returns an error if the run cannot go on. Other faults go to the figures.
+func (s *scenario) runPhases(ctx context.Context) error {
 	for _, part := range []func(context.Context) error{s.found, s.startClients, s.startMonitors, s.outage, s.recoverCatalog, s.bringBack} {
 		if err := part(ctx); err != nil {
 			return err
@@ -45,24 +45,24 @@ func (s *scenario) play(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// insist repeats try until it succeeds, for as long as --wait allows.
-func (s *scenario) insist(ctx context.Context, what string, try func(context.Context) error) error {
+// retry repeats try until it succeeds, for as long as --wait allows.
+func (s *scenario) retry(ctx context.Context, what string, try func(context.Context) error) error {
 	for end := time.Now().Add(s.wait); ; {
-		bounded, cancel := context.WithTimeout(ctx, tryTime)
+		bounded, cancel := context.WithTimeout(ctx, tryTimeout)
 		err := try(bounded)
 		if cancel(); err == nil {
 			return nil
 		}
-		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !testbed.Sleep(ctx, lookInterval) {
+		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !testbed.Sleep(ctx, pollInterval) {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
 }
 
-// insistOnEach stops at the first of the tenants for which insist fails.
-func (s *scenario) insistOnEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
+// retryForEach stops at the first of the tenants for which insist fails.
+func (s *scenario) retryForEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
 	for _, t := range tenants {
-		if err := s.insist(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) }); err != nil {
+		if err := s.retry(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) }); err != nil {
 			return err
 		}
 	}
@@ -78,11 +78,11 @@ func (s *scenario) found(ctx context.Context) error {
 		return err
 	}
 	for _, n := range all {
-		if err := s.insist(ctx, "found the cluster", n.Whole); err != nil {
+		if err := s.retry(ctx, "found the cluster", n.Whole); err != nil {
 			return err
 		}
 	}
-	err := s.insist(ctx, "create the keyspaces", func(ctx context.Context) error {
+	err := s.retry(ctx, "create the keyspaces", func(ctx context.Context) error {
 		groups, err := all[0].Groups(ctx)
 		var missing []string
 		for i := range s.keyspaces {
@@ -98,7 +98,7 @@ func (s *scenario) found(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.insist(ctx, "start the backup", func(ctx context.Context) error {
+	return s.retry(ctx, "start the backup", func(ctx context.Context) error {
 		groups, err := all[0].Groups(ctx)
 		g := groups[cluster.Catalog]
 		voters, leader := cluster.Among(all, g.Voters), slices.Index(slices.Sorted(slices.Values(g.Voters)), g.Leader)
@@ -120,7 +120,7 @@ func (s *scenario) startClients(ctx context.Context) (err error) {
 			return err
 		}
 		s.tenants = append(s.tenants, t)
-		err = s.insist(ctx, "take a lease in "+t.name, func(ctx context.Context) (err error) {
+		err = s.retry(ctx, "take a lease in "+t.name, func(ctx context.Context) (err error) {
 			t.lease, err = t.putLeased(ctx, heldKey, heldSeconds)
 			return err
 		})
@@ -153,11 +153,11 @@ func (s *scenario) startMonitors(ctx context.Context) error {
 }
 
 // settle lets the clients work for so long that a backup which has stopped would miss its bound.
-func (s *scenario) settle(ctx context.Context) { testbed.Sleep(ctx, s.pace+s.lag+2*lookInterval) }
+func (s *scenario) settle(ctx context.Context) { testbed.Sleep(ctx, s.pace+s.lag+2*pollInterval) }
 
 // learnGroups waits until no keyspace moves, and notes which will keep their majority.
 func (s *scenario) learnGroups(ctx context.Context) error {
-	return s.insist(ctx, "wait for the replicas", func(ctx context.Context) error {
+	return s.retry(ctx, "wait for the replicas", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
 		if err != nil {
 			return err
@@ -211,7 +211,7 @@ func (s *scenario) outage(ctx context.Context) error {
 		return err
 	}
 	s.figures.begin("still without group 0", someMayFail)
-	s.figures.reject(s.insistOnEach(ctx, s.kept, "abandon a lease in", func(ctx context.Context, t *tenant) error {
+	s.figures.reject(s.retryForEach(ctx, s.kept, "abandon a lease in", func(ctx context.Context, t *tenant) error {
 		_, err := t.putLeased(ctx, orphanKey, orphanSeconds)
 		return err
 	}))
@@ -231,7 +231,7 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 		return err
 	}
 	for _, n := range s.survivors {
-		err := s.insist(ctx, "start a survivor", func(ctx context.Context) error {
+		err := s.retry(ctx, "start a survivor", func(ctx context.Context) error {
 			if err := n.Ready(ctx); !errors.Is(err, testbed.ErrRefused) {
 				return err
 			}
@@ -244,7 +244,7 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 	s.expect(s.survivors)
 	started := time.Now()
 	s.settle(ctx)
-	return s.insistOnEach(ctx, s.kept, "write to", func(_ context.Context, t *tenant) error {
+	return s.retryForEach(ctx, s.kept, "write to", func(_ context.Context, t *tenant) error {
 		if t.last().at.Before(started) {
 			return errors.New("nothing is acknowledged since the restart")
 		}
@@ -255,7 +255,7 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 // export demands that the export of each tenant has its latest write.
 func (s *scenario) export(ctx context.Context, tenants []*tenant) {
 	began, tries := time.Now(), 0
-	err := s.insistOnEach(ctx, tenants, "export", func(ctx context.Context, t *tenant) error {
+	err := s.retryForEach(ctx, tenants, "export", func(ctx context.Context, t *tenant) error {
 		tries++
 		return s.cluster.Export(ctx, s.survivors, t.name, t.last().key)
 	})
@@ -266,8 +266,8 @@ func (s *scenario) export(ctx context.Context, tenants []*tenant) {
 
 // verifyBackup rebuilds all keyspaces from the bucket alone.
 func (s *scenario) verifyBackup(ctx context.Context) error {
-	return s.insist(ctx, "verify the backup", func(context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, s.wait) // one try may take longer than tryTime
+	return s.retry(ctx, "verify the backup", func(context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, s.wait) // one try may take longer than tryTimeout
 		defer cancel()
 		_, err := s.cluster.Run(ctx, "backup", "verify", "--latest", "--from", s.bucket)
 		return err
@@ -277,7 +277,7 @@ func (s *scenario) verifyBackup(ctx context.Context) error {
 // audit reads back the keyspaces and the backup.
 func (s *scenario) audit(ctx context.Context) {
 	var revisions int64
-	err := s.insistOnEach(ctx, s.kept, "read back", func(ctx context.Context, t *tenant) error {
+	err := s.retryForEach(ctx, s.kept, "read back", func(ctx context.Context, t *tenant) error {
 		last := t.last().revision
 		err := t.readBack(ctx, last)
 		if err == nil {
@@ -305,7 +305,7 @@ func (s *scenario) recoverCatalog(ctx context.Context) error {
 		return err
 	}
 	say("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
-	err := s.insist(ctx, "replace the dead voters", func(ctx context.Context) error {
+	err := s.retry(ctx, "replace the dead voters", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
 		for _, t := range s.kept {
 			if g := groups[t.name]; err == nil && (g.Moving || len(cluster.Among(s.survivors, g.Voters)) != s.cluster.Replication) {
@@ -330,7 +330,7 @@ func (s *scenario) useNewKeyspace(ctx context.Context, name string) error {
 		return err
 	}
 	defer client.Close()
-	return s.insist(ctx, "write to "+name, func(ctx context.Context) error {
+	return s.retry(ctx, "write to "+name, func(ctx context.Context) error {
 		_, err := client.Put(ctx, "key", "value")
 		return err
 	})
@@ -343,7 +343,7 @@ func (s *scenario) bringBack(ctx context.Context) error {
 	if err := cluster.Start(s.gone...); err != nil {
 		return err
 	}
-	s.figures.reject(s.insist(ctx, "shut the dead nodes out", func(context.Context) error {
+	s.figures.reject(s.retry(ctx, "shut the dead nodes out", func(context.Context) error {
 		if i := slices.IndexFunc(s.gone, (*cluster.Node).Running); i >= 0 {
 			return fmt.Errorf("node %d still runs", s.gone[i].ID)
 		}

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	requestTime = 10 * time.Second
-	// retryPause lies between a failure and the next try.
-	retryPause = time.Second
+	requestTimeout = 10 * time.Second
+	// retryBackoff lies between a failure and the next try.
+	retryBackoff = time.Second
 	// heldKey has a lease that the client renews at each turn, and orphanKey one that nobody renews.
 	heldKey, heldSeconds     = "held", 60
 	orphanKey, orphanSeconds = "orphan", 5
@@ -62,9 +62,9 @@ func (t *tenant) putLeased(ctx context.Context, key string, seconds int64) (clie
 
 // watch follows all keys until ctx ends. Each revision has one event, so a lost or repeated one shows at the next.
 func (t *tenant) watch(ctx context.Context) {
-	var news clientv3.WatchResponse
-	for news = range t.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
-		for _, e := range news.Events {
+	var response clientv3.WatchResponse
+	for response = range t.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+		for _, e := range response.Events {
 			t.mu.Lock()
 			t.events = append(t.events, string(e.Kv.Key))
 			want := int64(len(t.events)) + 1
@@ -76,7 +76,7 @@ func (t *tenant) watch(ctx context.Context) {
 		}
 	}
 	if ctx.Err() == nil {
-		t.figures.reject(fmt.Errorf("the watch of %s has ended: %v", t.name, news.Err()))
+		t.figures.reject(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
 	}
 }
 
@@ -89,7 +89,7 @@ func (t *tenant) work(ctx context.Context, pace time.Duration) {
 		}
 		t.mu.Unlock()
 		key := fmt.Sprintf("write-%08d", n)
-		if pause = retryPause; t.request(ctx, key, t.renew) && t.request(ctx, key, t.put) && t.request(ctx, key, t.get) {
+		if pause = retryBackoff; t.request(ctx, key, t.renew) && t.request(ctx, key, t.put) && t.request(ctx, key, t.get) {
 			t.mu.Lock()
 			t.waiting, pause = time.Time{}, pace
 			t.mu.Unlock()
@@ -101,7 +101,7 @@ func (t *tenant) work(ctx context.Context, pace time.Duration) {
 // connection, because etcd's client would hide a failed read or renewal by repeating it.
 func (t *tenant) request(ctx context.Context, key string, send func(context.Context, string) error) bool {
 	began := time.Now()
-	bounded, cancel := context.WithTimeout(ctx, requestTime)
+	bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := send(bounded, key)
 	t.mu.Lock()

@@ -129,7 +129,7 @@ func (c *Clock) change(edit func(*shared)) {
 	edit(s)
 }
 
-// Close lets go of the file and leaves it in place. Running processes keep the clock as it is.
+// Close unmaps the file and leaves it in place. Running processes keep the clock as it is.
 func (c *Clock) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

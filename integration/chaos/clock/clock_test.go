@@ -112,8 +112,8 @@ const slack = time.Millisecond
 func (p *process) wantAhead(by time.Duration) {
 	p.t.Helper()
 	r := p.ask("")
-	if least, most := r.wall.Sub(r.after), r.wall.Sub(r.before); by < least-slack || by > most+slack {
-		p.t.Errorf("the wall clock is ahead by %v to %v, want %v", least, most, by)
+	if low, high := r.wall.Sub(r.after), r.wall.Sub(r.before); by < low-slack || by > high+slack {
+		p.t.Errorf("the wall clock is ahead by %v to %v, want %v", low, high, by)
 	}
 }
 
@@ -121,8 +121,8 @@ func (p *process) wantAhead(by time.Duration) {
 func wantRate(t *testing.T, a, b reading, rate float64) {
 	t.Helper()
 	got := time.Duration(float64(b.monotonic-a.monotonic) / rate)
-	if least, most := b.before.Sub(a.after), b.after.Sub(a.before); got < least-slack || got > most+slack {
-		t.Errorf("the monotonic clock made %v in %v to %v, want the rate %v", b.monotonic-a.monotonic, least, most, rate)
+	if low, high := b.before.Sub(a.after), b.after.Sub(a.before); got < low-slack || got > high+slack {
+		t.Errorf("the monotonic clock made %v in %v to %v, want the rate %v", b.monotonic-a.monotonic, low, high, rate)
 	}
 }
 

@@ -24,7 +24,7 @@ var patches = []struct{ file, old, new string }{
 }
 
 // Overlay writes patched copies of a few files of the Go runtime into dir, and returns the flag with which "go build" uses them.
-// The first such build compiles every package anew. Later ones use the build cache, whatever dir is.
+// The first such build recompiles every package. Later ones use the build cache, whatever dir is.
 func Overlay(ctx context.Context, dir string) (flag string, err error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "-json", "GOROOT", "GOMODCACHE", "GOVERSION").Output()
 	var env struct{ GOROOT, GOMODCACHE, GOVERSION string }

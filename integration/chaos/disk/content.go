@@ -16,12 +16,12 @@ const (
 
 type page [pageSize]byte
 
-// spare holds pages for reuse. Without it, each write to the journal would leave a page to the garbage collector.
-var spare = sync.Pool{New: func() any { return new(page) }}
+// pagePool holds pages for reuse. Without it, each write to the journal would leave a page to the garbage collector.
+var pagePool = sync.Pool{New: func() any { return new(page) }}
 
 // copyOf returns a page with the bytes of p. A nil page is all zeros.
 func copyOf(p *page) *page {
-	c := spare.Get().(*page)
+	c := pagePool.Get().(*page)
 	if p == nil {
 		*c = page{}
 	} else {
@@ -40,7 +40,7 @@ type content struct {
 
 	syncedSize int64
 	synced     map[int64]*page // the durable version of each page that has changed; nil for a hole
-	floor      int64           // the least size since the last sync
+	floor      int64           // the smallest size since the last sync
 
 	// cached has what the kernel's cache may still show of pages that a failed sync has lost.
 	cached map[int64]*page
@@ -148,7 +148,7 @@ func clip(pages map[int64]*page, size int64) {
 func (c *content) sync() {
 	for _, p := range c.synced {
 		if p != nil {
-			spare.Put(p)
+			pagePool.Put(p)
 		}
 	}
 	c.synced, c.syncedSize, c.floor = nil, c.size, c.size
@@ -211,11 +211,11 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	c.sync()
 }
 
-// platter is content as damage meets it: a change goes into both versions, and no sync is needed.
-type platter struct{ *content }
+// rawContent is content as injected damage sees it: a change goes into both versions, and no sync is needed.
+type rawContent struct{ *content }
 
 // WriteAt implements io.WriterAt for bytes within the file.
-func (p platter) WriteAt(b []byte, at int64) (int, error) {
+func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 	for i, value := range b {
 		offset := at + int64(i)
 		number := offset / pageSize
@@ -234,7 +234,7 @@ func (p platter) WriteAt(b []byte, at int64) (int, error) {
 }
 
 // Truncate shortens the file.
-func (p platter) Truncate(size int64) error {
+func (p rawContent) Truncate(size int64) error {
 	clip(p.pages, size)
 	clip(p.synced, size)
 	p.size, p.syncedSize, p.floor = size, min(p.syncedSize, size), min(p.floor, size)

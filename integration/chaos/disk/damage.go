@@ -38,11 +38,11 @@ var kinds = map[Kind]struct {
 	Small:    {regexp.MustCompile(`(^|/)(starts|restores|addresses|etcd-peers|resolved)$`), nil},
 }
 
-// harm damages the byte at an offset of f, and says how.
-type harm func(f medium, at, size int64, rng *rand.Rand) (string, error)
+// damageFunc damages the byte at an offset of f, and says how.
+type damageFunc func(f medium, at, size int64, rng *rand.Rand) (string, error)
 
 // damage harms one file of the kind in s. Unless text is nil, it aims at that.
-func (d *Disk) damage(s store, kind Kind, text []byte, do harm) (string, error) {
+func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, error) {
 	rules, ok := kinds[kind]
 	if !ok {
 		return "", fmt.Errorf("unknown kind of file %q; there are %v", kind, Kinds())
@@ -56,7 +56,7 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do harm) (string, error) 
 	paths = slices.DeleteFunc(paths, func(p string) bool { return !rules.path.MatchString(p) })
 	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 	for _, path := range paths {
-		words := ""
+		description := ""
 		err := s.edit(path, func(f medium, size int64) (err error) {
 			inUse := rules.inUse
 			if text != nil {
@@ -68,8 +68,8 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do harm) (string, error) 
 			}
 			if size > 0 {
 				at, aim := aimAt(f, size, inUse, d.rng)
-				words, err = do(f, at, size, d.rng)
-				words = fmt.Sprintf("%s: %s (%s)", path, words, aim)
+				description, err = do(f, at, size, d.rng)
+				description = fmt.Sprintf("%s: %s (%s)", path, description, aim)
 			}
 			return err
 		})
@@ -77,8 +77,8 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do harm) (string, error) 
 		case gone(err): // the running process has removed it
 		case err != nil:
 			return "", fmt.Errorf("damage %s: %w", path, err)
-		case words != "":
-			return words, nil
+		case description != "":
+			return description, nil
 		}
 	}
 	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)

@@ -30,7 +30,7 @@ const (
 	Syncs                    // of files and directories
 )
 
-// Stats tell whether a fault has met any call. The counts run from Mount on. A plain disk has only zeros.
+// Stats show whether a fault has affected any call. The counts run from Mount on. A plain disk has only zeros.
 type Stats struct {
 	Reads, Writes, Syncs int64 // calls that reached the disk; the kernel's cache answers most reads
 	Delayed, Hung        int64 // calls that Slow and Hang held up
@@ -93,7 +93,7 @@ func (d *Disk) Dir() string { return d.dir }
 // Mounted reports whether the disk came from Mount, and so has every fault.
 func (d *Disk) Mounted() bool { return d.mount != nil }
 
-// PowerCut forgets a part of what was not synced, and says in words how much. Kill the process first and wait for its end: files that
+// PowerCut forgets a part of what was not synced, and describes how much. Kill the process first and wait for its end: files that
 // are still open are dead afterwards. The comment of the type volume has the model.
 func (d *Disk) PowerCut() (string, error) {
 	if d.mount == nil {
@@ -154,7 +154,7 @@ func (d *Disk) Heal() {
 	_ = d.mount.dropPages() // fails only once the disk is unmounted, and then nothing is cached
 }
 
-// Flip inverts one bit in a file of the kind, and says in words which, beginning with the file's path below Dir. It aims at bytes
+// Flip inverts one bit in a file of the kind, and describes which, beginning with the file's path below Dir. It aims at bytes
 // that are in use. The process may be running, and reads the wrong bit from then on. Errors: ErrNoFile.
 func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(d.store, kind, nil, flip) }
 

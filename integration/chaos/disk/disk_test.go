@@ -38,17 +38,17 @@ func TestTheKernelsCacheBringsNothingBackAfterAPowerCut(t *testing.T) {
 	for range 15 {
 		sh(t, d, "rm -f d/moved; echo kept >d/name; "+overwrite("d/f", 'o')+"; sync d/f d/name d; "+
 			overwrite("d/f", 'n')+"; mv d/name d/moved; cat d/f d/moved >/dev/null")
-		words, err := d.PowerCut()
+		description, err := d.PowerCut()
 		must(t, err)
 		want := copied(t, d, "d/f")
 		mapped, err := self("map", filepath.Join(d.Dir(), "d/f")).Output()
 		must(t, err)
 		old, fresh := bytes.Count(mapped, []byte("o")), bytes.Count(mapped, []byte("n"))
 		if !bytes.Equal(mapped, want) || sh(t, d, "cat d/f") != string(want) || old+fresh != 65536 {
-			t.Fatalf("the cut %s, but a process reads %d old and %d new bytes", words, old, fresh)
+			t.Fatalf("the cut %s, but a process reads %d old and %d new bytes", description, old, fresh)
 		}
-		if !strings.Contains(words, fmt.Sprintf("forgot %d of 128 sectors", old/sectorSize)) {
-			t.Errorf("the cut %s, but %d bytes are old", words, old)
+		if !strings.Contains(description, fmt.Sprintf("forgot %d of 128 sectors", old/sectorSize)) {
+			t.Errorf("the cut %s, but %d bytes are old", description, old)
 		}
 		if old > 0 && fresh > 0 {
 			torn++
@@ -95,7 +95,7 @@ func TestAHungCallIgnoresSignalsAndGoesOnWhenHealed(t *testing.T) {
 	select {
 	case err := <-ended:
 		t.Fatalf("the process has ended on a hung disk: %v", err)
-	case <-time.After(10 * deathPoll):
+	case <-time.After(10 * killPollInterval):
 	}
 	_, err := d.Flip(Small) // must not wait for the hung write
 	must(t, err)
@@ -122,7 +122,7 @@ func TestAProcessCanBeKilledOnAHungDisk(t *testing.T) {
 			ended := begin(t, cmd)
 			eventually(t, "the call hangs", func() bool { return d.Stats().Hung > 0 })
 			must(t, cmd.Process.Signal(syscall.SIGURG)) // uses up the kernel's one notice of a signal
-			time.Sleep(2 * deathPoll)
+			time.Sleep(2 * killPollInterval)
 			must(t, cmd.Process.Kill())
 			if await(t, ended) == nil {
 				t.Error("the call has succeeded")
@@ -222,20 +222,20 @@ func TestDamageHitsOneFileOfItsKind(t *testing.T) {
 		for _, kind := range Kinds() {
 			path := paths[kind]
 			sh(t, d, "touch "+path+"; echo a >"+path+".tmp")
-			if words, err := d.Flip(kind); !errors.Is(err, ErrNoFile) {
-				t.Fatalf("%s without a file: %q, %v", kind, words, err)
+			if description, err := d.Flip(kind); !errors.Is(err, ErrNoFile) {
+				t.Fatalf("%s without a file: %q, %v", kind, description, err)
 			}
 			sh(t, d, overwrite(path, 'a')+"; sync "+path+" . data data/* data/snap/5; cat "+path)
-			words, err := d.Flip(kind)
+			description, err := d.Flip(kind)
 			must(t, err)
 			flipped := 0
 			for _, b := range []byte(sh(t, d, "echo .$(cat "+path+").")[1:65537]) {
 				flipped += bits.OnesCount8(b ^ 'a')
 			}
-			if flipped != 1 || !strings.HasPrefix(words, path+": flipped") {
-				t.Errorf("%s, but %d bits of %s differ", words, flipped, path)
+			if flipped != 1 || !strings.HasPrefix(description, path+": flipped") {
+				t.Errorf("%s, but %d bits of %s differ", description, flipped, path)
 			}
-			words, err = d.Cut(kind)
+			description, err = d.Cut(kind)
 			must(t, err)
 			before := sh(t, d, "cat "+path)
 			if d.Mounted() {
@@ -243,8 +243,8 @@ func TestDamageHitsOneFileOfItsKind(t *testing.T) {
 				must(t, err)
 			}
 			size := sh(t, d, "stat -c %s "+path)
-			if !strings.HasPrefix(words, path+": cut from 65536 to "+size+" ") || size == "65536" || sh(t, d, "cat "+path) != before {
-				t.Errorf("%s, but after a power cut it has %s bytes, and had %d before", words, size, len(before))
+			if !strings.HasPrefix(description, path+": cut from 65536 to "+size+" ") || size == "65536" || sh(t, d, "cat "+path) != before {
+				t.Errorf("%s, but after a power cut it has %s bytes, and had %d before", description, size, len(before))
 			}
 		}
 	})

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// deathPoll is how often a waiting call looks whether its thread was killed, once the kernel has told of a signal.
-const deathPoll = 20 * time.Millisecond
+// killPollInterval is how often a waiting call checks whether its thread was killed, once the kernel has reported a signal.
+const killPollInterval = 20 * time.Millisecond
 
 // faults are those that act on calls. The zero value is a healthy disk.
 type faults struct {
@@ -101,7 +101,7 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 
 // wait returns true when the call may go on, and false if its thread was killed.
 //
-// A killed thread cannot end before its call is answered. The kernel tells only of the first signal and not which it was, and Go sends
+// A killed thread cannot end before its call is answered. The kernel reports only the first signal and not which it was, and Go sends
 // its threads harmless ones all the time. A real disk ignores those. So after the first signal, the call keeps looking for SIGKILL.
 func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 	began := time.Now()
@@ -119,7 +119,7 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 			if killed(thread) {
 				return false
 			}
-			pause = min(pause, deathPoll)
+			pause = min(pause, killPollInterval)
 		}
 		timer.Reset(pause)
 		select {

@@ -141,7 +141,7 @@ func refused(t *testing.T, d *Disk, errno syscall.Errno, script string) {
 	}
 }
 
-// begin starts cmd, and returns where its end is told.
+// begin starts cmd, and returns a channel for its result.
 func begin(t *testing.T, cmd *exec.Cmd) <-chan error {
 	t.Helper()
 	must(t, cmd.Start())

@@ -180,7 +180,7 @@ func (k *kernel) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse
 func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	length := 0
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
-		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset)) // a short answer tells of the end
+		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset)) // a short answer marks the end of the file
 		if in.Flags&unix.O_DIRECT == 0 {
 			n.evicted(int64(in.Offset), length)
 		}

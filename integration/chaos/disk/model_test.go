@@ -30,20 +30,20 @@ func resized(b []byte, size int) []byte {
 	return c
 }
 
-// twin is a file as two plain copies.
-type twin struct {
+// fileModel is a reference model of a file: two plain copies.
+type fileModel struct {
 	now, synced []byte
-	least       int // size since the last sync
+	minSize     int // size since the last sync
 }
 
-func (m *twin) sync() { m.synced, m.least = slices.Clone(m.now), len(m.now) }
+func (m *fileModel) sync() { m.synced, m.minSize = slices.Clone(m.now), len(m.now) }
 
-// step does the same random thing to the twin and to c.
-func (m *twin) step(c *content, rng *rand.Rand) {
+// step does the same random thing to the model and to c.
+func (m *fileModel) step(c *content, rng *rand.Rand) {
 	switch at := rng.IntN(4 * pageSize); rng.IntN(8) {
 	case 0:
 		c.truncate(int64(at))
-		m.now, m.least = resized(m.now, at), min(m.least, at)
+		m.now, m.minSize = resized(m.now, at), min(m.minSize, at)
 	case 1, 2:
 		c.sync()
 		m.sync()
@@ -56,7 +56,7 @@ func (m *twin) step(c *content, rng *rand.Rand) {
 }
 
 // allows reports whether a power cut may leave got.
-func (m *twin) allows(got []byte) bool {
+func (m *fileModel) allows(got []byte) bool {
 	mixOf := func(old, now []byte) bool {
 		for at := 0; at < len(got); at += sectorSize {
 			end := min(at+sectorSize, len(got))
@@ -67,17 +67,17 @@ func (m *twin) allows(got []byte) bool {
 		return true
 	}
 	size := len(got)
-	if size == len(m.synced) && mixOf(m.synced, slices.Concat(m.now[:m.least], m.synced[m.least:])) {
+	if size == len(m.synced) && mixOf(m.synced, slices.Concat(m.now[:m.minSize], m.synced[m.minSize:])) {
 		return true // no shortening has survived
 	}
-	return (size == m.least || size == len(m.now) || size > m.least && size < len(m.now) && size%sectorSize == 0) &&
-		mixOf(resized(m.synced[:m.least], size), m.now)
+	return (size == m.minSize || size == len(m.now) || size > m.minSize && size < len(m.now) && size%sectorSize == 0) &&
+		mixOf(resized(m.synced[:m.minSize], size), m.now)
 }
 
 func TestAPowerCutTakesOnlyBytesThatWereNotSynced(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range 300 {
-		rng, v, m := seeded(seed), newVolume(0), twin{}
+		rng, v, m := seeded(seed), newVolume(0), fileModel{}
 		n, _ := v.create(v.root, "f", syscall.S_IFREG)
 		v.sync(v.root)
 		for round := range 10 {
@@ -150,11 +150,11 @@ func play(t *testing.T, v *volume, script string) {
 		return n
 	}
 	for call := range strings.SplitSeq(script, ";") {
-		words := strings.Fields(call)
-		first, last := words[1], words[len(words)-1]
+		description := strings.Fields(call)
+		first, last := description[1], description[len(description)-1]
 		dir, name := find(path.Dir(last)), path.Base(last)
 		var errno syscall.Errno
-		switch words[0] {
+		switch description[0] {
 		case "new":
 			var n *node
 			n, errno = v.create(dir, name, syscall.S_IFREG)

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 )
 
-// Rot is FlipIn below the kernel's cache, or Flip if text is nil. Ordinary reads and mappings go on showing the sound bit until
+// Rot is FlipIn below the kernel's cache, or Flip if text is nil. Ordinary reads and mappings go on showing the intact bit until
 // the kernel drops the page, and only a read with O_DIRECT shows the wrong one. The disk must not hang. Errors: ErrNoFile, ErrNoFUSE.
 func (d *Disk) Rot(kind Kind, text []byte) (string, error) {
 	if d.mount == nil {
@@ -34,7 +34,7 @@ type belowCache struct {
 func (b belowCache) edit(path string, change func(medium, int64) error) error {
 	readErr := exec.Command("cat", filepath.Join(b.dir, path)).Run()
 	if _, err := b.volume.edit(path, change); err != nil {
-		return err // this also tells of a file that was removed before it was read
+		return err // this also reports a file that was removed before it was read
 	}
 	return readErr
 }

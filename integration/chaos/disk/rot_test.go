@@ -8,9 +8,9 @@ import (
 )
 
 func TestRotShowsOnlyPastTheCache(t *testing.T) {
-	const sound = "left middle right"
+	const intact = "left middle right"
 	d := mounted(t, 1)
-	sh(t, d, "echo "+sound+" >starts; echo other >restores")
+	sh(t, d, "echo "+intact+" >starts; echo other >restores")
 	if _, err := d.Rot(Small, []byte("absent")); !errors.Is(err, ErrNoFile) {
 		t.Errorf("rot in a text that no file has: %v", err)
 	}
@@ -18,11 +18,11 @@ func TestRotShowsOnlyPastTheCache(t *testing.T) {
 	_, err := d.Rot(Small, []byte("middle"))
 	must(t, err)
 	rotten := sh(t, d, "dd if=starts iflag=direct bs=4096 status=none")
-	if rotten == sound || !strings.HasPrefix(rotten, "left ") || !strings.HasSuffix(rotten, " right") {
+	if rotten == intact || !strings.HasPrefix(rotten, "left ") || !strings.HasSuffix(rotten, " right") {
 		t.Errorf("the disk has %q, want another middle", rotten)
 	}
-	if got := sh(t, d, "cat starts"); got != sound {
-		t.Errorf("the cache has %q, want %q", got, sound)
+	if got := sh(t, d, "cat starts"); got != intact {
+		t.Errorf("the cache has %q, want %q", got, intact)
 	}
 	must(t, d.DropCache())
 	if got := sh(t, d, "cat starts"); got != rotten {

@@ -76,7 +76,7 @@ func (s *server) createKeyspace() string {
 func (s *server) kill() {
 	testbed.Kill(s.node)
 	if s.client != nil {
-		_ = s.client.Close() // tells only that its calls were cancelled
+		_ = s.client.Close() // reports only that its calls were cancelled
 	}
 	s.client = nil
 }
@@ -138,26 +138,26 @@ func (s *server) cutPowerUnderLoad(round int, meanwhile func()) {
 	s.kill()
 	stop()
 	s.disk.Heal()
-	words, err := s.disk.PowerCut()
+	description, err := s.disk.PowerCut()
 	must(s.t, err)
-	s.t.Logf("after %d writes, the cut %s", s.count(), words)
+	s.t.Logf("after %d writes, the cut %s", s.count(), description)
 	s.start()
 	s.readBack()
 }
 
 // verify damages a copy of the disk, and returns what flotilla offline verify says of it and whether that is harmless.
-func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (words string, harmless bool) {
+func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (description string, harmless bool) {
 	s.t.Helper()
 	d, err := Plain(s.t.TempDir(), seed)
 	must(s.t, errors.Join(err, s.disk.CopyTo(d.Dir())))
-	words, err = damage(d)
+	description, err = damage(d)
 	must(s.t, err)
 	out, err := testbed.Flotilla.Command(s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data")).CombinedOutput()
 	const exitDamaged = 9
 	if err != nil && testbed.ExitCode(err) != exitDamaged {
-		s.t.Fatalf("offline verify after %s: %v: %s", words, err, out)
+		s.t.Fatalf("offline verify after %s: %v: %s", description, err, out)
 	}
-	return fmt.Sprintf("%s: %s", words, out), err == nil
+	return fmt.Sprintf("%s: %s", description, out), err == nil
 }
 
 func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
@@ -172,8 +172,8 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 		})
 	}
 	s.kill()
-	if words, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil }); !harmless {
-		t.Fatal(words)
+	if description, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil }); !harmless {
+		t.Fatal(description)
 	}
 	for _, kind := range []Kind{Log, Journal, Catalog, Keyspace, Snapshot} { // offline verify does not read the small files
 		s.noticesDamage(func(d *Disk) (string, error) { return d.Flip(kind) })
@@ -186,11 +186,11 @@ func (s *server) noticesDamage(damage func(*Disk) (string, error)) {
 	s.t.Helper()
 	var missed []string
 	for seed := range uint64(3) {
-		words, harmless := s.verify(seed, damage)
-		if !harmless && strings.Contains(words, "(in use)") {
+		description, harmless := s.verify(seed, damage)
+		if !harmless && strings.Contains(description, "(in use)") {
 			return
 		}
-		missed = append(missed, words)
+		missed = append(missed, description)
 	}
 	s.t.Errorf("damage did not bite:\n%s", strings.Join(missed, "\n"))
 }

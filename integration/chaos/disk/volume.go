@@ -79,8 +79,8 @@ func newVolume(seed uint64) *volume {
 
 func (v *volume) free() int64 { return max(v.limit-v.used, 0) }
 
-// room returns ENOSPC unless this many bytes are free.
-func (v *volume) room(bytes int64) syscall.Errno {
+// checkSpace returns ENOSPC unless this many bytes are free.
+func (v *volume) checkSpace(bytes int64) syscall.Errno {
 	if bytes > v.free() {
 		v.refused++
 		return syscall.ENOSPC
@@ -102,7 +102,7 @@ func (v *volume) link(dir *node, name string, n *node) syscall.Errno {
 	if dir.entries[name] != nil {
 		return syscall.EEXIST
 	}
-	if errno := v.room(1); errno != 0 {
+	if errno := v.checkSpace(1); errno != 0 {
 		return errno
 	}
 	v.apply(change{bindings: []binding{{dir, name, nil, n}}})
@@ -167,7 +167,7 @@ func (v *volume) resizing(n *node, change func()) {
 }
 
 func (v *volume) write(n *node, b []byte, at int64) syscall.Errno {
-	if errno := v.room(n.growth(at, len(b))); errno != 0 {
+	if errno := v.checkSpace(n.growth(at, len(b))); errno != 0 {
 		return errno
 	}
 	v.resizing(n, func() { n.write(b, at) })
@@ -237,7 +237,7 @@ func (v *volume) wipe() {
 	v.restart()
 }
 
-// restart counts links and space anew, and gives each node a new id. The kernel caches pages by id, so it cannot bring back what was
+// restart recounts links and space, and gives each node a new id. The kernel caches pages by id, so it cannot bring back what was
 // forgotten, and files that are still open lead nowhere.
 func (v *volume) restart() {
 	v.nodes, v.used = map[uint64]*node{rootID: v.root}, 0
@@ -300,7 +300,7 @@ func (v *volume) edit(path string, change func(medium, int64) error) (id uint64,
 		}
 	}
 	n.cached = nil // the caller empties the kernel's cache, at once or after a Rot
-	v.resizing(n, func() { err = change(platter{&n.content}, n.size) })
+	v.resizing(n, func() { err = change(rawContent{&n.content}, n.size) })
 	return n.id, err
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/chaos/judge"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only until the node has caught up.
@@ -47,7 +47,7 @@ func (l *Load) startEpochs(context.Context) error {
 		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}} // the default would obey a proxy
 	}
 	l.tasks.Go(func() {
-		for rig.Pause(l.running, epochInterval) {
+		for testbed.Sleep(l.running, epochInterval) {
 			for _, n := range l.cfg.Nodes() {
 				l.tasks.Go(func() {
 					_, _ = l.request(Sample{Workload: Epochs, Group: "group 0", Node: n.ID}, time.Second, func(ctx context.Context) error {

@@ -14,7 +14,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/chaos/judge"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/history"
 )
 
@@ -194,7 +194,7 @@ func (l *Load) rateOf(w Workload) float64 {
 
 // pace waits for d, and then while the load is quiet. It reports whether ctx is still live. Quiet ends when the clients are to stop.
 func (l *Load) pace(ctx context.Context, d time.Duration) bool {
-	rig.Pause(ctx, d)
+	testbed.Sleep(ctx, d)
 	l.mu.Lock()
 	resumed := l.mu.resumed
 	l.mu.Unlock()
@@ -219,7 +219,7 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 	for {
 		attempt, cancel := context.WithTimeout(ctx, timeout)
 		err := try(attempt)
-		if cancel(); err == nil || !rig.Pause(ctx, retryDelay) {
+		if cancel(); err == nil || !testbed.Sleep(ctx, retryDelay) {
 			return err
 		}
 	}

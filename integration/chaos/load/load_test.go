@@ -38,7 +38,7 @@ func must(t *testing.T, err error) {
 func cluster(t *testing.T, server *rig.Program) (*rig.Cluster, Config) {
 	_, err := server.Path()
 	testenv.Require(t, err == nil || server != rig.Etcd, "etcd; set ETCD_BIN: %v", err)
-	c, err := rig.Start(t.Context(), t.TempDir(), rig.Options{Server: server, Nodes: *nodes, Brisk: true, TLS: server == rig.Flotilla})
+	c, err := rig.Start(t.Context(), t.TempDir(), rig.Options{Server: server, Nodes: *nodes, FastElections: true, TLS: server == rig.Flotilla})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })
 	var members []Node

@@ -17,6 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // openRounds bounds the rounds that are played, read back, judged or deleted at one time, and so the memory of their histories.
@@ -107,7 +108,7 @@ func (l *Load) playRound(name string, played func()) {
 	played()
 	final, err := r.readAll(l.ctx)
 	for err == nil && r.logged.Load() < final.Header.Revision {
-		if !rig.Pause(l.ctx, 20*time.Millisecond) {
+		if !testbed.Sleep(l.ctx, 20*time.Millisecond) {
 			err = fmt.Errorf("the watch of all keys stays at revision %d of %d", r.logged.Load(), final.Header.Revision)
 		}
 	}

@@ -37,11 +37,11 @@ func (t *timeline) charts(samples *Samples) {
 	t.area("errors", columns, failed, t.linearChart("Errors per second", 48, slices.Max(failed)))
 }
 
-// linearChart makes room for values from 0 to most.
-func (t *timeline) linearChart(title string, height, most float64) scale {
+// linearChart adds a chart for values from 0 to maxValue.
+func (t *timeline) linearChart(title string, height, maxValue float64) scale {
 	t.heading(title)
 	t.Height += height + 8
-	bottom, limit := t.Height, roundUp(most)
+	bottom, limit := t.Height, roundUp(maxValue)
 	y := func(v float64) float64 { return tenths(bottom - v/limit*height) }
 	for _, v := range []float64{0, limit / 2, limit} {
 		t.level(strconv.FormatFloat(v, 'f', -1, 64), y(v))
@@ -60,7 +60,7 @@ func roundUp(v float64) float64 {
 	}
 }
 
-// latencyChart makes room for whole powers of ten around the values, which are seconds. It ignores zeros.
+// latencyChart adds a chart that spans whole powers of ten around the values, which are seconds. It ignores zeros.
 func (t *timeline) latencyChart(values []float64) scale {
 	const height = 96
 	low, high := -3.0, -1.0

@@ -10,10 +10,10 @@ import (
 const MinGap = 200 * time.Millisecond
 
 const (
-	// retryPause is the longest that a client is taken to pause after a failure. After a longer pause the load has stopped.
-	retryPause = 2 * time.Second
-	// aftermath is how long after its end a fault can still start a gap, as when a node that comes back takes over a group.
-	aftermath = 2 * time.Second
+	// maxRetryBackoff is the longest that a client is taken to pause after a failure. After a longer pause the load has stopped.
+	maxRetryBackoff = 2 * time.Second
+	// faultGrace is how long after its end a fault can still start a gap, as when a node that comes back takes over a group.
+	faultGrace = 2 * time.Second
 )
 
 // A Gap is a stretch in which a group was under load and acknowledged no write. It starts at the last acknowledgement, or, if no
@@ -37,7 +37,7 @@ func (r Run) Gaps() []Gap {
 	slices.SortFunc(gaps, func(a, b Gap) int { return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Group, b.Group)) })
 	for i, g := range gaps {
 		if gaps[i].Causes = r.faultsDuring(span{g.Start, g.End}); gaps[i].Causes == nil {
-			gaps[i].Causes = r.faultsDuring(span{g.Start - aftermath, g.Start})
+			gaps[i].Causes = r.faultsDuring(span{g.Start - faultGrace, g.Start})
 		}
 	}
 	return gaps
@@ -103,13 +103,13 @@ func underLoad(silence span, waits []span) (parts []span) {
 			continue
 		}
 		w = span{max(w.from, silence.from), min(w.to, silence.to)}
-		if n := len(parts); n > 0 && w.from <= parts[n-1].to+retryPause {
+		if n := len(parts); n > 0 && w.from <= parts[n-1].to+maxRetryBackoff {
 			parts[n-1].to = max(parts[n-1].to, w.to)
 		} else {
 			parts = append(parts, w)
 		}
 	}
-	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+retryPause {
+	if n := len(parts); n > 0 && silence.to <= parts[n-1].to+maxRetryBackoff {
 		parts[n-1].to = silence.to
 	}
 	return parts

@@ -185,8 +185,8 @@ func (f Fault) name() string {
 	return f.Kind + " (nodes " + nodes + ")"
 }
 
-// clockFace writes a time of the run as 1:05 or 1:02:05.
-func clockFace(d time.Duration) string {
+// formatClock writes a time of the run as 1:05 or 1:02:05.
+func formatClock(d time.Duration) string {
 	s := int(d / time.Second)
 	if d >= time.Hour {
 		return fmt.Sprintf("%d:%02d:%02d", s/3600, s/60%60, s%60)
@@ -194,7 +194,7 @@ func clockFace(d time.Duration) string {
 	return fmt.Sprintf("%d:%02d", s/60, s%60)
 }
 
-// moment is clockFace with tenths of a second.
+// moment is formatClock with tenths of a second.
 func moment(d time.Duration) string {
-	return fmt.Sprintf("%s.%d", clockFace(d), d%time.Second/(time.Second/10))
+	return fmt.Sprintf("%s.%d", formatClock(d), d%time.Second/(time.Second/10))
 }

@@ -13,8 +13,8 @@ import (
 
 var keep = flag.String("keep", "", "a directory that gets the pages of the made-up runs, to look at")
 
-// madeUp returns a run of five nodes and four groups with a fault about every seven seconds.
-func madeUp(length time.Duration) Run {
+// fakeRun returns a run of five nodes and four groups with a fault about every seven seconds.
+func fakeRun(length time.Duration) Run {
 	random := rand.New(rand.NewPCG(1, 2))
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
 	r := Run{
@@ -90,7 +90,7 @@ func wantIn(t *testing.T, page string, parts ...string) {
 
 func TestPageStaysSmall(t *testing.T) {
 	for length, want := range map[time.Duration]struct{ bytes, pictures int }{2 * time.Minute: {60_000, 1}, 2 * time.Hour: {800_000, 4}} {
-		r := madeUp(length)
+		r := fakeRun(length)
 		page := render(t, length.String(), r)
 		if got := strings.Count(page, "<svg"); len(page) > want.bytes || got != want.pictures {
 			t.Errorf("the page of %v has %d bytes and %d pictures, want %+v", length, len(page), got, want)
@@ -122,7 +122,7 @@ func TestPageLeavesOutTheShortestOfVeryManyGaps(t *testing.T) {
 
 func TestVerdict(t *testing.T) {
 	wantIn(t, render(t, "empty", Run{}), "<title>Failed", "No judge")
-	r := madeUp(20 * time.Second)
+	r := fakeRun(20 * time.Second)
 	r.Judges = append(r.Judges, Judge{"watches", false, "revision 9 is missing\nthe key was <script>"})
 	r.Faults = append(r.Faults, Fault{Kind: "<script>", Detail: "</title><script>", Start: time.Second})
 	wantIn(t, render(t, "failed", r), "<title>Failed", "1 of 3", "the key was &lt;script&gt;", ">cluster<")

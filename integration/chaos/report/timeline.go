@@ -81,7 +81,7 @@ func (t *timeline) write(class, s string, x, y float64) {
 	t.Texts = append(t.Texts, text{class, s, tenths(x), tenths(y)})
 }
 
-// fits reports whether a text has room in a bar.
+// fits reports whether a text fits into a bar.
 func (t *timeline) fits(s string, during span) bool {
 	return width(s) <= t.x(during.to)-t.x(during.from)
 }
@@ -136,8 +136,8 @@ func (t *timeline) axis() {
 	}
 	for at := (t.window.from + step - 1).Truncate(step); at <= t.window.to; at += step {
 		t.Back = append(t.Back, shape{Class: "grid", Path: fmt.Sprintf("M%g 18V%g", t.x(at), t.Height+4)})
-		t.write("tick", clockFace(at), t.x(at), 12)
-		t.write("tick", clockFace(at), t.x(at), t.Height+17)
+		t.write("tick", formatClock(at), t.x(at), 12)
+		t.write("tick", formatClock(at), t.x(at), t.Height+17)
 	}
 }
 

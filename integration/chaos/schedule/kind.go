@@ -91,7 +91,7 @@ const (
 // The variants of DamageAll say what the damage meets.
 const (
 	Running = "running"
-	Cached  = "cached" // the nodes run, and the page cache has the sound bytes
+	Cached  = "cached" // the nodes run, and the page cache has the intact bytes
 	Down    = "down"
 )
 

@@ -44,10 +44,10 @@ type Step struct {
 	Asleep bool
 	// SlowSyncs gives all nodes the syncs of a network disk, until the cluster has healed.
 	SlowSyncs bool
-	// Witness holds the step's only fault until status and health have reported it.
-	Witness bool
-	// Dice seeds the choices that need the running cluster: the group, and the other ranks.
-	Dice   uint64
+	// AwaitReport holds the step's only fault until status and health have reported it.
+	AwaitReport bool
+	// Seed seeds the choices that need the running cluster: the group, and the other ranks.
+	Seed   uint64
 	Faults []Fault
 }
 
@@ -60,17 +60,17 @@ type Fault struct {
 	Ranks []int
 	// After counts from the start of the step. For is how long the fault lasts, or its nodes stay down.
 	After, For time.Duration
-	// Dice seeds its other choices, such as a bit or a delay.
-	Dice uint64
+	// Seed seeds its other choices, such as a bit or a delay.
+	Seed uint64
 }
 
 const (
 	// warmUp lets the load write something that a fault could lose.
 	warmUp = 3 * time.Second
-	// healing is the time planned for the cluster to heal after a step, and to serve for a moment.
-	healing = 5 * time.Second
-	// dozing and witnessing are planned for groups to fall asleep, and for status to notice a fault.
-	dozing, witnessing = 3 * time.Second, 2 * time.Second
+	// healTime is the time planned for the cluster to heal after a step, and to serve for a moment.
+	healTime = 5 * time.Second
+	// sleepTime and reportTimeout are planned for groups to fall asleep, and for status to notice a fault.
+	sleepTime, reportTime = 3 * time.Second, 2 * time.Second
 	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults of a step.
@@ -81,11 +81,11 @@ const (
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.
 func Plan(c Config) (steps []Step) {
-	d := dealer{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 0)), members: c.Nodes, turns: map[Kind]int{}}
+	d := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 0)), members: c.Nodes, turns: map[Kind]int{}}
 	if slices.Contains(c.Kinds, Upgrade) {
 		d.old = c.Nodes
 	}
-	outages := dealer{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: d.turns}
+	outages := planner{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: d.turns}
 	outages.Kinds = nil
 	if !c.Alone {
 		d.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
@@ -116,12 +116,12 @@ func (s Step) length() (d time.Duration) {
 		d = max(d, f.After+f.For+f.Kind.extra())
 	}
 	if s.Asleep {
-		d += dozing
+		d += sleepTime
 	}
-	if s.Witness {
-		d += witnessing
+	if s.AwaitReport {
+		d += reportTime
 	}
-	return d + healing
+	return d + healTime
 }
 
 // String describes s on one line.
@@ -147,7 +147,7 @@ func (s Step) String() string {
 	if s.SlowSyncs {
 		line += "; all syncs are slow"
 	}
-	if s.Witness {
+	if s.AwaitReport {
 		line += "; held until reported"
 	}
 	return line

@@ -41,7 +41,7 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 				onTwo += one(f.Kind.Destroys() && len(f.Ranks) == 2)
 			}
 			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
-			witnessed, alone = witnessed+one(s.Witness), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
+			witnessed, alone = witnessed+one(s.AwaitReport), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
 		}
 		atLeast := func(want int, kinds ...Kind) {
 			got := 0

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -19,7 +20,7 @@ func (c *cluster) compacting(ctx context.Context) error {
 	began := time.Now()
 	var compacted, previous int64
 	for at := time.Duration(0); *compactInterval > 0 && at < *duration; at += *compactInterval {
-		if !rig.Pause(ctx, at-time.Since(began)) {
+		if !testbed.Sleep(ctx, at-time.Since(began)) {
 			break
 		}
 		if err := c.compactTurn(ctx, &compacted, &previous); err != nil {

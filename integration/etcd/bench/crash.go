@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/util/latency"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -121,7 +122,7 @@ func (w *gapWriter) try(ctx context.Context) error {
 	_, err := w.clients.of(w.tries).Put(attempt, k, "")
 	if err == nil {
 		w.acknowledged = append(w.acknowledged, k)
-	} else if !rig.Pause(ctx, 2*time.Millisecond) { // spinning on refusals would take the processor from the election
+	} else if !testbed.Sleep(ctx, 2*time.Millisecond) { // spinning on refusals would take the processor from the election
 		return fmt.Errorf("writes do not go on: %w", err)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -125,7 +126,7 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err error) {
 	const negligibleMiB, maxWait = 1, 10 * rig.Timeout
 	before, err := c.usage()
-	for began := time.Now(); err == nil && time.Since(began) < busy+*quietFor && rig.Pause(ctx, 100*time.Millisecond); {
+	for began := time.Now(); err == nil && time.Since(began) < busy+*quietFor && testbed.Sleep(ctx, 100*time.Millisecond); {
 		var now usage
 		if now, err = c.usage(); math.Abs(now.writtenMiB-before.writtenMiB) >= negligibleMiB {
 			before, busy = now, time.Since(began)

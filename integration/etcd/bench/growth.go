@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/util/latency"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -185,7 +186,7 @@ func (g *growing) put(ctx context.Context, client int) error {
 func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
 	r, err := g.pool.repeat(*growthClients, 0, g.put).play(ctx, func(ctx context.Context) error {
 		for {
-			if enough, err := done(); enough || err != nil || !rig.Pause(ctx, 20*time.Millisecond) {
+			if enough, err := done(); enough || err != nil || !testbed.Sleep(ctx, 20*time.Millisecond) {
 				return errors.Join(err, ctx.Err())
 			}
 		}

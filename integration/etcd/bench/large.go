@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	"github.com/prometheus/procfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -135,7 +136,7 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 			return err
 		}
 		for {
-			if err := serves(ctx, m, client, k.keys, *largeMiB); err == nil || !rig.Pause(ctx, 50*time.Millisecond) {
+			if err := serves(ctx, m, client, k.keys, *largeMiB); err == nil || !testbed.Sleep(ctx, 50*time.Millisecond) {
 				return err
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/admin/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -84,7 +85,7 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 // sleepFor returns a task that lets d pass.
 func sleepFor(d time.Duration) func(context.Context) error {
 	return func(ctx context.Context) error {
-		rig.Pause(ctx, d)
+		testbed.Sleep(ctx, d)
 		return ctx.Err()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // The size of the busy cluster.
@@ -46,7 +47,7 @@ var clusterJobs = []job{
 }
 
 func (c job) repeat(ctx context.Context, server *rig.APIServer) error {
-	for turn, due := 0, time.Now(); rig.Pause(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.interval) {
+	for turn, due := 0, time.Now(); testbed.Sleep(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.interval) {
 		if late := time.Since(due); late > maxLate {
 			return fmt.Errorf("the API server is %v behind its load", late)
 		}

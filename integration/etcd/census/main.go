@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
@@ -92,9 +93,9 @@ func count(ctx context.Context, server *rig.APIServer, p *proxy, jobs []job) err
 	}
 	counted := errors.New("counted")
 	g.Go(func() error {
-		rig.Pause(ctx, warmUp)
+		testbed.Sleep(ctx, warmUp)
 		p.forgetRequests()
-		if !rig.Pause(ctx, *window) {
+		if !testbed.Sleep(ctx, *window) {
 			return ctx.Err()
 		}
 		p.print(*window)

@@ -13,8 +13,8 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// commandLimit ends a command that hangs. Copying or comparing a gigabyte on a busy machine takes minutes.
-const commandLimit = 10 * time.Minute
+// commandTimeout ends a command that hangs. Copying or comparing a gigabyte on a busy machine takes minutes.
+const commandTimeout = 10 * time.Minute
 
 // An outcome is what a command printed, and its exit code. That is -1 if the command did not end by itself.
 type outcome struct {
@@ -35,7 +35,7 @@ func (o outcome) decode(t testing.TB, into any) {
 
 // run runs a command of flotilla against the site. Any goroutine may call it.
 func (s *site) run(args ...string) outcome {
-	ctx, cancel := context.WithTimeout(s.t.Context(), commandLimit)
+	ctx, cancel := context.WithTimeout(s.t.Context(), commandTimeout)
 	defer cancel()
 	cmd := rig.Flotilla.Command(ctx, slices.Concat(args, []string{
 		"--endpoints", strings.Join(s.Peers(), ","), "--tls-dir", s.AdminCertificate(), "--timeout", rig.Timeout.String(),

@@ -10,13 +10,13 @@
 //	commands_test.go  the commands and what they print
 //	equal_test.go     a comparison of both sides that does not use keyspace compare
 //	shapes_test.go    random requests for every shape of a revision
-//	ledger_test.go    writers at both sides, and the check of what was acknowledged
+//	writelog_test.go  writers at both sides, and the check of what was acknowledged
 //
 // The trials:
 //
 //	forwarded_test.go switches while clients use the keyspace with --forward
 //	replay_test.go    random revisions under faults at both ends
-//	troubles_test.go  a planted difference, and the troubles that status must name
+//	problems_test.go  a planted difference, and the problems that status must name
 //	faults_test.go    the loss of the leader or the quorum during a switch, and the way back
 //	lost_test.go      --source-lost, and a source that returns
 //	figures_test.go   the lag, the cost to the source, and idle standbys

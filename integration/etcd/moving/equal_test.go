@@ -40,7 +40,7 @@ func (w *world) requireSame(what string, list listing) {
 	for _, m := range w.target.running() {
 		target := w.target.client(m)
 		w.within(rig.Timeout/2, fmt.Sprintf("equal %s at node %d", what, m.ID), func(context.Context) error {
-			ctx := w.patient()
+			ctx := w.boundedContext()
 			got, err := list(ctx, target)
 			if err != nil || want != nil && slices.Equal(got, want) {
 				return err

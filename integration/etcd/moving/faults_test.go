@@ -20,7 +20,7 @@ const maxOutage = 10 * time.Second
 // A leaderFault strikes the keyspace's leader, which has stopped itself at a step of a switch.
 type leaderFault struct {
 	name   string
-	strike func(w *world, leader *rig.Member) (heal func())
+	inject func(w *world, leader *rig.Member) (heal func())
 }
 
 var leaderFaults = []leaderFault{
@@ -67,25 +67,25 @@ func TestLeaderFailsDuringSwitch(t *testing.T) {
 func (w *world) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	w.target.keyspace = string(step)
 	w.followWithAllVoters("--forward")
-	book := w.startLedger()
+	log := w.startWriteLog()
 	leader, ended := w.switchUntil(step)
-	heal := fault.strike(w, leader)
+	heal := fault.inject(w, leader)
 	if fault.name == "cut-from-source" { // the leader stays, and cannot forward
 		time.Sleep(3 * time.Second) // the attempt runs out of time
-		book.awaitWrite(append(w.target.running(), w.source.Members...))
+		log.awaitWrite(append(w.target.running(), w.source.Members...))
 	} else {
-		book.awaitWrite(slices.DeleteFunc(w.target.running(), func(m *rig.Member) bool { return m == leader }))
+		log.awaitWrite(slices.DeleteFunc(w.target.running(), func(m *rig.Member) bool { return m == leader }))
 	}
 	heal()
 	first := <-ended
-	book.awaitWrite([]*rig.Member{leader})
+	log.awaitWrite([]*rig.Member{leader})
 	state := w.link().State
 	if first.exit == 0 && state != "switched" {
 		w.t.Errorf("%s: the state is %s after %v", step, state, first)
 	}
-	result := w.insistOnSwitch()
-	book.awaitWrite(w.target.Members)
-	writes, outage := book.audit(result.Final)
+	result := w.retrySwitch()
+	log.awaitWrite(w.target.Members)
+	writes, outage := log.audit(result.Final)
 	w.t.Logf("%-18s exit code %d, then %-9s %4d writes kept, longest outage %v", step, first.exit, state, writes, outage.Round(time.Millisecond))
 	if outage > maxOutage && *full {
 		w.t.Errorf("%s: neither side took a write for %v", step, outage)
@@ -123,7 +123,7 @@ func TestQuorumIsLostDuringSwitch(t *testing.T) {
 		}
 		t.Log(<-ended)
 	}
-	w.insistOnSwitch()
+	w.retrySwitch()
 	w.target.put("with", "a quorum")
 }
 
@@ -135,13 +135,13 @@ func TestSwitchThereAndBack(t *testing.T) {
 	for range 2 {
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
 		w.follow()
-		book := w.startLedger()
+		log := w.startWriteLog()
 		if _, o := w.trySwitch("--quiet-period", "1m"); o.exit != 8 {
 			t.Fatalf("a switch beside a direct writer: %v", o)
 		}
-		result := w.insistOnSwitch()
-		book.awaitWrite(w.target.Members)
-		book.audit(result.Final)
+		result := w.retrySwitch()
+		log.awaitWrite(w.target.Members)
+		log.audit(result.Final)
 		w.target.admin("keyspace", "finish", w.target.keyspace, "--yes")
 		w.source, w.target = w.target, w.source
 	}
@@ -157,8 +157,8 @@ func (w *world) followWithAllVoters(flags ...string) {
 	})
 }
 
-// insistOnSwitch repeats a switch that an election or a slow machine has aborted.
-func (w *world) insistOnSwitch() (result switchResult) {
+// retrySwitch repeats a switch that an election or a slow machine has aborted.
+func (w *world) retrySwitch() (result switchResult) {
 	w.within(rig.Timeout, "a switch", func(context.Context) error {
 		var o outcome
 		if result, o = w.trySwitch("--ignore-writers"); o.exit != 0 {
@@ -224,6 +224,6 @@ func (w *world) awaitStop(ended chan outcome) *rig.Member {
 
 func (w *world) changeAlarm(action pb.AlarmRequest_AlarmAction, member uint64) {
 	request := &pb.AlarmRequest{Action: action, MemberID: member, Alarm: pb.AlarmType_CORRUPT}
-	_, err := pb.NewMaintenanceClient(w.source.conn(w.source.Members[0])).Alarm(w.patient(), request)
+	_, err := pb.NewMaintenanceClient(w.source.conn(w.source.Members[0])).Alarm(w.boundedContext(), request)
 	must(w.t, err)
 }

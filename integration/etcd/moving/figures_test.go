@@ -43,7 +43,7 @@ func TestFiguresUnderLoad(t *testing.T) {
 		span := size(5*time.Second, 20*time.Second)
 		a, b := newTimedLoad(w.source, span), newTimedLoad(twin, span)
 		copied, plain := w.target.client(follower), twin.client()
-		group, ctx := errgroup.WithContext(w.patient())
+		group, ctx := errgroup.WithContext(w.boundedContext())
 		group.Go(func() error { return a.watch(ctx, copied) })
 		group.Go(func() error { return b.watch(ctx, plain) })
 		group.Go(func() error { return putInStep(ctx, a, b) })

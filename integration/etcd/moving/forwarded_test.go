@@ -11,6 +11,7 @@ import (
 
 	"flotilla/integration/etcd/check"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	"github.com/anishathalye/porcupine"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -96,9 +97,9 @@ func switchUnderLoad(w *world, leases int) {
 	for i := range forwardedWriters {
 		clients.Go(func() { l.report("writer", l.write(running, i)) })
 	}
-	rig.Pause(running, size(time.Second/2, 3*time.Second))
+	testbed.Sleep(running, size(time.Second/2, 3*time.Second))
 	result := w.switchOver("--quiet-period", size("500ms", "3s"))
-	rig.Pause(running, size(time.Second/4, time.Second))
+	testbed.Sleep(running, size(time.Second/4, time.Second))
 	stop()
 	took := time.Since(l.began)
 	clients.Wait()
@@ -148,7 +149,7 @@ func (l *forwardedLoad) holdLeases(running context.Context, conn *grpc.ClientCon
 	if err != nil {
 		return err
 	}
-	rig.Pause(running, 2*time.Millisecond*time.Duration(first)) // spreads the keep-alives, so that some meet the switch
+	testbed.Sleep(running, 2*time.Millisecond*time.Duration(first)) // spreads the keep-alives, so that some meet the switch
 	for last := false; !last; {
 		last = running.Err() != nil
 		for id := first; id < first+count; id++ {
@@ -158,7 +159,7 @@ func (l *forwardedLoad) holdLeases(running context.Context, conn *grpc.ClientCon
 				return fmt.Errorf("lease %d is renewed with %v, %v", id, r, err)
 			}
 			l.renewals.Add(1)
-			rig.Pause(running, time.Until(next))
+			testbed.Sleep(running, time.Until(next))
 		}
 	}
 	return nil
@@ -171,7 +172,7 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 	}
 	ctx, history := l.t.Context(), model.NewAppendableHistory(l.ids)
 	due := l.began.Add(forwardedInterval / forwardedWriters * time.Duration(writer))
-	for i := writer; rig.Pause(running, time.Until(due)); i, due = i+1, due.Add(forwardedInterval) {
+	for i := writer; testbed.Sleep(running, time.Until(due)); i, due = i+1, due.Add(forwardedInterval) {
 		key, value, begin := forwardedKeys[i%len(forwardedKeys)], fmt.Sprint(writer, "/", i), time.Since(l.began)
 		if i%3 > 0 {
 			r, err := at(writer).Put(ctx, key, value)
@@ -239,7 +240,7 @@ func (l *forwardedLoad) watch(ctx context.Context, conn *grpc.ClientConn, into *
 	return err
 }
 
-// judge holds the watches against the acknowledged writes, and the requests against the model of etcd's robustness tests.
+// judge checks the watches against the acknowledged writes, and the requests against the model of etcd's robustness tests.
 // A lost lease would show as an event that no write accounts for.
 func (l *forwardedLoad) judge(watches []check.Watch) {
 	var log check.Log

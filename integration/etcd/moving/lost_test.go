@@ -15,9 +15,9 @@ func TestLostSourceReturns(t *testing.T) {
 	forKinds(t, size([]kind{otherFlotilla}, kinds), func(t *testing.T, k kind) {
 		w := newWorld(t, setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), partitions: true, defaultTimings: *full})
 		source := w.source.client()
-		lease, err := source.Grant(w.patient(), lastingTTL)
+		lease, err := source.Grant(w.boundedContext(), longTTL)
 		must(t, err)
-		_, err = source.Put(w.patient(), "lock", "held", clientv3.WithLease(lease.ID))
+		_, err = source.Put(w.boundedContext(), "lock", "held", clientv3.WithLease(lease.ID))
 		must(t, err)
 		w.follow()
 		w.requireRefusedSwitch("the source answers", "--source-lost")
@@ -37,7 +37,7 @@ func TestLostSourceReturns(t *testing.T) {
 		}
 		must(t, firstDifference(w.target.list(keysAt(0)), keys))
 		must(t, firstDifference(w.target.list(listLeases), leases))
-		if r := <-w.target.client().Watch(w.patient(), "lock", clientv3.WithRev(reached+1)); !errors.Is(r.Err(), rpctypes.ErrCompacted) {
+		if r := <-w.target.client().Watch(w.boundedContext(), "lock", clientv3.WithRev(reached+1)); !errors.Is(r.Err(), rpctypes.ErrCompacted) {
 			t.Errorf("a watcher that comes from the source gets %v, and so does not list again", r.Err())
 		}
 		promoted := w.target.put("after", "the promotion")

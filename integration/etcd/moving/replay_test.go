@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -131,7 +132,7 @@ func (r *replay) writeAround(revisions int64, event func()) {
 		_ = r.own.client.Close() // etcd's client cannot always log in again at an etcd 3.4 that has restarted
 	})
 	r.writeDuring(func() {
-		r.within(commandLimit, "the writers", func(ctx context.Context) error {
+		r.within(commandTimeout, "the writers", func(ctx context.Context) error {
 			got, err := r.own.client.Get(ctx, "any")
 			if err == nil && got.Header.Revision < goal {
 				err = fmt.Errorf("the source has revision %d of %d", got.Header.Revision, goal)
@@ -144,7 +145,7 @@ func (r *replay) writeAround(revisions int64, event func()) {
 // writeDuring gives the shapers a new client. Each writes every common shape once, and then random ones until wait has returned.
 func (r *replay) writeDuring(wait func()) {
 	r.own.client = r.source.client()
-	ctx, cancel := context.WithTimeout(r.t.Context(), commandLimit)
+	ctx, cancel := context.WithTimeout(r.t.Context(), commandTimeout)
 	defer cancel()
 	var writing sync.WaitGroup
 	going, stop := context.WithCancel(ctx) // a request in flight is not cancelled, or it could take effect after the return
@@ -155,9 +156,9 @@ func (r *replay) writeDuring(wait func()) {
 			for _, each := range commonShapes {
 				_ = r.write(ctx, s, each) // requests fail during a fault, and either outcome must be replayed
 			}
-			for rig.Pause(going, size(10*time.Millisecond, 0)) {
+			for testbed.Sleep(going, size(10*time.Millisecond, 0)) {
 				if r.write(ctx, s, s.draw()) != nil {
-					rig.Pause(going, 50*time.Millisecond)
+					testbed.Sleep(going, 50*time.Millisecond)
 				}
 			}
 		})
@@ -178,7 +179,7 @@ func (r *replay) write(ctx context.Context, by *shaper, s shape) error {
 }
 
 func (r *replay) writeLarge(s shape) {
-	r.within(commandLimit, s.name, func(ctx context.Context) error { return r.write(ctx, r.own, s) })
+	r.within(commandTimeout, s.name, func(ctx context.Context) error { return r.write(ctx, r.own, s) })
 }
 
 // group changes when the keyspace is copied again.
@@ -208,7 +209,7 @@ func (r *replay) overtake() {
 	if *full {
 		r.writeAround(1000, func() {})
 	}
-	must(r.t, r.own.commit(r.patient(), clientv3.OpDelete("overtaken"), clientv3.OpPut("overtaking", "")))
+	must(r.t, r.own.commit(r.boundedContext(), clientv3.OpDelete("overtaken"), clientv3.OpPut("overtaking", "")))
 	r.source.compact(r.source.revision())
 	r.writeAround(100, func() { r.target.start(r.target.Members...) })
 	r.requireSame("keys", keysAt(r.awaitRevision()))
@@ -219,7 +220,7 @@ func (r *replay) overtake() {
 
 // changeUsers adds the user of a round, changes the password of the one before, and deletes the one before that.
 func (r *replay) changeUsers(round int) {
-	ctx, c := r.patient(), r.source.client()
+	ctx, c := r.boundedContext(), r.source.client()
 	must(r.t, rig.AddUser(ctx, c, roundUser(round), "first", "k/", clientv3.PermissionType(round%3)))
 	if round >= 1 {
 		_, err := c.UserChangePassword(ctx, roundUser(round-1), "second")
@@ -247,7 +248,7 @@ func (r *replay) switchAndCheck(lastRound int) {
 	r.requireEqual()
 	r.target.admin("keyspace", "compare", name, "--hash")
 	user := roundUser(lastRound)
-	_, err := r.source.client().UserChangePassword(r.patient(), user, "last")
+	_, err := r.source.client().UserChangePassword(r.boundedContext(), user, "last")
 	must(r.t, err)
 	result := r.switchOver()
 	if final := r.source.revision(); result.Final != final {
@@ -257,7 +258,7 @@ func (r *replay) switchAndCheck(lastRound int) {
 	r.requireSame("leases", listLeases)
 	client := r.target.client()
 	for password, want := range map[string]error{"first": rpctypes.ErrAuthFailed, "last": nil} {
-		if _, err := client.Authenticate(r.patient(), user, password); !errors.Is(err, want) {
+		if _, err := client.Authenticate(r.boundedContext(), user, password); !errors.Is(err, want) {
 			r.t.Errorf("the login with the password %q: %v, want %v", password, err, want)
 		}
 	}

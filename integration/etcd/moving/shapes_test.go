@@ -27,7 +27,7 @@ var commonShapes = []shape{
 	{"delete to the end, then put", 5, (*shaper).deleteToEndThenPut},
 	{"unchanged value or lease", 5, (*shaper).putUnchanged},
 	{"lease that is revoked later", 5, (*shaper).rotateLease},
-	{"lease that is revoked at once", 3, (*shaper).fleetingLease},
+	{"lease that is revoked at once", 3, (*shaper).shortLivedLease},
 	{"lease that expires", 1, (*shaper).expiringLease},
 }
 
@@ -38,8 +38,8 @@ var largeShapes = []shape{
 	{name: "megabytes of unchanged values", write: (*shaper).touchMegabytes},
 }
 
-// lastingTTL outlasts every trial.
-const lastingTTL = 24 * 60 * 60
+// longTTL outlasts every trial.
+const longTTL = 24 * 60 * 60
 
 // A shaper is one client with its own random sequence. All shapers draw from the same keys.
 type shaper struct {
@@ -151,7 +151,7 @@ func (s *shaper) putUnchanged(ctx context.Context) error {
 }
 
 func (s *shaper) rotateLease(ctx context.Context) error {
-	granted, err := s.client.Grant(ctx, lastingTTL+s.random.Int64N(1000))
+	granted, err := s.client.Grant(ctx, longTTL+s.random.Int64N(1000))
 	if err != nil {
 		return err
 	}
@@ -171,8 +171,8 @@ func (s *shaper) leasedKey(ctx context.Context, ttl int64) (clientv3.LeaseID, er
 	return granted.ID, s.inTurn(ctx, clientv3.OpPut(s.key(), "leased", clientv3.WithLease(granted.ID)))
 }
 
-func (s *shaper) fleetingLease(ctx context.Context) error {
-	id, err := s.leasedKey(ctx, lastingTTL)
+func (s *shaper) shortLivedLease(ctx context.Context) error {
+	id, err := s.leasedKey(ctx, longTTL)
 	if err == nil {
 		_, err = s.client.Revoke(ctx, id)
 	}
@@ -207,7 +207,7 @@ func (s *shaper) deleteThousands(ctx context.Context) error {
 }
 
 func (s *shaper) revokeThousands(ctx context.Context) error {
-	granted, err := s.client.Grant(ctx, lastingTTL)
+	granted, err := s.client.Grant(ctx, longTTL)
 	if err != nil {
 		return err
 	}

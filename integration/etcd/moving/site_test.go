@@ -122,7 +122,7 @@ func (s *site) alarms() []*pb.AlarmMember {
 // enableAuth turns on Auth at the source. The link and later clients of both sites log in as root.
 func (s *site) enableAuth() {
 	s.t.Helper()
-	must(s.t, rig.EnableAuth(s.w.patient(), s.client(), rootPassword))
+	must(s.t, rig.EnableAuth(s.w.boundedContext(), s.client(), rootPassword))
 	s.w.writeCredential("user", "root\n")
 	s.w.writeCredential("password", rootPassword+"\n")
 	for _, each := range []*site{s, s.w.target} {
@@ -173,7 +173,7 @@ func (s *site) start(members ...*rig.Member) {
 	}
 	if s.Server == rig.Flotilla {
 		for _, m := range members {
-			must(s.t, m.WaitReady(s.w.patient()))
+			must(s.t, m.WaitReady(s.w.boundedContext()))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 
 	"flotilla/internal/testutil/testenv"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -77,7 +78,7 @@ func newWorld(t *testing.T, s setup) *world {
 
 func (w *world) addSite(s setup, keyspace string, o rig.Options) *site {
 	w.t.Helper()
-	o.Nodes, o.Brisk, o.Secure = max(o.Nodes, 1), !s.defaultTimings, s.secure || s.partitions
+	o.Nodes, o.FastElections, o.Secure = max(o.Nodes, 1), !s.defaultTimings, s.secure || s.partitions
 	var numbers []int
 	for s.partitions && len(numbers) < o.Nodes {
 		number := int(lastPlace.Add(1))
@@ -116,8 +117,8 @@ func (w *world) cut(m *rig.Member, from ...*site) (heal func()) {
 	return func() { must(w.t, undo()) }
 }
 
-// patient returns a context that ends a call which hangs.
-func (w *world) patient() context.Context {
+// boundedContext returns a context that ends a call which hangs.
+func (w *world) boundedContext() context.Context {
 	ctx, cancel := context.WithTimeout(w.t.Context(), rig.Timeout)
 	w.t.Cleanup(cancel)
 	return ctx
@@ -134,7 +135,7 @@ func (w *world) within(limit time.Duration, what string, try func(context.Contex
 		if err == nil {
 			return time.Since(began)
 		}
-		if !rig.Pause(ctx, wait) {
+		if !testbed.Sleep(ctx, wait) {
 			w.t.Fatalf("waited %v for %s: %v", limit, what, err)
 		}
 	}

@@ -13,19 +13,19 @@ import (
 	"testing"
 )
 
-// TestClients runs the programs that need little time one after the other, on one store for each way in.
+// TestClients runs the programs that need little time one after the other, on one store for each authMethod.
 func TestClients(t *testing.T) {
 	t.Parallel()
-	for _, way := range ways {
-		t.Run(way.name, func(t *testing.T) {
+	for _, authMethod := range authMethods {
+		t.Run(authMethod.name, func(t *testing.T) {
 			t.Parallel()
 			isolated(t, func(w *world) {
-				s := w.store(*subject, way, ownIP)
+				s := w.store(*subject, authMethod, ownIP)
 				s.tryEtcdctl()
-				if way.tls { // Python's gRPC sends no token without TLS
+				if authMethod.tls { // Python's gRPC sends no token without TLS
 					s.tryEtcd3()
 				}
-				if way.certificate { // these two cannot log in
+				if authMethod.certificate { // these two cannot log in
 					s.tryEtcd3gw()
 					s.tryPrometheus()
 				}

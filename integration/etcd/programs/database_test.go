@@ -76,7 +76,7 @@ func (d database) watched(s *store) (node *host) {
 	return node
 }
 
-// patroniSettings returns the section etcd3 for the store's way.
+// patroniSettings returns the section etcd3 for the store's authMethod.
 func (s *store) patroniSettings() settings {
 	etcd := settings{"protocol": s.scheme(), "hosts": s.each(func(n *host) string { return n.ip + ":2379" })}
 	if s.tls {

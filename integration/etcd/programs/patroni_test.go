@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// TestPatroni lets Patroni come in each way. The node that it watches loses its peers, the primary dies, and the replica must
+// TestPatroni lets Patroni authenticate with each method. The node that it watches loses its peers, the primary dies, and the replica must
 // take over. No time is checked, so a busy machine does not fail it.
 func TestPatroni(t *testing.T) {
 	t.Parallel()
-	for _, way := range ways {
-		t.Run(way.name, func(t *testing.T) {
+	for _, authMethod := range authMethods {
+		t.Run(authMethod.name, func(t *testing.T) {
 			t.Parallel()
 			isolated(t, func(w *world) {
-				s := w.store(*subject, way)
+				s := w.store(*subject, authMethod)
 				primary, replica := s.pair(debian, settings{"ttl": 20, "loop_wait": 2, "retry_timeout": 9})
 				watched := replica.watched(s)
 				watched.cutFrom(s.others(watched)...)

@@ -55,7 +55,7 @@ func (w *world) scrapedNode(rules string) {
 	run("cert node --ca ca --node-id 1 --host " + ownIP + " --out tls")
 	run("cert client --ca ca --out admin")
 	run("cert client --ca ca --role metrics --out metrics")
-	w.shortenAuthority()
+	w.shortenCA()
 	w.start("node", flotilla, "serve", "--node-id", "1", "--bootstrap", "--data", "data", "--tls-dir", "tls", "--http", ownIP+":7480", "--http-tls",
 		"--etcd-listen", ownIP+":2379")
 	config := w.write("prometheus.yml", settings{"rule_files": []string{rules}, "scrape_configs": []settings{{
@@ -72,8 +72,8 @@ func (w *world) scrapedNode(rules string) {
 	run("keyspace follow standby --from https://" + ownIP + ":2379 --credentials " + home + "/team-a" + admin)
 }
 
-// shortenAuthority makes the node's copy of the authority end before its certificate. Only then is there a metric of that end.
-func (w *world) shortenAuthority() {
+// shortenCA makes the node's copy of the CA expire before its certificate. Only then is there a metric of that end.
+func (w *world) shortenCA() {
 	pair, err := tls.LoadX509KeyPair(home+"/ca/ca.crt", home+"/ca/ca.key")
 	w.must(err)
 	ca := pair.Leaf

@@ -12,21 +12,21 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// A way is how clients come in.
-type way struct {
+// A way is how clients authenticate.
+type authMethod struct {
 	name        string
 	tls         bool
 	certificate bool // else a password
 }
 
 var (
-	byCertificate   = way{name: "certificate", tls: true, certificate: true}
-	byPassword      = way{name: "password", tls: true}
-	byPlainPassword = way{name: "plain-password"}
-	ways            = []way{byCertificate, byPassword, byPlainPassword}
+	byCertificate   = authMethod{name: "certificate", tls: true, certificate: true}
+	byPassword      = authMethod{name: "password", tls: true}
+	byPlainPassword = authMethod{name: "plain-password"}
+	authMethods     = []authMethod{byCertificate, byPassword, byPlainPassword}
 )
 
-// The user of the ways with a password. It may read and write below prefix only.
+// The user of the methods with a password. It may read and write below prefix only.
 const (
 	user     = "app"
 	password = "app-secret"
@@ -45,7 +45,7 @@ const serverCertificates = home + "/server-certificates"
 
 // A store is three nodes of flotilla or etcd with default timings, each on its own host.
 type store struct {
-	way
+	authMethod
 	w      *world
 	server string // "flotilla" or "etcd"
 	nodes  []*host
@@ -54,9 +54,9 @@ type store struct {
 }
 
 // store starts the nodes and waits until each serves the tenant. frontIPs are further addresses in the nodes' certificates.
-func (w *world) store(server string, way way, frontIPs ...string) *store {
-	s := &store{way: way, w: w, server: server, keyspace: "default"}
-	if way.certificate {
+func (w *world) store(server string, authMethod authMethod, frontIPs ...string) *store {
+	s := &store{authMethod: authMethod, w: w, server: server, keyspace: "default"}
+	if authMethod.certificate {
 		s.keyspace = "team-a"
 	}
 	flotilla := path(w.T, rig.Flotilla)
@@ -85,7 +85,7 @@ func (w *world) store(server string, way way, frontIPs ...string) *store {
 			return err
 		})
 	}
-	if !way.certificate {
+	if !authMethod.certificate {
 		s.addUsers()
 	}
 	return s
@@ -121,7 +121,7 @@ func (s *store) startFlotilla() {
 	for _, n := range s.nodes {
 		args := n.on(path(s.w.T, rig.Flotilla), "serve", "--node-id", id(n), "--data", n.name, "--tls-dir", n.name+"-tls", "--groups", "1",
 			"--initial-cluster", initial, "--listen", n.ip+":7400", "--etcd-listen", n.ip+":2379")
-		switch s.way {
+		switch s.authMethod {
 		case byCertificate:
 			s.w.run("mkdir", "-p", serverCertificates)
 			args = append(args, "--etcd-cert-dir", serverCertificates)
@@ -189,7 +189,7 @@ func (s *store) owner(n *host, args ...string) []string {
 	return s.anonymous(n.ip, args...)
 }
 
-// etcdctl is the command line of etcdctl for a client that comes in the store's way.
+// etcdctl is the command line of etcdctl for a client that uses the store's authMethod.
 func (s *store) etcdctl(ip string, args ...string) []string {
 	if s.certificate {
 		return s.anonymous(ip, append([]string{"--cert", certFile, "--key", keyFile}, args...)...)

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -141,7 +141,7 @@ func (d database) awaitMoved(s *store) {
 
 // keepsLock demands that the primary goes on renewing its lease for the period.
 func (d database) keepsLock(logged func() string, period time.Duration) {
-	rig.Pause(d.w.Context(), period)
+	testbed.Sleep(d.w.Context(), period)
 	d.awaitRenewal(logged)
 }
 
@@ -152,7 +152,7 @@ func (d database) keepInserting() (stop func() int) {
 	insert, done, rows := d.psql("insert into ticks values (now())"), make(chan struct{}), 0
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		for ; rig.Pause(d.w.Context(), 500*time.Millisecond); rows++ {
+		for ; testbed.Sleep(d.w.Context(), 500*time.Millisecond); rows++ {
 			select {
 			case <-done:
 				return

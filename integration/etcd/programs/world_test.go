@@ -197,7 +197,7 @@ func (w *world) log(name string) string {
 // until waits for check to pass, and fails the test with its last error after rig.Timeout.
 func (w *world) until(what string, check func() error) {
 	w.Helper()
-	for deadline := time.Now().Add(rig.Timeout); ; rig.Pause(w.Context(), 300*time.Millisecond) {
+	for deadline := time.Now().Add(rig.Timeout); ; testbed.Sleep(w.Context(), 300*time.Millisecond) {
 		err := check()
 		if err == nil {
 			w.note("%s", what)

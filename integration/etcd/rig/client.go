@@ -157,6 +157,3 @@ func (c *Cluster) Wait(ctx context.Context) error {
 func Eventually(ctx context.Context, try func(context.Context) error) error {
 	return testbed.Retry(ctx, Timeout, 20*time.Millisecond, try)
 }
-
-// Pause is testbed.Sleep.
-func Pause(ctx context.Context, d time.Duration) bool { return testbed.Sleep(ctx, d) }

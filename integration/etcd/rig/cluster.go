@@ -33,8 +33,8 @@ type Options struct {
 	// Build is another build of Server for the nodes, such as Crashpoints or DebianEtcd. It may be nil.
 	Build *Program
 	Nodes int
-	// Brisk shortens elections, for tests that restart nodes.
-	Brisk bool
+	// FastElections shortens elections, for tests that restart nodes.
+	FastElections bool
 	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
 	TLS bool
 	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers then speak TLS, as flotilla's
@@ -141,7 +141,7 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 
 func (c *Cluster) addEtcdFlags(m *Member) {
 	m.AddFlags("--log-level", "error")
-	if c.Brisk {
+	if c.FastElections {
 		m.AddFlags("--heartbeat-interval", "50", "--election-timeout", "400")
 	}
 	if !c.Secure {
@@ -169,7 +169,7 @@ func (c *Cluster) addFlotillaFlags(m *Member) {
 	if c.Plaintext {
 		m.AddFlags("--etcd-unsafe-plaintext")
 	}
-	if c.Brisk {
+	if c.FastElections {
 		m.AddFlags("--heartbeat", "50ms", "--election-timeout", "400ms")
 	}
 }

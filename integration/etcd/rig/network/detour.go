@@ -23,7 +23,7 @@ const (
 	deviceQueue = 8192
 	// maxHeld bounds the delayed packets to 24 MiB. More are lost, as in a router whose buffer is full.
 	maxHeld = 16384
-	// ipHeader is the least size of an IPv4 header. Its last eight bytes are the source and the destination.
+	// ipHeader is the minimum size of an IPv4 header. Its last eight bytes are the source and the destination.
 	ipHeader = 20
 )
 
@@ -136,7 +136,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	}
 	d.seen.Add(1)
 	link := Link{From: int(binary.BigEndian.Uint16(packet[14:])), To: int(binary.BigEndian.Uint16(packet[18:]))}
-	copies, delay := d.fate(link, len(packet), now)
+	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {
 	case copies == 0 || delay > 0 && len(d.held) >= maxHeld:
 		d.dropped.Add(1)
@@ -158,8 +158,8 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	}
 }
 
-// fate draws how often a packet arrives, and how late.
-func (d *detour) fate(link Link, size int, now time.Time) (copies int, delay time.Duration) {
+// drawDelivery draws how often a packet arrives, and how late.
+func (d *detour) drawDelivery(link Link, size int, now time.Time) (copies int, delay time.Duration) {
 	copies = 1
 	for _, i := range *d.injections.Load() {
 		if !i.actsOn(link, now) {

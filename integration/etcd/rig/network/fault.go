@@ -38,7 +38,7 @@ type Fault struct {
 	// a firewall. So a TCP connection stalls at its first full segment. A healthy link carries 1,500 bytes.
 	MTU int
 
-	// If Flap is not 0, the fault acts for this long, rests for as long, and so on until it is healed.
+	// If Flap is not 0, the fault acts for this long, is off for as long, and so on until it is healed.
 	Flap time.Duration
 }
 

@@ -79,7 +79,7 @@ func Restarted() bool {
 	return role == "worker" && os.Getppid() == 1 || role == "keeper" && os.Getpid() == 1
 }
 
-// runKeeper is the life of the outer process. It returns an error only if nothing was started.
+// runKeeper is the main function of the outer process. It returns an error only if nothing was started.
 func runKeeper() (code int, err error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
@@ -100,7 +100,7 @@ func runKeeper() (code int, err error) {
 	return exitCode(keeper.ProcessState.Sys().(syscall.WaitStatus)), nil
 }
 
-// keep is the life of the keeper.
+// keep is the main function of the keeper.
 func keep() (code int, err error) {
 	unix.CloseOnExec(lifeline)
 	go func() {
@@ -141,7 +141,7 @@ func again(role string) *exec.Cmd {
 	}
 }
 
-// startWithSignals starts cmd, and passes signals on to it for the rest of this process's life.
+// startWithSignals starts cmd, and passes signals on to it until this process ends.
 func startWithSignals(cmd *exec.Cmd) error {
 	signals := make(chan os.Signal, len(passedSignals))
 	signal.Notify(signals, passedSignals...)

@@ -17,7 +17,7 @@ import (
 // maxHeld syncs wait side by side. Any more wait longer.
 const maxHeld = 4096
 
-// holder is told of each sync by the kernel, and lets it go on after a delay (seccomp_unotify(2)). The caller sleeps meanwhile, as it
+// holder is notified of each sync by the kernel, and lets it go on after a delay (seccomp_unotify(2)). The caller sleeps meanwhile, as it
 // would for a slow disk, and then makes the real sync. It pays for one more wake-up. With FUSE it would pay for each read and write.
 type holder struct {
 	listener *os.File
@@ -73,7 +73,7 @@ func installFilter() (*os.File, error) {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return nil, err
 	}
-	// A signal must not start the delay anew. And some kernels slow down a process that has a filter, unless it has SPEC_ALLOW.
+	// A signal must not restart the delay. And some kernels slow down a process that has a filter, unless it has SPEC_ALLOW.
 	const flags = unix.SECCOMP_FILTER_FLAG_NEW_LISTENER | unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV | unix.SECCOMP_FILTER_FLAG_SPEC_ALLOW
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, flags, uintptr(unsafe.Pointer(&program)))

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// reported are the faults that status and health must tell of.
+// reported are the faults that status and health must report.
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
-// solitary are the faults whose judges wait for the cluster's own remedy, which another fault could hold up or stand in for.
-var solitary = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
+// runAlone are the faults whose judges wait for the cluster's own repair, which another fault could hold up or stand in for.
+var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
-// dealer makes one step after the other.
-type dealer struct {
+// planner makes one step after the other.
+type planner struct {
 	Config
 	rand *rand.Rand
 	deck []Kind
@@ -24,8 +24,8 @@ type dealer struct {
 }
 
 // step returns the next step. It reports false if the kinds make none.
-func (d *dealer) step() (Step, bool) {
-	s := Step{Members: d.members, AtLeader: d.chance(2, 3), Dice: d.rand.Uint64()}
+func (d *planner) step() (Step, bool) {
+	s := Step{Members: d.members, AtLeader: d.chance(2, 3), Seed: d.rand.Uint64()}
 	if d.old > 0 {
 		return d.upgrade(s), true
 	}
@@ -55,14 +55,14 @@ func (d *dealer) step() (Step, bool) {
 	// A crash point is reached only under load.
 	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
 	s.SlowSyncs = s.Faults[0].Kind == SlowSyncs || !d.Alone && slices.Contains(d.Kinds, SlowSyncs) && d.chance(1, 4)
-	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
+	s.AwaitReport = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
 		slices.Contains(reported, s.Faults[0].Kind)
 	return s, true
 }
 
 // upgrade makes s replace the program of one more node. The run begins with these steps, and adds only kills to them: the released
-// versions have faults that are mended since.
-func (d *dealer) upgrade(s Step) Step {
+// versions have bugs that have been fixed since.
+func (d *planner) upgrade(s Step) Step {
 	d.old--
 	s.AtLeader = false // the driver ranks a node of the old version first
 	s.Faults = []Fault{{Kind: Upgrade, Ranks: []int{0}}}
@@ -72,7 +72,7 @@ func (d *dealer) upgrade(s Step) Step {
 	return s
 }
 
-func (d *dealer) shuffle() {
+func (d *planner) shuffle() {
 	for _, k := range d.Kinds {
 		cards := k.traits().cards
 		if d.Alone { // a table of gaps needs as many of one kind as of another
@@ -84,7 +84,7 @@ func (d *dealer) shuffle() {
 }
 
 // add adds a fault of kind k to s, if it goes with those that are there. The first always does.
-func (d *dealer) add(s *Step, k Kind) bool {
+func (d *planner) add(s *Step, k Kind) bool {
 	k = d.possible(k)
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
 		return false
@@ -101,7 +101,7 @@ func (d *dealer) add(s *Step, k Kind) bool {
 	if len(s.Faults) > 0 {
 		f.After = d.between(0, stagger.Seconds())
 	}
-	f.For, f.Dice = d.between(t.shortest, t.longest), d.rand.Uint64()
+	f.For, f.Seed = d.between(t.shortest, t.longest), d.rand.Uint64()
 	s.Faults = append(s.Faults, f)
 	d.turns[k]++
 	switch k {
@@ -114,7 +114,7 @@ func (d *dealer) add(s *Step, k Kind) bool {
 }
 
 // possible replaces a change of members that the size of the cluster does not allow by the one that makes way for it.
-func (d *dealer) possible(k Kind) Kind {
+func (d *planner) possible(k Kind) Kind {
 	switch {
 	case k == Join && d.members > d.Nodes:
 		return Leave
@@ -134,7 +134,7 @@ func clash(a, b Kind) bool {
 		return true
 	case a.Family() == "placement", b.Family() == "placement": // the others must go on serving, which is judged
 		return true
-	case slices.Contains(solitary, a), slices.Contains(solitary, b):
+	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
 	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
 		return true
@@ -149,7 +149,7 @@ func clash(a, b Kind) bool {
 }
 
 // ranks chooses the nodes of f. It reports false if the other faults of s have left too few.
-func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
+func (d *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	all := make([]int, s.Members)
 	for i := range all {
 		all[i] = i
@@ -169,17 +169,17 @@ func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
 	case class == mild:
 		return all[:1], true
 	}
-	mortal := s.Members
+	killable := s.Members
 	if d.Spare {
-		mortal--
+		killable--
 	}
-	free := slices.DeleteFunc(all, func(rank int) bool { return rank >= mortal || s.taken(rank) })
+	free := slices.DeleteFunc(all, func(rank int) bool { return rank >= killable || s.taken(rank) })
 	n := 1
 	switch f.Kind {
 	case KillMajority:
 		n = s.Members/2 + 1
 	case KillAll, PowerCutAll, DeadNameServer, ColdLogins:
-		n = mortal
+		n = killable
 	case FlipBit, CutFile:
 		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.
 		if (d.Replication >= 5 || f.Variant == KeyspaceFile) && d.chance(1, 2) {
@@ -194,10 +194,10 @@ func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank) })
 }
 
-func (d *dealer) chance(n, of int) bool { return d.rand.IntN(of) < n }
+func (d *planner) chance(n, of int) bool { return d.rand.IntN(of) < n }
 
 // between draws a duration from a range of seconds.
-func (d *dealer) between(shortest, longest float64) time.Duration {
+func (d *planner) between(shortest, longest float64) time.Duration {
 	lo, hi := int(shortest*100), int(longest*100)
 	return time.Duration(lo+d.rand.IntN(hi-lo+1)) * 10 * time.Millisecond
 }

@@ -20,11 +20,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// reportLimit is how soon status must name a trouble. The small trials share their machine, so only the full ones enforce it.
+// reportLimit is how soon status must name a problem. The small trials share their machine, so only the full ones enforce it.
 const reportLimit = 10 * time.Second
 
-// forTroubled runs a trial with a source of one member that has some keys. At the small size it takes only one kind of source.
-func forTroubled(t *testing.T, small kind, trial func(*testing.T, *world)) {
+// forSmallSource runs a trial with a source of one member that has some keys. At the small size it takes only one kind of source.
+func forSmallSource(t *testing.T, small kind, trial func(*testing.T, *world)) {
 	forKinds(t, size([]kind{small}, kinds), func(t *testing.T, k kind) {
 		w := newWorld(t, setup{source: k, nodes: size(1, 3), defaultTimings: *full})
 		w.source.putMany("old/", 5)
@@ -69,14 +69,14 @@ func (w *world) requireRefusedSwitch(reason string, flags ...string) {
 		w.t.Fatalf("want a switch that is refused with %q: %v", reason, o)
 	}
 	w.source.put("after", "the refusal")
-	if _, err := w.target.client().Put(w.patient(), "after", "the refusal"); err == nil {
+	if _, err := w.target.client().Put(w.boundedContext(), "after", "the refusal"); err == nil {
 		w.t.Error("the keyspace takes writes after a refused switch")
 	}
 }
 
 func (w *world) requireFenced() {
 	w.t.Helper()
-	if _, err := w.source.client().Put(w.patient(), "forgotten", "writer"); !errors.Is(err, rpctypes.ErrCorrupt) {
+	if _, err := w.source.client().Put(w.boundedContext(), "forgotten", "writer"); !errors.Is(err, rpctypes.ErrCorrupt) {
 		w.t.Errorf("a put at the source: %v, want %v", err, rpctypes.ErrCorrupt)
 	}
 }
@@ -146,12 +146,12 @@ func (s *site) imageDisk() (revert func()) {
 }
 
 func TestSourceRestored(t *testing.T) {
-	forTroubled(t, etcd37, func(_ *testing.T, w *world) { w.requireCopyKept("source_restored", "restored", w.source.imageDisk()) })
+	forSmallSource(t, etcd37, func(_ *testing.T, w *world) { w.requireCopyKept("source_restored", "restored", w.source.imageDisk()) })
 }
 
 // TestSourceRestoredUnseen lets the restored source pass the copy's revision before the link reaches it again.
 func TestSourceRestoredUnseen(t *testing.T) {
-	forTroubled(t, etcd34, func(_ *testing.T, w *world) {
+	forSmallSource(t, etcd34, func(_ *testing.T, w *world) {
 		revert := w.source.imageDisk()
 		w.requireCopyKept("source_restored", "restored", func() {
 			for _, m := range w.target.Members {
@@ -171,7 +171,7 @@ func TestSourceRestoredWithBump(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, setup{source: etcd37})
 	w.source.putMany("old/", 5)
-	stream, err := w.source.client().SnapshotWithVersion(w.patient())
+	stream, err := w.source.client().SnapshotWithVersion(w.boundedContext())
 	must(t, err)
 	snapshot, err := io.ReadAll(stream.Snapshot)
 	file := filepath.Join(w.source.Dir, "snapshot.db")
@@ -188,7 +188,7 @@ func TestSourceRestoredWithBump(t *testing.T) {
 }
 
 func TestSourceReplaced(t *testing.T) {
-	forTroubled(t, otherFlotilla, func(t *testing.T, w *world) {
+	forSmallSource(t, otherFlotilla, func(t *testing.T, w *world) {
 		w.requireCopyKept("source_replaced", "cluster", func() {
 			if w.source.Server == rig.Flotilla {
 				w.source.admin("keyspace", "delete", rig.Default, "--yes")
@@ -208,11 +208,11 @@ func TestSourceReplaced(t *testing.T) {
 }
 
 func TestSourceDisarmed(t *testing.T) {
-	forTroubled(t, etcd34, func(t *testing.T, w *world) {
+	forSmallSource(t, etcd34, func(t *testing.T, w *world) {
 		w.follow()
 		w.switchOver()
 		w.requireFenced()
-		_, err := w.source.client().AlarmDisarm(w.patient(), &clientv3.AlarmMember{}) // all alarms, as etcdctl does
+		_, err := w.source.client().AlarmDisarm(w.boundedContext(), &clientv3.AlarmMember{}) // all alarms, as etcdctl does
 		must(t, err)
 		w.requireFinding("source_disarmed")
 		if o := w.target.run("keyspace", "finish", name, "--yes"); o.exit == 0 {
@@ -226,7 +226,7 @@ func TestSourceDisarmed(t *testing.T) {
 }
 
 func TestWrongCredentials(t *testing.T) {
-	forTroubled(t, etcd37, func(t *testing.T, w *world) {
+	forSmallSource(t, etcd37, func(t *testing.T, w *world) {
 		w.source.enableAuth()
 		w.writeCredential("password", "mistyped")
 		began := time.Now()
@@ -236,7 +236,7 @@ func TestWrongCredentials(t *testing.T) {
 		}
 		w.writeCredential("password", rootPassword)
 		w.follow()
-		_, err := w.source.client().UserChangePassword(w.patient(), "root", "rotated")
+		_, err := w.source.client().UserChangePassword(w.boundedContext(), "root", "rotated")
 		must(t, err)
 		w.requireFinding("source_credentials")
 		w.source.password, w.target.password = "rotated", "rotated"
@@ -248,7 +248,7 @@ func TestWrongCredentials(t *testing.T) {
 }
 
 func TestFullQuota(t *testing.T) {
-	forTroubled(t, etcd37, func(_ *testing.T, w *world) {
+	forSmallSource(t, etcd37, func(_ *testing.T, w *world) {
 		w.follow("--quota", "1MiB")
 		for i := range 8 {
 			w.source.put(fmt.Sprint("large/", i), strings.Repeat("v", 256<<10))

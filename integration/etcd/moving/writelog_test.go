@@ -9,33 +9,34 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 // A ledger has one client at each node of both sides put new keys, and records the acknowledged puts.
-type ledger struct {
+type writeLog struct {
 	w      *world
 	prefix string
 	stop   func()
 
 	mu      sync.Mutex
-	entries []ledgerEntry // in the order of acknowledgement
+	entries []writeLogEntry // in the order of acknowledgement
 }
 
-type ledgerEntry struct {
+type writeLogEntry struct {
 	node        *rig.Member
 	key         string
 	revision    int64
 	sent, acked time.Time
 }
 
-// startLedger returns once the source has acknowledged a put.
-func (w *world) startLedger() *ledger {
+// startWriteLog returns once the source has acknowledged a put.
+func (w *world) startWriteLog() *writeLog {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var clients sync.WaitGroup
-	l := &ledger{w: w, prefix: fmt.Sprint("ledger/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
+	l := &writeLog{w: w, prefix: fmt.Sprint("ledger/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
 	w.t.Cleanup(l.stop)
 	for _, s := range []*site{w.source, w.target} {
 		for _, m := range s.Members {
@@ -47,27 +48,27 @@ func (w *world) startLedger() *ledger {
 	return l
 }
 
-func (l *ledger) write(ctx context.Context, m *rig.Member, kv pb.KVClient) {
-	for i := 0; rig.Pause(ctx, 50*time.Millisecond); i++ {
+func (l *writeLog) write(ctx context.Context, m *rig.Member, kv pb.KVClient) {
+	for i := 0; testbed.Sleep(ctx, 50*time.Millisecond); i++ {
 		key, sent := fmt.Sprint(l.prefix, m.Addr, "/", i), time.Now()
 		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
 		r, err := kv.Put(limited, &pb.PutRequest{Key: []byte(key)})
 		if cancel(); err == nil {
 			l.mu.Lock()
-			l.entries = append(l.entries, ledgerEntry{m, key, r.Header.Revision, sent, time.Now()})
+			l.entries = append(l.entries, writeLogEntry{m, key, r.Header.Revision, sent, time.Now()})
 			l.mu.Unlock()
 		}
 	}
 }
 
 // awaitWrite waits until one of the nodes acknowledges a put that is sent from now on.
-func (l *ledger) awaitWrite(nodes []*rig.Member) {
+func (l *writeLog) awaitWrite(nodes []*rig.Member) {
 	l.w.t.Helper()
 	now := time.Now()
 	l.w.within(rig.Timeout, "a write in "+l.w.target.keyspace, func(context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if !slices.ContainsFunc(l.entries, func(e ledgerEntry) bool { return e.sent.After(now) && slices.Contains(nodes, e.node) }) {
+		if !slices.ContainsFunc(l.entries, func(e writeLogEntry) bool { return e.sent.After(now) && slices.Contains(nodes, e.node) }) {
 			return errors.New("none was acknowledged")
 		}
 		return nil
@@ -76,7 +77,7 @@ func (l *ledger) awaitWrite(nodes []*rig.Member) {
 
 // audit stops the clients after a switch at revision final. The keyspace must have each put at its revision, and the source exactly
 // those up to final. Had both sides taken writes, one of the two would fail. outage is the longest time without an acknowledgement.
-func (l *ledger) audit(final int64) (writes int, outage time.Duration) {
+func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 	t := l.w.t
 	t.Helper()
 	l.stop()
@@ -93,8 +94,8 @@ func (l *ledger) audit(final int64) (writes int, outage time.Duration) {
 	return len(l.entries), outage
 }
 
-// stored returns the revisions of the ledger's keys at a site.
-func (l *ledger) stored(s *site) map[string]int64 {
+// stored returns the revisions of the log's keys at a site.
+func (l *writeLog) stored(s *site) map[string]int64 {
 	var r *clientv3.GetResponse
 	s.retry("the ledger's keys", func(ctx context.Context, c *clientv3.Client) (err error) {
 		r, err = c.Get(ctx, l.prefix, clientv3.WithPrefix())

@@ -3,7 +3,6 @@
 package integration
 
 import (
-	"slices"
 	"context"
 	"flag"
 	"fmt"

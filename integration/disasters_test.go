@@ -32,6 +32,10 @@ func TestDisasters(t *testing.T) {
 				}
 			}
 			d.writeAndBackUp(3)
+			// The backup knows when a keyspace was created only to within one of its rounds. So a round must pass between the last
+			// moment and the first restore, or an archive of that moment is reported to lack the restored keyspace.
+			d.inKeyspace("a", "put", "after", "the last moment")
+			d.awaitBackup()
 			lives := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1)
 			if len(lives) != 3 {
 				t.Fatalf("the bucket has the lives %v, want 3", lives)
@@ -131,8 +135,13 @@ func (d *disasters) writeAndBackUp(life int) {
 		}
 		d.times[moment] = time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
 	}
+	d.awaitBackup()
+}
+
+func (d *disasters) awaitBackup() {
+	d.t.Helper()
 	if out := d.admin("backup", "verify", "-o", "json"); strings.Count(out, `"live":true`) != len(disasterTenants) {
-		d.t.Fatalf("the backup of life %d does not reach the running keyspaces: %s", life, out)
+		d.t.Fatalf("the backup does not reach the running keyspaces: %s", out)
 	}
 }
 

@@ -1,9 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,7 +14,6 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/cover"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/mutant"
 	"flotilla/internal/testutil/testenv"
@@ -50,8 +49,12 @@ func build(ctx context.Context, o options, dir string) error {
 }
 
 func buildProgram(ctx context.Context, o options, dir string) error {
-	if o.program != "" {
-		content, err := os.ReadFile(o.program)
+	prebuilt := o.program
+	if patched := o.plant != "" || o.cover || o.has(schedule.ClockJump) || o.has(schedule.ClockDrift); !patched && o.subject != cluster.Etcd {
+		prebuilt = cmp.Or(prebuilt, os.Getenv("CRASHPOINTS_BIN"))
+	}
+	if prebuilt != "" {
+		content, err := os.ReadFile(prebuilt)
 		if err != nil {
 			return err
 		}
@@ -80,15 +83,10 @@ func compile(ctx context.Context, source, out string, flags ...string) error {
 
 // linkEtcd builds etcd in the module that has it as a tool.
 func linkEtcd(source, link string) error {
-	here, err := os.Getwd()
+	path, err := testbed.NewProgram("etcd", func() (string, error) {
+		return testbed.Build("go.etcd.io/etcd/server/v3", "-C", filepath.Join(source, "integration", "etcd"))
+	}).Path()
 	if err != nil {
-		return err
-	}
-	if err := os.Chdir(filepath.Join(source, "integration", "etcd")); err != nil {
-		return err
-	}
-	path, err := rig.Etcd.Path()
-	if err := errors.Join(err, os.Chdir(here)); err != nil {
 		return err
 	}
 	return os.Symlink(path, link)

@@ -12,7 +12,7 @@ import (
 	"flotilla/integration/chaos/schedule"
 )
 
-// writeLarge makes a write that takes the paths for large data, while the other faults of the step strike.
+// writeLarge makes a write that takes the paths for large data, while the other faults of the step are in force.
 func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
 	x.then = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {

@@ -46,6 +46,7 @@ The faults, by family:
 %s
 Faults of the network and of name servers need root and ip(8).
 Power cuts, rot and slow, hung, full or failing disks need root and /dev/fuse.
+CRASHPOINTS_BIN may name a build with crash points, for runs without false clocks, --plant and --cover.
 A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `

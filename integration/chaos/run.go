@@ -69,9 +69,9 @@ type run struct {
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers
 	// load is nil while none runs. results are those of the loads that have ended, and loads counts all.
-	load     *load.Load
+	load    *load.Load
 	results []judge.Result
-	loads    int
+	loads   int
 	// loadFailed says that it was a judge of the load that ended the run.
 	loadFailed atomic.Bool
 
@@ -272,7 +272,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	if r.rate == 0 && r.oldVersion() != "0.1" {
 		cfg.Workloads = []load.Workload{load.Steady}
 	}
-	// These faults strike files and keyspaces, which the churn writer and the tenants supply.
+	// These faults act on files and keyspaces, which the churn writer and the tenants supply.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
 		if err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx)); err != nil {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/integration/internal/testbed"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )

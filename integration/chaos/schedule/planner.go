@@ -24,101 +24,101 @@ type planner struct {
 }
 
 // step returns the next step. It reports false if the kinds make none.
-func (d *planner) step() (Step, bool) {
-	s := Step{Members: d.members, AtLeader: d.chance(2, 3), Seed: d.rand.Uint64()}
-	if d.old > 0 {
-		return d.upgrade(s), true
+func (p *planner) step() (Step, bool) {
+	s := Step{Members: p.members, AtLeader: p.chance(2, 3), Seed: p.rand.Uint64()}
+	if p.old > 0 {
+		return p.upgrade(s), true
 	}
-	if len(d.deck) == 0 {
-		d.shuffle()
+	if len(p.deck) == 0 {
+		p.shuffle()
 	}
-	if len(d.deck) == 0 {
+	if len(p.deck) == 0 {
 		return s, false
 	}
 	want := 1
 	switch {
-	case d.Alone:
-	case d.chance(3, 4):
-		want = 3 + d.rand.IntN(maxFaults-2)
-	case d.chance(1, 2): // status is judged only on a lone fault of a reported kind, so one of those comes first
-		i := max(0, slices.Index(d.deck, reported[d.rand.IntN(len(reported))]))
-		d.deck[0], d.deck[i] = d.deck[i], d.deck[0]
+	case p.Alone:
+	case p.chance(3, 4):
+		want = 3 + p.rand.IntN(maxFaults-2)
+	case p.chance(1, 2): // status is judged only on a lone fault of a reported kind, so one of those comes first
+		i := max(0, slices.Index(p.deck, reported[p.rand.IntN(len(reported))]))
+		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
 	}
-	for i := 0; i < len(d.deck) && len(s.Faults) < want; {
-		if d.add(&s, d.deck[i]) {
-			d.deck = slices.Delete(d.deck, i, i+1)
+	for i := 0; i < len(p.deck) && len(s.Faults) < want; {
+		if p.add(&s, p.deck[i]) {
+			p.deck = slices.Delete(p.deck, i, i+1)
 		} else {
 			i++
 		}
 	}
-	s.AtLeader = s.AtLeader || d.Alone || s.Faults[0].Kind == PauseCut
+	s.AtLeader = s.AtLeader || p.Alone || s.Faults[0].Kind == PauseCut
 	// A crash point is reached only under load.
-	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
-	s.SlowSyncs = s.Faults[0].Kind == SlowSyncs || !d.Alone && slices.Contains(d.Kinds, SlowSyncs) && d.chance(1, 4)
-	s.AwaitReport = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
+	s.Asleep = slices.Contains(p.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && p.chance(1, 8)
+	s.SlowSyncs = s.Faults[0].Kind == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
+	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
 		slices.Contains(reported, s.Faults[0].Kind)
 	return s, true
 }
 
 // upgrade makes s replace the program of one more node. The run begins with these steps, and adds only kills to them: the released
 // versions have bugs that have been fixed since.
-func (d *planner) upgrade(s Step) Step {
-	d.old--
+func (p *planner) upgrade(s Step) Step {
+	p.old--
 	s.AtLeader = false // the driver ranks a node of the old version first
 	s.Faults = []Fault{{Kind: Upgrade, Ranks: []int{0}}}
-	if !d.Alone && slices.Contains(d.Kinds, Kill) && d.chance(1, 2) {
-		d.add(&s, Kill)
+	if !p.Alone && slices.Contains(p.Kinds, Kill) && p.chance(1, 2) {
+		p.add(&s, Kill)
 	}
 	return s
 }
 
-func (d *planner) shuffle() {
-	for _, k := range d.Kinds {
+func (p *planner) shuffle() {
+	for _, k := range p.Kinds {
 		cards := k.traits().cards
-		if d.Alone { // a table of gaps needs as many of one kind as of another
+		if p.Alone { // a table of gaps needs as many of one kind as of another
 			cards = min(cards, 1)
 		}
-		d.deck = append(d.deck, slices.Repeat([]Kind{k}, cards)...)
+		p.deck = append(p.deck, slices.Repeat([]Kind{k}, cards)...)
 	}
-	d.rand.Shuffle(len(d.deck), func(i, j int) { d.deck[i], d.deck[j] = d.deck[j], d.deck[i] })
+	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
 }
 
 // add adds a fault of kind k to s, if it goes with those that are there. The first always does.
-func (d *planner) add(s *Step, k Kind) bool {
-	k = d.possible(k)
+func (p *planner) add(s *Step, k Kind) bool {
+	k = p.possible(k)
 	if slices.ContainsFunc(s.Faults, func(f Fault) bool { return clash(f.Kind, k) }) {
 		return false
 	}
 	t := k.traits()
 	f := Fault{Kind: k}
 	if len(t.variants) > 0 {
-		f.Variant = t.variants[(int(d.Seed%1000)+d.turns[k])%len(t.variants)]
+		f.Variant = t.variants[(int(p.Seed%1000)+p.turns[k])%len(t.variants)]
 	}
 	var ok bool
-	if f.Ranks, ok = d.ranks(s, f); !ok {
+	if f.Ranks, ok = p.ranks(s, f); !ok {
 		return false
 	}
 	if len(s.Faults) > 0 {
-		f.After = d.between(0, stagger.Seconds())
+		f.After = p.between(0, stagger.Seconds())
 	}
-	f.For, f.Seed = d.between(t.shortest, t.longest), d.rand.Uint64()
+	f.For, f.Seed = p.between(t.shortest, t.longest), p.rand.Uint64()
 	s.Faults = append(s.Faults, f)
-	d.turns[k]++
+	p.turns[k]++
 	switch k {
 	case Join:
-		d.members++
+		p.members++
 	case Leave:
-		d.members--
+		p.members--
 	}
 	return true
 }
 
 // possible replaces a change of members that the size of the cluster does not allow by the one that makes way for it.
-func (d *planner) possible(k Kind) Kind {
+func (p *planner) possible(k Kind) Kind {
 	switch {
-	case k == Join && d.members > d.Nodes:
+	case k == Join && p.members > p.Nodes:
 		return Leave
-	case k == Leave && d.members == d.Nodes, (k == Drain || k == DeadNode) && d.members <= d.Replication:
+	case k == Leave && p.members == p.Nodes, (k == Drain || k == DeadNode) && p.members <= p.Replication:
 		return Join
 	}
 	return k
@@ -149,13 +149,13 @@ func clash(a, b Kind) bool {
 }
 
 // ranks chooses the nodes of f. It reports false if the other faults of s have left too few.
-func (d *planner) ranks(s *Step, f Fault) ([]int, bool) {
+func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	all := make([]int, s.Members)
 	for i := range all {
 		all[i] = i
 	}
-	if len(s.Faults) > 0 && d.chance(1, 2) { // otherwise it strikes rank 0 too, if it may
-		d.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	if len(s.Faults) > 0 && p.chance(1, 2) { // otherwise it hits rank 0 too, if it may
+		p.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
 	switch class := f.Kind.traits().class; {
 	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop, f.Kind.Family() == "keyspaces":
@@ -163,14 +163,14 @@ func (d *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	case f.Kind == Bridge:
 		return all[:1+(s.Members-1)/2], true
 	case class == cuts:
-		return all[:1+d.rand.IntN((s.Members-1)/2)], true
+		return all[:1+p.rand.IntN((s.Members-1)/2)], true
 	case class == mild && f.Kind.Family() == "network":
 		return all, true
 	case class == mild:
 		return all[:1], true
 	}
 	killable := s.Members
-	if d.Spare {
+	if p.Spare {
 		killable--
 	}
 	free := slices.DeleteFunc(all, func(rank int) bool { return rank >= killable || s.taken(rank) })
@@ -182,7 +182,7 @@ func (d *planner) ranks(s *Step, f Fault) ([]int, bool) {
 		n = killable
 	case FlipBit, CutFile:
 		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.
-		if (d.Replication >= 5 || f.Variant == KeyspaceFile) && d.chance(1, 2) {
+		if (p.Replication >= 5 || f.Variant == KeyspaceFile) && p.chance(1, 2) {
 			n = 2
 		}
 	}
@@ -194,10 +194,10 @@ func (s *Step) taken(rank int) bool {
 	return slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.traits().class >= stops && slices.Contains(f.Ranks, rank) })
 }
 
-func (d *planner) chance(n, of int) bool { return d.rand.IntN(of) < n }
+func (p *planner) chance(n, of int) bool { return p.rand.IntN(of) < n }
 
 // between draws a duration from a range of seconds.
-func (d *planner) between(shortest, longest float64) time.Duration {
+func (p *planner) between(shortest, longest float64) time.Duration {
 	lo, hi := int(shortest*100), int(longest*100)
-	return time.Duration(lo+d.rand.IntN(hi-lo+1)) * 10 * time.Millisecond
+	return time.Duration(lo+p.rand.IntN(hi-lo+1)) * 10 * time.Millisecond
 }

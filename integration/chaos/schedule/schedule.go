@@ -56,7 +56,7 @@ type Fault struct {
 	Kind Kind
 	// Variant is the kind of file, the crash point or the direction.
 	Variant string
-	// Ranks are the nodes that it strikes. For a fault that cuts links they are one side. A bridge is the last of them.
+	// Ranks are the nodes that it hits. For a fault that cuts links they are one side. A bridge is the last of them.
 	Ranks []int
 	// After counts from the start of the step. For is how long the fault lasts, or its nodes stay down.
 	After, For time.Duration

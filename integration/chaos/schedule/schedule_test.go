@@ -33,7 +33,7 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 		c := hour(seed)
 		c.Time = c.Time * 9 / 10
 		count, names := map[Kind]int{}, map[string]bool{}
-		var steps, atLeader, asleep, witnessed, alone, onTwo int
+		var steps, atLeader, asleep, reported, alone, onTwo int
 		for _, s := range Plan(c) {
 			for _, f := range s.Faults {
 				count[f.Kind]++
@@ -41,7 +41,7 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 				onTwo += one(f.Kind.Destroys() && len(f.Ranks) == 2)
 			}
 			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
-			witnessed, alone = witnessed+one(s.AwaitReport), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
+			reported, alone = reported+one(s.AwaitReport), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
 		}
 		atLeast := func(want int, kinds ...Kind) {
 			got := 0
@@ -72,9 +72,9 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 				}
 			}
 		}
-		if 2*atLeader < steps || asleep < 10 || witnessed < 10 || alone < 30 || 2*alone > steps || c.Replication == 5 && onTwo < 5 {
-			t.Errorf("seed %d: of %d steps %d aim at a leader, %d meet sleep, %d are witnessed, %d have one fault, %d damage two nodes",
-				seed, steps, atLeader, asleep, witnessed, alone, onTwo)
+		if 2*atLeader < steps || asleep < 10 || reported < 10 || alone < 30 || 2*alone > steps || c.Replication == 5 && onTwo < 5 {
+			t.Errorf("seed %d: of %d steps %d aim at a leader, %d meet sleep, %d await a report, %d have one fault, %d damage two nodes",
+				seed, steps, atLeader, asleep, reported, alone, onTwo)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // maxOutage is how long neither side may take writes after a fault.
 const maxOutage = 10 * time.Second
 
-// A leaderFault strikes the keyspace's leader, which has stopped itself at a step of a switch.
+// A leaderFault hits the keyspace's leader, which has stopped itself at a step of a switch.
 type leaderFault struct {
 	name   string
 	inject func(w *world, leader *rig.Member) (heal func())

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A ledger has one client at each node of both sides put new keys, and records the acknowledged puts.
+// A writeLog has one client at each node of both sides put new keys, and records the acknowledged puts.
 type writeLog struct {
 	w      *world
 	prefix string
@@ -36,7 +36,7 @@ type writeLogEntry struct {
 func (w *world) startWriteLog() *writeLog {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var clients sync.WaitGroup
-	l := &writeLog{w: w, prefix: fmt.Sprint("ledger/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
+	l := &writeLog{w: w, prefix: fmt.Sprint("written/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
 	w.t.Cleanup(l.stop)
 	for _, s := range []*site{w.source, w.target} {
 		for _, m := range s.Members {
@@ -97,7 +97,7 @@ func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 // stored returns the revisions of the log's keys at a site.
 func (l *writeLog) stored(s *site) map[string]int64 {
 	var r *clientv3.GetResponse
-	s.retry("the ledger's keys", func(ctx context.Context, c *clientv3.Client) (err error) {
+	s.retry("the written keys", func(ctx context.Context, c *clientv3.Client) (err error) {
 		r, err = c.Get(ctx, l.prefix, clientv3.WithPrefix())
 		return err
 	})

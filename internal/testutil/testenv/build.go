@@ -8,18 +8,14 @@ import (
 	"strings"
 )
 
-// ProgramPackage is the import path of what Build builds.
+// ProgramPackage is the import path of the program flotilla.
 const ProgramPackage = "flotilla/cmd/flotilla"
 
-// BuildProgram compiles the program with the given build tags into the file or directory out. An error includes the compiler's output.
+// BuildPackage compiles a main package of this module with the given build tags into the file or directory out.
+// An error includes the compiler's output.
 //
 // `go test` caches a result until a file that the test touched changes, and it does not see the files that a child compiler reads.
-// So BuildProgram stats every source file. Otherwise the test would pass from the cache after the program has changed.
-func BuildProgram(out string, tags ...string) error {
-	return BuildPackage(ProgramPackage, out, tags...)
-}
-
-// BuildPackage is Build for any main package of this module.
+// So BuildPackage stats every source file. Otherwise the test would pass from the cache after the program has changed.
 func BuildPackage(pkg, out string, tags ...string) error {
 	with := "-tags=" + strings.Join(tags, ",")
 	if _, err := run("build", "-buildvcs=false", "-ldflags=-w", with, "-o", out, pkg); err != nil {

@@ -39,7 +39,7 @@ func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	}
 	if err != nil {
-		return protocol.Reply{}, explained(commandError(t.group, err))
+		return protocol.Reply{}, withCauseAsDetail(commandError(t.group, err))
 	}
 	return reply, nil
 }

@@ -9,15 +9,15 @@ import (
 
 // enter admits a native connection; leave must follow unless it is refused. At the limit, c takes the place of the idlest
 // connection, which the caller closes. That client connects again with its next request.
-func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closing) {
+func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closeReason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.closed {
-		return nil, &closing{protocol.CloseShutdown, "node is stopping"}
+		return nil, &closeReason{protocol.CloseShutdown, "node is stopping"}
 	}
 	if len(s.mu.conns) >= s.limits.conns {
 		if displaced = s.idlest(); displaced == nil {
-			return nil, &closing{protocol.CloseOverload, s.describeHolders()}
+			return nil, &closeReason{protocol.CloseOverload, s.describeHolders()}
 		}
 		delete(s.mu.conns, displaced)
 	}
@@ -36,7 +36,7 @@ func (s *Server) leave(c *clientConn) {
 	s.tasks.Done()
 }
 
-// touch notes that c is in use.
+// touch records that c is in use.
 func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.startedAt))) }
 
 // idlest returns the connection that has been idle longest, or nil if none is idle; s.mu is held.
@@ -52,11 +52,11 @@ func (s *Server) idlest() (found *clientConn) {
 
 // describeHolders describes who holds the connections; s.mu is held.
 func (s *Server) describeHolders() string {
-	held, highest := make(map[string]int), ""
+	counts, highest := make(map[string]int), ""
 	for c := range s.mu.conns {
-		if held[c.serial]++; held[c.serial] > held[highest] {
+		if counts[c.serial]++; counts[c.serial] > counts[highest] {
 			highest = c.serial
 		}
 	}
-	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), held[highest], highest)
+	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), counts[highest], highest)
 }

@@ -56,20 +56,20 @@ func backupText(t *task) string {
 
 // trustedText and distrustedText list fingerprints as `keyspace access` shows them.
 func trustedText(t *task) string {
-	var prints []string
+	var fingerprints []string
 	authorities, _ := x509.ParseCertificates(t.payload) // the line has the error
 	for _, a := range authorities {
-		prints = append(prints, fmt.Sprintf("%.8x", sha256.Sum256(a.Raw)))
+		fingerprints = append(fingerprints, fmt.Sprintf("%.8x", sha256.Sum256(a.Raw)))
 	}
-	return strings.Join(prints, " ")
+	return strings.Join(fingerprints, " ")
 }
 
 func distrustedText(t *task) string {
-	var prints []string
+	var fingerprints []string
 	for f := range slices.Chunk(t.payload, sha256.Size) {
-		prints = append(prints, fmt.Sprintf("%.8x", f))
+		fingerprints = append(fingerprints, fmt.Sprintf("%.8x", f))
 	}
-	return cmp.Or(strings.Join(prints, " "), "all")
+	return cmp.Or(strings.Join(fingerprints, " "), "all")
 }
 
 // auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is not an administrative operation.

@@ -43,7 +43,7 @@ func command[Request, Reply any](
 	}
 	h := direct(c.Op, serve)
 	if c.Has(ops.Untimed) {
-		h = longRunning(c.Op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
+		h = longRunning(c.Op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
 	}
 	h.subject = func(t *task) (keyspace, target string) {
 		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {

@@ -31,7 +31,7 @@ type clientConn struct {
 	version protocol.Version
 	// exporting is set during an export, or the import of a keyspace.
 	exporting atomic.Bool
-	// upload is the import that waits for pieces, or nil.
+	// upload is the import that waits for chunks, or nil.
 	upload atomic.Pointer[upload]
 	// used is the server's age at the last reply, in nanoseconds.
 	used atomic.Int64
@@ -43,13 +43,13 @@ type clientConn struct {
 	rejectOnce sync.Once
 }
 
-// closing is the reason for closing a connection, as sent to the client.
-type closing struct {
+// closeReason is the reason for closing a connection, as sent to the client.
+type closeReason struct {
 	code protocol.CloseCode
 	text string
 }
 
-func (c *closing) Error() string { return c.text }
+func (c *closeReason) Error() string { return c.text }
 
 // ServeClientConn serves one connection of protocol.ALPN until it ends. It closes it.
 // It enforces the rights of the client's certificate, so the host may set RestrictedClients.
@@ -83,16 +83,16 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	}
 	defer s.leave(c)
 	if displaced != nil {
-		displaced.close(&closing{protocol.CloseOverload, "idle, and the node needed room for another client"})
+		displaced.close(&closeReason{protocol.CloseOverload, "idle, and the node needed room for another client"})
 	}
-	if c.rejectIfRevoked() { // cutRevoked may have run just before enter
+	if c.rejectIfRevoked() { // disconnectRevoked may have run just before enter
 		return
 	}
 	var helpers sync.WaitGroup
 	err := c.serve(&helpers)
-	why := &closing{code: protocol.CloseDone}
+	why := &closeReason{code: protocol.CloseDone}
 	if s.ctx.Err() != nil {
-		why = &closing{protocol.CloseShutdown, "node is stopping"}
+		why = &closeReason{protocol.CloseShutdown, "node is stopping"}
 	} else {
 		errors.As(err, &why)
 	}
@@ -102,7 +102,7 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 }
 
 // close ends the connection for a reason; the first one counts.
-func (c *clientConn) close(why *closing) {
+func (c *clientConn) close(why *closeReason) {
 	_ = c.qc.CloseWithError(quic.ApplicationErrorCode(why.code), why.text) // what matters is that it is closed
 }
 
@@ -115,17 +115,17 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	}
 	helpers.Go(func() {
 		if c.out.Run(stream) != nil {
-			c.close(&closing{protocol.CloseOverload, "replies are not read"})
+			c.close(&closeReason{protocol.CloseOverload, "replies are not read"})
 		}
 	})
 	helpers.Go(func() {
 		if _, err := c.qc.AcceptStream(c.ctx); err == nil {
-			c.close(&closing{protocol.CloseBadFrame, "one stream a connection"})
+			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
 		}
 	})
 	helpers.Go(func() { // nobody reads these, so each would hold a window's worth of memory
 		if _, err := c.qc.AcceptUniStream(c.ctx); err == nil {
-			c.close(&closing{protocol.CloseBadFrame, "one stream a connection"})
+			c.close(&closeReason{protocol.CloseBadFrame, "one stream a connection"})
 		}
 	})
 	return c.read(frames)
@@ -135,7 +135,7 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.helloTimeout)
 	defer cancel()
-	late := &closing{protocol.CloseTimeout, "no hello in time"}
+	late := &closeReason{protocol.CloseTimeout, "no hello in time"}
 	stream, err := c.qc.AcceptStream(ctx)
 	if err != nil {
 		return nil, nil, late
@@ -160,15 +160,15 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		return nil, nil, err
 	}
 	if welcome.Version == 0 {
-		return nil, nil, &closing{protocol.CloseVersion, "no version in common"}
+		return nil, nil, &closeReason{protocol.CloseVersion, "no version in common"}
 	}
 	c.version = welcome.Version
 	return stream, frames, stream.SetDeadline(time.Time{})
 }
 
-func badFrame(err error) error { return &closing{protocol.CloseBadFrame, err.Error()} }
+func badFrame(err error) error { return &closeReason{protocol.CloseBadFrame, err.Error()} }
 
-// read takes in requests until the connection ends or the client breaks the protocol.
+// read reads requests until the connection ends or the client breaks the protocol.
 func (c *clientConn) read(frames *protocol.FrameReader) error {
 	var q protocol.Request
 	for {
@@ -183,7 +183,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 			return badFrame(err)
 		}
 		if q.Kind == protocol.KindPiece {
-			c.takePiece(&q)
+			c.receiveChunk(&q)
 			frames.Reuse(body)
 		} else if err := c.dispatch(&q); err != nil {
 			return err
@@ -204,7 +204,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
-	if err := s.host.Serving(); err != nil && !answeredAnytime(q) {
+	if err := s.host.Serving(); err != nil && !servedWhenNotReady(q) {
 		// A node that waits for a leader still reports its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)
@@ -240,7 +240,7 @@ func (c *clientConn) refuse(id uint64, e *wire.Error) error {
 func (c *clientConn) reply(p *protocol.Reply) error {
 	c.touch()
 	if errors.Is(c.out.Reply(p), protocol.ErrBacklog) {
-		why := &closing{protocol.CloseOverload, "replies are not read"}
+		why := &closeReason{protocol.CloseOverload, "replies are not read"}
 		c.close(why)
 		return why
 	}

@@ -12,14 +12,14 @@ import (
 )
 
 // propose has group g apply an encoded command.
-func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, command []byte) (kv.Result, *wire.Error) {
+func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirectPolicy, command []byte) (kv.Result, *wire.Error) {
 	began := time.Now()
-	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
 	s.Wrote(began, err)
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
 	}
-	result, err := kv.DecodeResult(answer)
+	result, err := kv.DecodeResult(encoded)
 	if err != nil { // applied, but the result is unreadable
 		return kv.Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "the machine's result is not one of kv", Cause: err}
 	}
@@ -27,24 +27,24 @@ func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, comma
 }
 
 // get reads a key.
-func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Item, bool, *wire.Error) {
+func (s *Server) get(ctx context.Context, g wire.GroupID, r redirectPolicy, query []byte, c protocol.Consistency) (kv.Item, bool, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Item{}, false, queryError(g, err)
 	}
-	it, ok, err := kv.DecodeValue(answer)
+	it, ok, err := kv.DecodeValue(encoded)
 	return it, ok, queryError(g, err)
 }
 
 // scan reads a page.
-func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Page, *wire.Error) {
+func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirectPolicy, query []byte, c protocol.Consistency) (kv.Page, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	encoded, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Page{}, queryError(g, err)
 	}
-	page, err := kv.DecodePage(answer)
+	page, err := kv.DecodePage(encoded)
 	return page, queryError(g, err)
 }
 
@@ -98,9 +98,9 @@ func checkValue(n int) *wire.Error {
 // groupOf returns the group of a key.
 func (s *Server) groupOf(key []byte) wire.GroupID { return s.host.GroupOf(wire.ShardOf(key)) }
 
-// holdsKeys reports whether keys are routed to group g. Other groups may run another kind of machine, which a key-value command
+// storesKeys reports whether keys are routed to group g. Other groups may run another kind of machine, which a key-value command
 // could take out of service on all nodes.
-func (s *Server) holdsKeys(g wire.GroupID) bool {
+func (s *Server) storesKeys(g wire.GroupID) bool {
 	for shard := range wire.Shard(wire.Shards) {
 		if s.host.GroupOf(shard) == g {
 			return true

@@ -43,7 +43,7 @@
 //	admin.go         nodes, groups and settings
 //	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
 //	access.go        trusted CAs; opening and suspending a keyspace
-//	entry.go         who has access to a keyspace; the dry run of `flotilla apply`
+//	showaccess.go    who has access to a keyspace; the dry run of `flotilla apply`
 //	link.go          keyspaces that follow a source
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle

@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. A connection may run one
-// export at a time, and the node limits.exports. The last piece is returned instead of sent, so the slots are free when the client gets it
+// export streams the group's snapshot as fast as the client reads, so that each side holds only a few chunks. A connection may run one
+// export at a time, and the node limits.exports. The last chunk is returned instead of sent, so the slots are free when the client gets it
 // and asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
@@ -27,7 +27,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "this node is busy with other snapshots for clients"}
 	}
 	defer c.server.exports.Release(1)
-	out, stop := t.startPieces()
+	out, stop := t.startChunks()
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.CatalogInReach {
@@ -38,32 +38,32 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		err = out.awaitBufferSpace()
 	}
 	if err != nil {
-		return protocol.Reply{}, explained(queryError(t.group, err))
+		return protocol.Reply{}, withCauseAsDetail(queryError(t.group, err))
 	}
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// startPieces returns the writer of t's pieces. It sends keep-alives until stop, which also ends its context.
-func (t *task) startPieces() (out *pieceWriter, stop func()) {
+// startChunks returns the writer of t's chunks. It sends keep-alives until stop, which also ends its context.
+func (t *task) startChunks() (out *chunkWriter, stop func()) {
 	ctx, cancel := context.WithCancel(t.conn.ctx)
-	out = &pieceWriter{ctx: ctx, c: t.conn, id: t.id}
+	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
 	var keepAlives sync.WaitGroup
 	keepAlives.Go(out.keepAlive)
 	return out, func() { cancel(); keepAlives.Wait() }
 }
 
-// pieceWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes; keepAlive runs beside it.
-type pieceWriter struct {
+// chunkWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes; keepAlive runs beside it.
+type chunkWriter struct {
 	ctx context.Context // of the one export
 	c   *clientConn
 	id  uint64
 	buf []byte
-	// sent is set when a piece is sent, which makes the next keep-alive unnecessary.
+	// sent is set when a chunk is sent, which makes the next keep-alive unnecessary.
 	sent atomic.Bool
 }
 
 // Write implements io.Writer. It blocks while the client does not read what was written before.
-func (p *pieceWriter) Write(b []byte) (n int, err error) {
+func (p *chunkWriter) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
 		k := min(len(b), protocol.MaxPieceBytes-len(p.buf))
 		p.buf = append(p.buf, b[:k]...)
@@ -75,16 +75,16 @@ func (p *pieceWriter) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitBufferSpace waits until the client has read enough of the earlier pieces.
-func (p *pieceWriter) awaitBufferSpace() error {
+// awaitBufferSpace waits until the client has read enough of the earlier chunks.
+func (p *chunkWriter) awaitBufferSpace() error {
 	if err := p.c.out.Below(p.ctx, p.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
 	}
 	return nil
 }
 
-// push sends what has been written, as a piece that is not the last reply.
-func (p *pieceWriter) push() error {
+// push sends what has been written, as a chunk that is not the last reply.
+func (p *chunkWriter) push() error {
 	if err := p.awaitBufferSpace(); err != nil {
 		return err
 	}
@@ -97,9 +97,9 @@ func (p *pieceWriter) push() error {
 	return err
 }
 
-// keepAlive sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
+// keepAlive sends an empty chunk in each interval without data. This keeps the client waiting while the snapshot is being made or
 // the disk is busy.
-func (p *pieceWriter) keepAlive() {
+func (p *chunkWriter) keepAlive() {
 	for syncutil.Sleep(p.ctx, p.c.server.limits.exportKeepAlive) == nil {
 		if !p.sent.Swap(false) && p.awaitBufferSpace() == nil {
 			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection

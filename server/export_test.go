@@ -324,7 +324,7 @@ func TestSaveOfManyGroups(t *testing.T) {
 	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		mu.Lock()
 		defer mu.Unlock()
-		conns[w.(*pieceWriter).c] = true
+		conns[w.(*chunkWriter).c] = true
 		exports++
 		file := files[g]
 		if g == broken && !cut {

@@ -109,8 +109,8 @@ func chooseKeyspaces(list []protocol.KeyspaceStatus, query url.Values) (_ []prot
 	return list[:min(len(list), int(limit))], matches, nil
 }
 
-// narrowed returns st with only the keyspace of this name and its group, or with none. The keyspace has its history.
-func (s *Server) narrowed(ctx context.Context, st protocol.Status, name string) protocol.Status {
+// narrowToKeyspace returns st with only the keyspace of this name and its group, or with none. The keyspace has its history.
+func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name string) protocol.Status {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
 	all, groups := st.Keyspaces, st.Groups
 	if st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}; i < 0 {
@@ -142,7 +142,7 @@ func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.Keys
 
 // showKeyspace answers protocol.KeyspaceShow. It needs no quorum, because it is wanted most when something is wrong.
 func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
-	st := s.narrowed(ctx, *s.survey(), name)
+	st := s.narrowToKeyspace(ctx, *s.survey(), name)
 	if len(st.Keyspaces) == 0 {
 		return keyspaceReply(protocol.Reply{}, flotilla.ErrNoKeyspace, queryError)
 	}

@@ -124,7 +124,7 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 	view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}}}
 	asked := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
-	if e := asked.named(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
+	if e := asked.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
 		t.Error(e)
 	}
 }

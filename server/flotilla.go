@@ -104,9 +104,9 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 		to := protocol.GroupStatus{
 			ID: g.ID, Leader: g.Leader, Term: g.Term, Commit: g.Commit, Applied: g.Applied, Voters: g.Voters, Learners: g.Learners,
 		}
-		if placed, found := n.host.View().FindGroup(g.ID); found {
-			to.Kind, to.WantedVoters, to.WantedLearners = placed.Kind, placed.Voters, placed.Learners
-			to.Preferred, to.Moving = placed.Leader, !placed.Settled()
+		if entry, found := n.host.View().FindGroup(g.ID); found {
+			to.Kind, to.WantedVoters, to.WantedLearners = entry.Kind, entry.Voters, entry.Learners
+			to.Preferred, to.Moving = entry.Leader, !entry.Settled()
 		}
 		for _, id := range slices.Concat(g.Voters, g.Learners) {
 			replicas[id]++
@@ -178,17 +178,17 @@ func (n node) Health() Health {
 			c.Err = n.started.err(replicas)
 		}
 		if c.Note = survey.NameGroups(c.Note, nameOf); c.Err != nil {
-			c.Err = reworded{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
+			c.Err = rewordedError{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
 		}
 	}
 	return h
 }
 
-// reworded is an error with another text.
-type reworded struct {
+// rewordedError is an error with another text.
+type rewordedError struct {
 	cause error
 	text  string
 }
 
-func (e reworded) Error() string { return e.text }
-func (e reworded) Unwrap() error { return e.cause }
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.cause }

@@ -37,7 +37,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		if others {
 			checks = nil
 		}
-		checks = append(checks, Check{Name: "whole", Err: s.whole(others)})
+		checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
 		w.Header().Set("Flotilla-Checked", "whole") // versions before 0.4 ignore the query, and say "ok" too
 	}
 	code := http.StatusOK
@@ -74,14 +74,14 @@ func (s *Server) serving() error {
 	return cmp.Or(s.host.Serving(), s.contact.Err())
 }
 
-// wholeChecks paces the surveys of /readyz?whole, for which anybody may ask.
+// wholeChecks rate-limits the surveys of /readyz?whole, for which anybody may ask.
 type wholeChecks struct {
 	surveys
 	next time.Time // guarded by surveys.mu
 }
 
-// whole returns nil if a survey that begins after the call finds no node or replica missing. With others, the local replicas do not count.
-func (s *Server) whole(others bool) error {
+// checkWhole returns nil if a survey that begins after the call finds no node or replica missing. With others, the local replicas do not count.
+func (s *Server) checkWhole(others bool) error {
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
 		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next)) // a server that closes fails another check

@@ -39,7 +39,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /{$}", s.page)
 	mux.HandleFunc("GET "+manualPrefix, s.manual)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.cfg.Version) })
-	mux.HandleFunc("GET /v1/status", s.refusing(s.status))
+	mux.HandleFunc("GET /v1/status", s.withErrors(s.status))
 	if s.cfg.Metrics != nil {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{}))
 	}
@@ -53,18 +53,18 @@ func (s *Server) routes() http.Handler {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 	}
-	mux.HandleFunc("GET "+listPath, s.refusing(s.httpList))
+	mux.HandleFunc("GET "+listPath, s.withErrors(s.httpList))
 	mux.HandleFunc("OPTIONS /livez", s.livez) // HAProxy checks with OPTIONS by default
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
-	keys, token := s.refusing(s.kv), sha256.Sum256(s.cfg.Token)
+	keys, token := s.withErrors(s.kv), sha256.Sum256(s.cfg.Token)
 	var first sync.Once
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first.Do(func() { s.warnOfDefaultMux(r) })
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		if !open(r) && !s.authorize(w, r, token) {
+		if !isPublic(r) && !s.authorize(w, r, token) {
 			return
 		}
 		if err := s.requireContact(); err != nil && showsData(r) {
@@ -86,8 +86,8 @@ func (s *Server) manual(w http.ResponseWriter, r *http.Request) {
 	s.cfg.Manual.ServeHTTP(w, r)
 }
 
-// refusing makes a handler of serve, which either answers or returns the error to answer with.
-func (s *Server) refusing(serve func(http.ResponseWriter, *http.Request) *wire.Error) http.HandlerFunc {
+// withErrors makes a handler of serve, which either answers or returns the error to answer with.
+func (s *Server) withErrors(serve func(http.ResponseWriter, *http.Request) *wire.Error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := serve(w, r); err != nil {
 			s.writeError(w, err)
@@ -119,8 +119,8 @@ func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
 	}
 }
 
-// open reports whether r needs no authorization. Terse health checks, the static page and the manual reveal nothing.
-func open(r *http.Request) bool {
+// isPublic reports whether r needs no authorization. Terse health checks, the static page and the manual reveal nothing.
+func isPublic(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/livez":
 		return true

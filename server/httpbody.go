@@ -11,41 +11,41 @@ import (
 	"flotilla/raft/wire"
 )
 
-// share is one request's part of the memory for bodies.
-type share struct {
-	of   *fair.Gate
-	held int64
+// bodyReservation is one request's part of the memory for bodies.
+type bodyReservation struct {
+	gate  *fair.Gate
+	bytes int64
 }
 
 // try reports whether a body of n bytes may be held now.
-func (s *share) try(n int64) bool {
-	if n > smallBody && n > s.held {
-		if !s.of.TryAcquire(n - s.held) {
+func (s *bodyReservation) try(n int64) bool {
+	if n > smallBody && n > s.bytes {
+		if !s.gate.TryAcquire(n - s.bytes) {
 			return false
 		}
-		s.held = n
+		s.bytes = n
 	}
 	return true
 }
 
 // wait takes n bytes as soon as they are free.
-func (s *share) wait(ctx context.Context, n int64) *wire.Error {
-	if s.of.Acquire(ctx, n) != nil {
+func (s *bodyReservation) wait(ctx context.Context, n int64) *wire.Error {
+	if s.gate.Acquire(ctx, n) != nil {
 		return &wire.Error{Code: wire.CodeOverloaded, Detail: "too many large HTTP bodies under way on this node"}
 	}
-	s.held += n
+	s.bytes += n
 	return nil
 }
 
-func (s *share) release() {
-	if s.held > 0 {
-		s.of.Release(s.held)
+func (s *bodyReservation) release() {
+	if s.bytes > 0 {
+		s.gate.Release(s.bytes)
 	}
 }
 
 // readValue reads a request's body. Beyond smallBody it first waits for memory for all the rest, so that half-read bodies never wait
 // for each other.
-func (s *Server) readValue(r *http.Request, memory *share) ([]byte, *wire.Error) {
+func (s *Server) readValue(r *http.Request, memory *bodyReservation) ([]byte, *wire.Error) {
 	size := r.ContentLength
 	if size < 0 || size > maxBody { // MaxBytesReader ends it there
 		size = maxBody

@@ -65,21 +65,21 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 		return s.propose(ctx, g, redirectsWaited, kv.AppendCommand(nil, &cmd))
 	}
 	expected, exact := cmd.Require.Revision()
-	holds := func(r kv.Revision) bool {
+	satisfied := func(r kv.Revision) bool {
 		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!exact || r == expected)
 	}
 	var at kv.Revision // a guess that saves a read for the usual conditions
 	if len(c.ifMatch.revisions) > 0 {
 		at = c.ifMatch.revisions[0]
 	}
-	if !holds(at) {
+	if !satisfied(at) {
 		it, _, err := s.get(ctx, g, redirectsWaited, kv.AppendGet(nil, cmd.Key), protocol.Linearizable)
 		if err != nil {
 			return kv.Result{}, err
 		}
 		at = it.Revision
 	}
-	for holds(at) {
+	for satisfied(at) {
 		if err := ctx.Err(); err != nil {
 			return kv.Result{}, queryError(g, err) // nothing was written
 		}

@@ -119,7 +119,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	}
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	memory := share{of: s.downloads}
+	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
@@ -190,7 +190,7 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		c.Require = kv.AtRevision(kv.Revision(revision))
 	}
 	if r.Method == http.MethodPut {
-		memory := share{of: s.uploads}
+		memory := bodyReservation{gate: s.uploads}
 		defer memory.release()
 		c.Op = kv.OpPut
 		if c.Value, err = s.readValue(r, &memory); err != nil {

@@ -49,7 +49,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	}
 	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	memory := share{of: s.downloads}
+	memory := bodyReservation{gate: s.downloads}
 	defer memory.release()
 	if err := memory.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
 		return err

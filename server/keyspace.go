@@ -80,7 +80,7 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s, host, v := t.conn.server, t.host(), t.conn.version
 	named, err := host.Admin().Keyspaces(ctx)
 	if err != nil {
-		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
+		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
 	surveyed, figures := s.survey(), map[wire.GroupID]protocol.KeyspaceStatus{}
 	for _, k := range surveyed.Keyspaces {
@@ -116,7 +116,7 @@ func keyspaceReply(reply protocol.Reply, err error, typed func(wire.GroupID, err
 	case errors.As(err, &behind):
 		return reply, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}
 	default:
-		return reply, explained(typed(reply.Group, err))
+		return reply, withCauseAsDetail(typed(reply.Group, err))
 	}
 	return reply, nil
 }

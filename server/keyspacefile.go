@@ -15,18 +15,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// uploadTimeout is how long an import waits for the next piece of its file.
+// uploadTimeout is how long an import waits for the next chunk of its file.
 const uploadTimeout = time.Minute
 
 // longRunning binds op to do, which has no timeout. The client gets keep-alives meanwhile. A connection runs one such operation at a time.
-func longRunning(op *ops.Op, do func(*task, *pieceWriter) (protocol.Reply, *wire.Error)) handler {
+func longRunning(op *ops.Op, do func(*task, *chunkWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
 		if !c.exporting.CompareAndSwap(false, true) {
 			return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
 		}
 		defer c.exporting.Store(false)
-		out, stop := t.startPieces()
+		out, stop := t.startChunks()
 		defer stop()
 		return do(t, out)
 	})
@@ -34,7 +34,7 @@ func longRunning(op *ops.Op, do func(*task, *pieceWriter) (protocol.Reply, *wire
 
 // streaming is longRunning for an operation that may write a file to the client.
 func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision int64, _ error)) handler {
-	return longRunning(op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) {
+	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		revision, err := do(contextFor(out.ctx, op), t, out)
 		if err == nil {
 			err = out.push()
@@ -45,13 +45,13 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 
 // importing is longRunning for an operation that makes a keyspace, and may read a file from the client.
 func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
-	return longRunning(op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) {
+	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		defer t.conn.upload.Store(nil)
-		made, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)})
+		imported, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, chunks: make(chan []byte, 1)})
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
-			made.Notes = append(made.Notes, t.host().Admin().NameWarning(name))
+			imported.Notes = append(imported.Notes, t.host().Admin().NameWarning(name))
 		}
-		return importReply(made, err)
+		return importReply(imported, err)
 	})
 }
 
@@ -115,11 +115,11 @@ func copyKeyspace(ctx context.Context, t *task, _ io.Reader) (flotilla.Imported,
 	return t.host().Admin().CopyKeyspace(ctx, r.From, t.keyspace.Name, r.Revision)
 }
 
-func importReply(made flotilla.Imported, err error) (protocol.Reply, *wire.Error) {
+func importReply(imported flotilla.Imported, err error) (protocol.Reply, *wire.Error) {
 	if e, ok := errors.AsType[*wire.Error](err); ok && errors.Is(err, flotilla.ErrBadFile) {
 		return protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeInvalid, Text: e.Detail}, nil
 	}
-	reply := protocol.Reply{Group: made.Group, Revision: protocol.Revision(made.Revision), Text: strings.Join(made.Notes, "\n")}
+	reply := protocol.Reply{Group: imported.Group, Revision: protocol.Revision(imported.Revision), Text: strings.Join(imported.Notes, "\n")}
 	return keyspaceReply(reply, err, queryError) // an import types the errors that leave its outcome unknown
 }
 
@@ -128,11 +128,11 @@ type upload struct {
 	ctx    context.Context // of the one import
 	c      *clientConn
 	id     uint64
-	pieces chan []byte
+	chunks chan []byte
 	rest   []byte
 	err    error
 
-	// One buffer is being read, one waits in pieces, and takePiece fills buffers[filling].
+	// One buffer is being read, one waits in chunks, and receiveChunk fills buffers[filling].
 	buffers [3][]byte
 	filling int
 }
@@ -144,7 +144,7 @@ func (u *upload) Read(b []byte) (int, error) {
 	}
 	if len(u.rest) == 0 && u.err == nil {
 		select {
-		case u.rest = <-u.pieces:
+		case u.rest = <-u.chunks:
 			if len(u.rest) == 0 {
 				u.err = io.EOF
 			}
@@ -159,12 +159,12 @@ func (u *upload) Read(b []byte) (int, error) {
 	return n, u.err
 }
 
-// takePiece hands a piece to its import, and blocks while that is behind. It drops a piece whose import has ended.
-func (c *clientConn) takePiece(q *protocol.Request) {
+// receiveChunk hands a chunk to its import, and blocks while that is behind. It drops a chunk whose import has ended.
+func (c *clientConn) receiveChunk(q *protocol.Request) {
 	if u := c.upload.Load(); u != nil && u.id == q.ID {
 		u.buffers[u.filling] = append(u.buffers[u.filling][:0], q.Value...)
 		select {
-		case u.pieces <- u.buffers[u.filling]:
+		case u.chunks <- u.buffers[u.filling]:
 			u.filling = (u.filling + 1) % len(u.buffers)
 		case <-u.ctx.Done():
 		}

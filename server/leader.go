@@ -9,26 +9,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// redirects says how to treat an answer that names another node as leader.
-type redirects uint8
+// redirectPolicy says how to treat an answer that names another node as leader.
+type redirectPolicy uint8
 
 const (
 	// redirectsReturned passes the answer on to a native client, which follows it.
-	redirectsReturned redirects = iota
+	redirectsReturned redirectPolicy = iota
 	// redirectsWaited retries at this node, for requests whose client does not follow redirects.
 	redirectsWaited
 )
 
-// withLeader calls ask, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
+// withLeader calls attempt, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
 // for elections. A request that may have had an effect is never repeated.
-func (s *Server) withLeader(ctx context.Context, r redirects, ask func() ([]byte, error)) ([]byte, error) {
+func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)*3/4) // a refusal after the deadline is an unknown outcome to the client
 	}
 	over, delay := time.Now().Add(wait), minLeaderBackoff
 	for {
-		answer, err := ask()
+		answer, err := attempt()
 		left := time.Until(over)
 		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delay, left)) != nil {
 			return answer, err
@@ -38,7 +38,7 @@ func (s *Server) withLeader(ctx context.Context, r redirects, ask func() ([]byte
 }
 
 // leaderless reports whether a request had no effect because its group had no leader that could be reached.
-func leaderless(err error, r redirects) bool {
+func leaderless(err error, r redirectPolicy) bool {
 	var e *wire.Error
 	if !errors.As(err, &e) {
 		return false

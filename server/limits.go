@@ -48,11 +48,11 @@ func defaultLimits() limits {
 	return limits{
 		// Native connections: each costs two goroutines and up to 16 MiB of replies not read.
 		conns: 512,
-		// The requests of one connection that are under way: twice a client's window.
+		// The requests of one connection that are in progress: twice a client's window.
 		inFlight: 4096,
-		// The requests under way of all connections: a goroutine each, 8 KiB and a command.
+		// The requests in progress of all connections: a goroutine each, 8 KiB and a command.
 		workers: 16_384,
-		// The commands of one connection that are under way. Above it the connection is not read, so QUIC's flow control slows the client down.
+		// The commands of one connection that are in progress. Above it the connection is not read, so QUIC's flow control slows the client down.
 		requestBytes: 16 << 20,
 		// A client's unread replies. Above it, gets and scans are refused as overload.
 		replyBytes: 8 << 20,

@@ -20,11 +20,11 @@ func onLinks[Request, Reply any](do func(ops.Links, context.Context, Request) (R
 	}
 }
 
-// settled guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
-func settled(settle func(ops.Links, context.Context, string) error, do func(context.Context, *task) error) func(context.Context, *task) error {
+// afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
+func afterLinkCheck(check func(ops.Links, context.Context, string) error, do func(context.Context, *task) error) func(context.Context, *task) error {
 	return func(ctx context.Context, t *task) error {
 		if links := t.conn.server.cfg.Links; links != nil {
-			if err := settle(links, ctx, t.keyspace.Name); err != nil {
+			if err := check(links, ctx, t.keyspace.Name); err != nil {
 				return err
 			}
 		}

@@ -34,8 +34,8 @@ func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wir
 	return handler{op: op, serve: serve}
 }
 
-// naming makes the audit log show what a numbered operation names besides a keyspace, a node or a group.
-func (h handler) naming(target func(*task) string) handler {
+// withAuditTarget makes the audit log show what a numbered operation names besides a keyspace, a node or a group.
+func (h handler) withAuditTarget(target func(*task) string) handler {
 	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
 	return h
 }
@@ -53,8 +53,8 @@ func operationOf(q *protocol.Request) *ops.Op {
 	return nil
 }
 
-// answeredAnytime reports whether even a node that does not serve answers q.
-func answeredAnytime(q *protocol.Request) bool {
+// servedWhenNotReady reports whether even a node that does not serve answers q.
+func servedWhenNotReady(q *protocol.Request) bool {
 	op := operationOf(q)
 	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || op != nil && op.Has(ops.Anytime)
 }
@@ -98,7 +98,7 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 		}
 	}
 	if err != nil {
-		return explained(queryError(wire.MetadataGroup, err))
+		return withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
 	return nil
 }

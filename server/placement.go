@@ -15,7 +15,7 @@ import (
 	"flotilla/server/survey"
 )
 
-// placementFindings returns the warnings about zones, wishes that cannot be met, and nodes that are not replaced. Their texts do not say
+// placementFindings returns the warnings about zones, settings that cannot be met, and nodes that are not replaced. Their texts do not say
 // which node has found them, so a survey has each once.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
 	warn := func(kind *findings.Kind, text, next string) {
@@ -27,7 +27,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		warn(findings.ZoneAtRisk, fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
 			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
 	}
-	for _, wish := range []struct {
+	for _, setting := range []struct {
 		groups     []wire.GroupID
 		text, next string
 	}{
@@ -35,8 +35,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		{unmet.ReadReplicas, "too few nodes are up and take replicas for the read replicas of ", "start nodes or let more join, or lower the setting read-replicas"},
 		{unmet.LeaderZones, "no node is up and takes replicas in the leader zones of ", "start a node there, or change the setting leader-zones"},
 	} {
-		if len(wish.groups) > 0 {
-			warn(findings.WishUnmet, wish.text+tenantNames(v, wish.groups), wish.next)
+		if len(setting.groups) > 0 {
+			warn(findings.WishUnmet, setting.text+tenantNames(v, setting.groups), setting.next)
 		}
 	}
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
@@ -50,14 +50,14 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		return list
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {
-		warn(findings.ReplacementHeld, "down together with others, and so not replaced: "+survey.Names("node", held),
+	if deferred := conditions.Held(v); len(deferred) > 0 && conditions.Decides(meta.Members.Voters) {
+		warn(findings.ReplacementHeld, "down together with others, and so not replaced: "+survey.Names("node", deferred),
 			"start them; remove those that are gone for good with `flotilla member remove`")
 	}
 	return list
 }
 
-// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not short, since
+// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not under-replicated, since
 // they have all the voters that are due. A cluster that never had a second node has lost no redundancy.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	var ever, eligible uint64

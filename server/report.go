@@ -26,7 +26,7 @@ const (
 	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log and snapshots.
 	lowDiskBytes = 1 << 30
 	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect thousands.
-	// ReasonBorrowing and ReasonLeftClosed are always given, because the advice of a survey depends on them.
+	// ReasonBorrowing (fetching a peer's state) and ReasonLeftClosed are always given, because the advice of a survey depends on them.
 	maxReasons = 16
 )
 
@@ -52,8 +52,8 @@ func (n node) report() *protocol.Status {
 	due, reasons := view.VotersDue(), 0
 	for i := range s.Groups {
 		to := &s.Groups[i]
-		if placed, found := view.FindGroup(to.ID); found {
-			to.VotersDue = due(&placed)
+		if entry, found := view.FindGroup(to.ID); found {
+			to.VotersDue = due(&entry)
 		}
 		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
 			to.State = protocol.GroupLeaderless
@@ -75,7 +75,8 @@ func (n node) report() *protocol.Status {
 	return s
 }
 
-// unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service. fetchingState is its Health.Borrowing.
+// unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service. fetchingState are the groups whose state
+// it is fetching from a peer (Health.Borrowing).
 func unhealthyReplicas(self wire.NodeID, g *flotilla.GroupStatus, fetchingState []wire.GroupID) (list []protocol.ReplicaStatus) {
 	switch {
 	case errors.Is(g.Err, guard.ErrLeftClosed):
@@ -96,11 +97,11 @@ func unhealthyReplicas(self wire.NodeID, g *flotilla.GroupStatus, fetchingState 
 
 // findingsOf returns what is wrong with the node itself.
 func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expiry, now time.Time) (list []protocol.Finding) {
-	find := func(kind *findings.Kind, text, next string) {
+	report := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	if len(h.Awaited) > 0 {
-		find(findings.FoundersAwaited, "the first start waits for "+survey.Names("node", h.Awaited),
+		report(findings.FoundersAwaited, "the first start waits for "+survey.Names("node", h.Awaited),
 			"start every node of the initial cluster with the same list")
 	}
 	for _, id := range h.Foreign {
@@ -110,37 +111,37 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		list = append(list, survey.Reverted(id))
 	}
 	if h.Alive != nil {
-		find(findings.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
+		report(findings.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
 	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
-		find(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
+		report(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if low {
-		find(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
+		report(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
 	} else if h.Filling {
-		find(findings.DiskFilling, fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
+		report(findings.DiskFilling, fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
 			"they move away if another node has room and keeps them spread; if this lasts, enlarge the disk or add a node")
 	}
 	if h.SlowDisk && h.Disk == nil {
-		find(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
+		report(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
 	}
 	if len(h.Rebuilding) > 0 {
 		next := "keep the other nodes running"
 		if low || h.Filling {
 			next += fmt.Sprintf("; if node %d lacks room for a snapshot, its log says how much is needed", self)
 		}
-		find(findings.Rebuilding, fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
+		report(findings.Rebuilding, fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
 	}
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
-		find(findings.ReplicasDisagree, "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
+		report(findings.ReplicasDisagree, "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
 			`start the members that are down; if all run, choose a replica to keep`)
 	}
 	if len(h.Spared) > 0 {
-		find(findings.ReplicaOutvoted, fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
+		report(findings.ReplicaOutvoted, fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
 			`its log says why; move earlier files out of its diverged/, make room, or start missing voters`)
 	}
 	if len(h.Diverged) > 0 {
-		find(findings.ReplicaDiverged, fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
+		report(findings.ReplicaDiverged, fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
 			"that replica is or was made anew; look for the cause with the files in diverged/ of that data directory, then remove them")
 	}
 	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
@@ -148,9 +149,9 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		renew = expiry.Next()
 	}
 	if warning := expiry.Warning(now); now.After(expiry.At) {
-		find(findings.CertificateExpired, warning, renew)
+		report(findings.CertificateExpired, warning, renew)
 	} else if warning != "" {
-		find(findings.CertificateExpiring, warning, renew)
+		report(findings.CertificateExpiring, warning, renew)
 	}
 	return list
 }
@@ -188,8 +189,8 @@ func httpAddress(listener, peer string) string {
 	return listener
 }
 
-// ask implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
-func (n node) ask(ctx context.Context, addrs []string) ([]client.Report, error) {
+// fetchReports implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
+func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report, error) {
 	cfg, err := asClient(n.host, addrs)
 	if err != nil {
 		return nil, err

@@ -64,7 +64,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
 		return t, nil
 	}
-	if q.Kind != protocol.KindGet && !c.server.holdsKeys(t.group) {
+	if q.Kind != protocol.KindGet && !c.server.storesKeys(t.group) {
 		return t, &wire.Error{Code: wire.CodeUnknownGroup, Group: t.group, Detail: "no keys are routed to it"}
 	}
 	return t, nil
@@ -96,7 +96,7 @@ func (t task) run() {
 		c.bytes.Release(t.cost)
 	}()
 	var reply protocol.Reply
-	err := t.unread() // saves the group a read whose answer would be dropped
+	err := t.checkBacklog() // saves the group a read whose answer would be dropped
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.executeGuarded(ctx)
@@ -104,36 +104,36 @@ func (t task) run() {
 		t.audit(&reply, err)
 	}
 	if err == nil {
-		err = t.unread() // again, because many concurrent reads may have passed the first check
+		err = t.checkBacklog() // again, because many concurrent reads may have passed the first check
 	}
 	reply.ID = t.id
 	if err != nil {
-		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.named(err)}
+		reply = protocol.Reply{Kind: protocol.ReplyError, ID: t.id, Err: t.withKeyspaceName(err)}
 	}
 	_ = c.reply(&reply) // on failure, reply closes the connection
 	c.server.metrics.request(err)
 }
 
-// named adds the name of its keyspace to an error about a group, unless the request itself has named the keyspace.
+// withKeyspaceName adds the name of its keyspace to an error about a group, unless the request itself has named the keyspace.
 // The refusal of a change of nodes may list many groups, and gets their names.
-func (t *task) named(e *wire.Error) *wire.Error {
+func (t *task) withKeyspaceName(e *wire.Error) *wire.Error {
 	nameOf := t.conn.server.view().NameOf
 	if t.kind == protocol.KindAdmin && e.Group == wire.MetadataGroup {
-		said := *e
-		said.Detail = survey.NameGroups(e.Detail, nameOf)
-		return &said
+		copied := *e
+		copied.Detail = survey.NameGroups(e.Detail, nameOf)
+		return &copied
 	}
 	name := nameOf(e.Group)
 	if name == "" || name == t.keyspace.Name || strings.HasSuffix(e.Detail, " "+name) {
 		return e
 	}
-	said := *e
-	said.Detail = strings.TrimSpace(e.Detail + " (keyspace " + name + ")")
-	return &said
+	copied := *e
+	copied.Detail = strings.TrimSpace(e.Detail + " (keyspace " + name + ")")
+	return &copied
 }
 
-// unread refuses a get or a scan while the client has too many unread replies.
-func (t *task) unread() *wire.Error {
+// checkBacklog refuses a get or a scan while the client has too many unread replies.
+func (t *task) checkBacklog() *wire.Error {
 	c := t.conn
 	if t.kind != protocol.KindGet && t.kind != protocol.KindScan || c.out.Backlog() <= c.server.limits.replyBytes {
 		return nil
@@ -194,12 +194,12 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	}
 }
 
-// explained moves e's Cause into an empty Detail, because causes are not sent to the client.
-func explained(e *wire.Error) *wire.Error {
+// withCauseAsDetail moves e's Cause into an empty Detail, because causes are not sent to the client.
+func withCauseAsDetail(e *wire.Error) *wire.Error {
 	if e.Detail != "" || e.Cause == nil {
 		return e
 	}
-	said := *e
-	said.Detail, said.Cause = e.Cause.Error(), nil
-	return &said
+	copied := *e
+	copied.Detail, copied.Cause = e.Cause.Error(), nil
+	return &copied
 }

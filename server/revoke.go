@@ -26,8 +26,8 @@ import (
 
 // This file takes access away at the native port and at HTTP (ADR 0025).
 
-// guard begins the work that keeps a node's ports from serving callers who have lost their access.
-func (s *Server) guard(host *flotilla.Host) {
+// watchAccess begins the work that keeps a node's ports from serving callers who have lost their access.
+func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &certauth.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
@@ -40,13 +40,13 @@ func (s *Server) guard(host *flotilla.Host) {
 		for view := range host.Topology(s.ctx) {
 			if now := view.Revocations(); !slices.Equal(now, checked) {
 				checked = now
-				s.cutRevoked()
+				s.disconnectRevoked()
 			}
 		}
 	})
 }
 
-func (s *Server) cutRevoked() {
+func (s *Server) disconnectRevoked() {
 	s.mu.Lock()
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
@@ -71,7 +71,7 @@ func (c *clientConn) reject(why string) {
 		refusal := &wire.Error{Code: wire.CodeForbidden, Detail: why}
 		c.server.metrics.request(refusal)
 		c.auditRefusal("connect", refusal)
-		c.close(&closing{protocol.CloseForbidden, why})
+		c.close(&closeReason{protocol.CloseForbidden, why})
 	})
 }
 
@@ -155,7 +155,7 @@ func (t *task) revokesItself() bool {
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	list, err := t.host().Admin().Revocations(ctx)
 	if err != nil {
-		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
+		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
 	return protocol.Reply{Kind: protocol.ReplyAccess, Value: certauth.EncodeRevocations(list...)}, nil
 }

@@ -34,12 +34,12 @@ func forbidden(rights pki.Rights, action string) *wire.Error {
 }
 
 // permitConn refuses a native connection on which no request is allowed. Such a client gets no welcome and displaces nobody.
-func permitConn(rights pki.Rights) *closing {
+func permitConn(rights pki.Rights) *closeReason {
 	if rights.Scope == pki.ScopeCluster {
 		return nil
 	}
 	only := map[pki.Scope]string{pki.ScopeKeyspace: ", only the etcd port", pki.ScopeProxy: ", only the etcd port", pki.ScopeMetrics: ", only /metrics"}
-	return &closing{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
+	return &closeReason{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
 }
 
 // permitRequest refuses a native request that rights do not allow.

@@ -151,13 +151,13 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	empty := &catalog.View{}
 	s.view = func() *catalog.View { return empty }
 	if n, ok := host.(node); ok {
-		s.guard(n.host)
+		s.watchAccess(n.host)
 	}
 	s.handler = s.routes()
 	return s
 }
 
-// Close refuses new work, closes the native connections with the shutdown code, ends the requests under way, and
+// Close refuses new work, closes the native connections with the shutdown code, ends the requests in progress, and
 // joins everything the server started, or returns ctx's error if that takes longer. It is idempotent.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
@@ -167,7 +167,7 @@ func (s *Server) Close(ctx context.Context) error {
 	s.mu.Unlock()
 	s.end(errClosed)
 	for c := range conns {
-		c.close(&closing{protocol.CloseShutdown, "node is stopping"})
+		c.close(&closeReason{protocol.CloseShutdown, "node is stopping"})
 	}
 	joined := make(chan struct{})
 	go func() {

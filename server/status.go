@@ -27,8 +27,8 @@ const resurveyDelay = 200 * time.Millisecond
 type reporter interface {
 	// report returns the status with all that the node knows by itself.
 	report() *protocol.Status
-	// ask returns the reports of the nodes at addrs.
-	ask(ctx context.Context, addrs []string) ([]client.Report, error)
+	// fetchReports returns the reports of the nodes at addrs.
+	fetchReports(ctx context.Context, addrs []string) ([]client.Report, error)
 }
 
 // surveys lets concurrent requests share a survey. A request never gets one that began before it came.
@@ -113,12 +113,12 @@ func (s *Server) collect(host reporter) *protocol.Status {
 	ctx, cancel := context.WithTimeoutCause(s.ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
 	own := s.report()
-	others, silent := gather(ctx, host, own)
-	return survey.Merge(own, others, silent)
+	others, failures := gather(ctx, host, own)
+	return survey.Merge(own, others, failures)
 }
 
 // gather asks the peers that own has reached. It returns their reports, and why the rest gave none.
-func gather(ctx context.Context, host reporter, own *protocol.Status) (others []*protocol.Status, silent map[wire.NodeID]error) {
+func gather(ctx context.Context, host reporter, own *protocol.Status) (others []*protocol.Status, failures map[wire.NodeID]error) {
 	var ids []wire.NodeID
 	var addrs []string
 	for _, n := range own.Nodes {
@@ -129,21 +129,21 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	silent = map[wire.NodeID]error{}
-	reports, err := host.ask(ctx, addrs)
+	failures = map[wire.NodeID]error{}
+	reports, err := host.fetchReports(ctx, addrs)
 	for i, id := range ids {
 		switch {
 		case err != nil:
-			silent[id] = err
+			failures[id] = err
 		case reports[i].Err != nil:
-			silent[id] = reports[i].Err
+			failures[id] = reports[i].Err
 		case reports[i].Status.Node != id || reports[i].Status.ClusterID != own.ClusterID:
-			silent[id] = errors.New("another node answers at its address")
+			failures[id] = errors.New("another node answers at its address")
 		default:
 			others = append(others, reports[i].Status)
 		}
 	}
-	return others, silent
+	return others, failures
 }
 
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
@@ -161,7 +161,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	}
 	st := httpStatus{Status: *view()}
 	if query.Has("keyspace") {
-		st.Status = s.narrowed(r.Context(), st.Status, query.Get("keyspace"))
+		st.Status = s.narrowToKeyspace(r.Context(), st.Status, query.Get("keyspace"))
 	}
 	if !query.Has("traffic") {
 		st.Traffic = nil

@@ -15,8 +15,8 @@ var worksForKeyspaces = []string{"mvcc", "server/keyspaces", "server/etcd", "ser
 var mayStartUnguarded = []string{
 	// These only wait, cancel, count or free.
 	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try", "backup.Shipper.Abandon", "keyspaces.askUntil",
-	"keyspaces.files.store", "etcd.conn.cutAt", "etcd.call.recvRequest", "etcd.grpcReceiver.recvFrom", "etcd.conn.cutIfCrowding", "etcd.conn.scheduleRecheck",
-	"etcd.passwordChecks.finish", "etcd.Server.askWhileAlive", "etcd.Server.Close", "etcd.workQueue.run", "etcd.issuedTokens.keep",
+	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest", "etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
+	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run", "etcd.issuedTokens.keep",
 	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read", "etcd.call.refuseWatches",
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",

@@ -46,7 +46,7 @@ type stream struct {
 
 	mu    sync.Mutex
 	queue []byte
-	// used has the bytes of each source in the Unix second that is under way.
+	// used has the bytes of each source in the Unix second that is in progress.
 	used   map[source]int
 	second int64
 	// lost counts the events that have got no line, until a line reports them.
@@ -104,7 +104,7 @@ func appendLine(dst []byte, v any) []byte {
 // While nothing is logged, it has no timer.
 func (s *stream) run(ctx context.Context) {
 	var batch []byte
-	var summed time.Time
+	var lossesReportedAt time.Time
 	for ending := false; !ending; {
 		select {
 		case <-s.wake:
@@ -112,9 +112,9 @@ func (s *stream) run(ctx context.Context) {
 		}
 		ending = ctx.Err() != nil
 		if len(batch) == 0 || ending {
-			sum := ending || time.Since(summed) >= time.Second
-			if batch = append(batch, s.take(sum)...); sum {
-				summed = time.Now()
+			withLosses := ending || time.Since(lossesReportedAt) >= time.Second
+			if batch = append(batch, s.take(withLosses)...); withLosses {
+				lossesReportedAt = time.Now()
 			}
 		}
 		delay := retryDelay
@@ -129,10 +129,10 @@ func (s *stream) run(ctx context.Context) {
 }
 
 // take empties the queue. With sum, it adds a line for each source that has lost events.
-func (s *stream) take(sum bool) (lines []byte) {
+func (s *stream) take(withLosses bool) (lines []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if lines, s.queue = s.queue, nil; !sum {
+	if lines, s.queue = s.queue, nil; !withLosses {
 		return lines
 	}
 	for from, count := range s.lost {

@@ -22,19 +22,19 @@ import (
 const (
 	// maxAnonymous is the size of that pool, unless files or memory are short.
 	maxAnonymous = 1024
-	// anonymousTurnover is the time in which new connections of gRPC may replace a full pool, and the longest that one of them waits.
+	// anonymousTurnoverTime is the time in which new connections of gRPC may replace a full pool, and the longest that one of them waits.
 	// It is below the five seconds that clients usually allow for connecting.
-	anonymousTurnover = 3 * time.Second
+	anonymousTurnoverTime = 3 * time.Second
 	// anonymousGroup is the id under which the memory of anonymous connections is counted. No group has it.
 	anonymousGroup flotilla.GroupID = wire.MaxNumber
 )
 
 // limitScope says in which limits a connection counts. It is under listener.mu.
 type limitScope struct {
-	// shares says that it counts in Limits.KeyspaceConnections, with all others of the same keyspace.
-	shares   bool
-	keyspace string
-	memory   *budget.Reservation
+	// sharesLimit says that it counts in Limits.KeyspaceConnections, with all others of the same keyspace.
+	sharesLimit bool
+	keyspace    string
+	memory      *budget.Reservation
 }
 
 // admit counts c in the limits, if they allow it. l.mu is held.
@@ -50,31 +50,31 @@ func (l *listener) admit(c *conn) (err error) {
 			g = groups[0]
 		}
 		first, _ := l.view().FindGroup(g)
-		err = l.assign(c, limitScope{shares: true, keyspace: first.Name})
+		err = l.assign(c, limitScope{sharesLimit: true, keyspace: first.Name})
 	default:
-		err = l.assign(c, limitScope{shares: !c.rights.All(), keyspace: c.rights.Keyspace})
+		err = l.assign(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
 	}
 	if err != nil {
 		return err
 	}
 	if !c.expires.IsZero() {
-		c.cutAt(c.expires)
+		c.disconnectAt(c.expires)
 	}
 	context.AfterFunc(c.ctx, func() {
 		l.mu.Lock()
 		p := l.admitted[c]
 		l.unassign(c)
 		l.mu.Unlock()
-		l.noteClosed(c, p)
+		l.recordClosed(c, p)
 		c.countIn(nil)
 		_ = c.raw.Close() // without a TLS alert, which could block
 	})
 	return nil
 }
 
-// cutAt has the connection cut at a time, unless it has ended before.
-func (c *conn) cutAt(t time.Time) {
-	timer := time.AfterFunc(time.Until(t), c.cut)
+// disconnectAt has the connection closed at a time, unless it has ended before.
+func (c *conn) disconnectAt(t time.Time) {
+	timer := time.AfterFunc(time.Until(t), c.disconnect)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
@@ -87,7 +87,7 @@ func (l *listener) assign(c *conn, p limitScope) (err error) {
 		return nil
 	case !assigned && len(l.admitted) >= limits.Connections:
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
-	case !p.shares || l.restricted[p.keyspace] < limits.KeyspaceConnections:
+	case !p.sharesLimit || l.restricted[p.keyspace] < limits.KeyspaceConnections:
 	case c.credential.kind == ownCertificate:
 		return fmt.Errorf("the role '%s' is at its limit of %d connections", c.rights, limits.KeyspaceConnections)
 	default:
@@ -98,7 +98,7 @@ func (l *listener) assign(c *conn, p limitScope) (err error) {
 		return err
 	}
 	l.unassign(c)
-	if l.admitted[c] = p; p.shares {
+	if l.admitted[c] = p; p.sharesLimit {
 		l.restricted[p.keyspace]++
 	}
 	return nil
@@ -140,7 +140,7 @@ func (l *listener) unassign(c *conn) {
 	if p, assigned := l.admitted[c]; assigned {
 		delete(l.admitted, c)
 		p.memory.Close()
-		if p.shares {
+		if p.sharesLimit {
 			if l.restricted[p.keyspace]--; l.restricted[p.keyspace] == 0 {
 				delete(l.restricted, p.keyspace)
 			}
@@ -170,7 +170,7 @@ func (l *listener) evictionDelay(from netip.Prefix) time.Duration {
 	if counts, highest := l.countAnonymous(); counts[from] < highest/4 {
 		return 0
 	}
-	delay := min(max(time.Until(l.nextEviction), 0)+anonymousTurnover/time.Duration(l.maxAnonymous), anonymousTurnover)
+	delay := min(max(time.Until(l.nextEviction), 0)+anonymousTurnoverTime/time.Duration(l.maxAnonymous), anonymousTurnoverTime)
 	l.nextEviction = time.Now().Add(delay)
 	return delay
 }
@@ -201,12 +201,12 @@ func (l *listener) admitAnonymous(c *conn) error {
 	return err
 }
 
-// evictAnonymous cuts the oldest anonymous connection of the machine that has most. So a flood from one does not affect a login from another.
+// evictAnonymous closes the oldest anonymous connection of the machine that has most. So a flood from one does not affect a login from another.
 func (l *listener) evictAnonymous() {
 	counts, highest := l.countAnonymous()
 	c := l.anonymous[slices.IndexFunc(l.anonymous, func(s anonymousConn) bool { return counts[s.from] == highest })].conn
 	l.unassign(c)
-	c.cut()
+	c.disconnect()
 }
 
 // originOf returns the addresses of the client's machine: one of IPv4, or a network of IPv6.
@@ -221,19 +221,19 @@ func originOf(raw net.Conn) (origin netip.Prefix) {
 // assignToKeyspace makes a connection without rights count in the limits of the first keyspace that lets it in, by token, by trust or by being
 // open. It is then no longer anonymous. The error is a gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
-	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.settled.Load() {
+	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assigned.Load() {
 		return nil
 	}
 	l := c.listener
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.settled.Load() || c.ctx.Err() != nil { // its count would never be released
+	if c.assigned.Load() || c.ctx.Err() != nil { // its count would never be released
 		return nil
 	}
-	if err := l.assign(c, limitScope{shares: true, keyspace: k.name}); err != nil {
-		return shortage(err)
+	if err := l.assign(c, limitScope{sharesLimit: true, keyspace: k.name}); err != nil {
+		return overloadStatus(err)
 	}
-	c.settled.Store(true)
+	c.assigned.Store(true)
 	return nil
 }
 
@@ -248,8 +248,8 @@ func (l *listener) connections() []*conn {
 	return all
 }
 
-func (l *listener) cutAll() {
+func (l *listener) disconnectAll() {
 	for _, c := range l.connections() {
-		c.cut()
+		c.disconnect()
 	}
 }

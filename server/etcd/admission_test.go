@@ -33,7 +33,7 @@ func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
 		connect := func(machine byte, kind credentialKind) *conn {
 			near, _ := net.Pipe()
 			c := &conn{raw: fromMachine{near, machine}, credential: credential{kind: kind}}
-			c.ctx, c.cut = context.WithCancel(t.Context())
+			c.ctx, c.disconnect = context.WithCancel(t.Context())
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			if err := l.admit(c); err != nil {
@@ -62,7 +62,7 @@ func TestManyAnonymousClientsHaveTimeToLogIn(t *testing.T) {
 		}
 		l.anonymous = slices.Repeat([]anonymousConn{{from: clients}}, poolSize)
 		for i := range time.Duration(2 * poolSize) {
-			if got, want := l.evictionDelay(clients), min((i+1)*anonymousTurnover/poolSize, anonymousTurnover); got != want {
+			if got, want := l.evictionDelay(clients), min((i+1)*anonymousTurnoverTime/poolSize, anonymousTurnoverTime); got != want {
 				t.Errorf("connection %d waits %v, want %v", int(i), got, want)
 			}
 		}

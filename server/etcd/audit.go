@@ -37,13 +37,13 @@ var auditedWrites = map[mvccwire.Op]string{
 
 func (c *conn) caller() audit.Caller {
 	port := "etcd"
-	if _, visits := c.raw.(remoteConn); visits {
+	if _, viaHTTP := c.raw.(remoteConn); viaHTTP {
 		port = "http"
 	}
 	return audit.CallerOf(port, c.raw.RemoteAddr().String(), c.leaf, c.credential.kind == ownCertificate)
 }
 
-// auditRefusal logs that a connection is rejected or cut.
+// auditRefusal logs that a connection is rejected or disconnected.
 func (c *conn) auditRefusal(why error) {
 	if log := c.listener.cfg.Audit; log != nil {
 		log.Write(audit.Event{Kind: audit.Refusal, Action: "connect", Keyspace: c.rights.Keyspace, Caller: c.caller(), Outcome: audit.Refused, Error: why.Error()})
@@ -68,7 +68,7 @@ func (c *call) audit(e audit.Event, err error) {
 	if c.keyspace != nil {
 		e.Keyspace = cmp.Or(e.Keyspace, c.keyspace.name)
 	}
-	e.Keyspace, e.Caller = cmp.Or(e.Keyspace, c.wanted, c.conn.rights.Keyspace), c.conn.caller()
+	e.Keyspace, e.Caller = cmp.Or(e.Keyspace, c.requestedKeyspace, c.conn.rights.Keyspace), c.conn.caller()
 	err = statusOf(err)
 	e.User, e.Error = user, status.Convert(err).Message()
 	switch code := status.Code(err); {
@@ -76,7 +76,7 @@ func (c *call) audit(e audit.Event, err error) {
 		e.Outcome = audit.OK
 	case isRefusal(err):
 		e.Outcome = audit.Refused
-	case mayHaveLanded(err), code == codes.Canceled, code == codes.DeadlineExceeded:
+	case mayHaveCommitted(err), code == codes.Canceled, code == codes.DeadlineExceeded:
 		e.Outcome = audit.Unknown
 	default:
 		e.Outcome = audit.Failed
@@ -145,8 +145,8 @@ func (c *call) auditWrite(command, result []byte, err error) {
 		return
 	}
 	answer, err := answerOf(result, err)
-	var asked [3]int64
-	_ = mvccwire.Decode(message, asked[:], nil) // the line has the error
+	var numbers [3]int64
+	_ = mvccwire.Decode(message, numbers[:], nil) // the line has the error
 	switch op {
 	case mvccwire.OpPut:
 		e.Keys = appendKey(nil, "put", message)
@@ -155,11 +155,11 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	case mvccwire.OpTxn:
 		e.Keys = appendTxnKeys(nil, message, answer.Message, err == nil)
 	case mvccwire.OpLeaseGrant:
-		e.Target = fmt.Sprintf("lease %x", asked[etcdfield.LeaseGrantRequestID])
+		e.Target = fmt.Sprintf("lease %x", numbers[etcdfield.LeaseGrantRequestID])
 	case mvccwire.OpLeaseRevoke:
-		e.Target = fmt.Sprintf("lease %x", asked[etcdfield.LeaseRevokeRequestID])
+		e.Target = fmt.Sprintf("lease %x", numbers[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpCompact:
-		e.Target = fmt.Sprint("revision ", asked[etcdfield.CompactionRequestRevision])
+		e.Target = fmt.Sprint("revision ", numbers[etcdfield.CompactionRequestRevision])
 	}
 	if len(e.Keys) > maxAuditedKeys {
 		e.Keys, e.Target = e.Keys[:maxAuditedKeys], "more keys than these"

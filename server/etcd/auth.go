@@ -59,7 +59,7 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
 	m.unary = func(c *call, request []byte) (_ encoded, err error) {
-		defer func(asked []byte) { c.auditUsers(name, which, asked, err) }(request)
+		defer func(original []byte) { c.auditUsers(name, which, original, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
 		if err == nil && which == mvccwire.AuthDisable {
 			if c.needsAuth(c.keyspace) {
@@ -73,7 +73,7 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 		if err != nil {
 			return nil, err
 		}
-		if c.mayBeOld() {
+		if c.mayHaveOldNodes() {
 			return c.reply(c.firstAuthCommand(which.Message(request)))
 		}
 		return c.reply(c.propose(mvccwire.OpAuth, which.Message(request)))
@@ -81,8 +81,8 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	return m
 }
 
-// mayBeOld reports whether the cluster may have a node of version 0.2, which knows neither users nor roles.
-func (c *call) mayBeOld() bool { return c.server.host.View().Level() < level.Tenants }
+// mayHaveOldNodes reports whether the cluster may have a node of version 0.2, which knows neither users nor roles.
+func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
 
 // firstAuthCommand proposes a command of the Auth service in a cluster that has to rise to level 3 for it. A rise cannot be undone,
 // so a command that fails or changes nothing is answered without the log.
@@ -118,9 +118,9 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 		if err := decode(request, &pb.AuthUserListRequest{}); err != nil { // so that only a replica of version 0.2 finds it malformed
 			return nil, err
 		}
-		mayBeOld := c.mayBeOld()
+		mayHaveOldNodes := c.mayHaveOldNodes()
 		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), false, 0))
-		if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+		if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 			err = ifNone
 		}
 		return c.reply(answer, err)
@@ -129,9 +129,9 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 }
 
 func (c *call) authStatus([]byte) (encoded, error) {
-	mayBeOld := c.mayBeOld()
+	mayHaveOldNodes := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), false, 0))
-	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
+	if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
 	}
 	return c.reply(answer, err)

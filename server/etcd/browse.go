@@ -30,7 +30,7 @@ const (
 	browsedVersions   = 10
 	browsedKeyBytes   = 4 << 10
 	browsedValueBytes = 32 << 10
-	// maxBrowsing bounds the requests under way. Each decodes one answer outside the memory budget.
+	// maxBrowsing bounds the requests in progress. Each decodes one answer outside the memory budget.
 	maxBrowsing = 4
 	// tokenHeader has the token of a login. Authorization is taken by the token of the node's HTTP port.
 	tokenHeader = "Keyspace-Token"
@@ -48,8 +48,8 @@ type browsedKey struct {
 	Lease          string `json:"lease,omitzero"`
 }
 
-// browsed is a page of keys, or of the versions of one key.
-type browsed struct {
+// browserPage is a page of keys, or of the versions of one key.
+type browserPage struct {
 	// Revision is the one that was read.
 	Revision int64        `json:"revision"`
 	Keys     []browsedKey `json:"keys"`
@@ -93,11 +93,11 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), 2*s.cfg.requestTimeout())
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	v, err := s.admitHTTPCaller(ctx, r, r.PathValue("keyspace"))
+	caller, err := s.admitHTTPCaller(ctx, r, r.PathValue("keyspace"))
 	if err != nil {
 		return nil, err
 	}
-	defer v.conn.cut()
+	defer caller.conn.disconnect()
 	query := r.URL.Query()
 	revision, err := strconv.ParseUint(cmp.Or(query.Get("revision"), "0"), 10, 63)
 	if err != nil {
@@ -105,10 +105,10 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	}
 	what := r.Method + " " + r.PathValue("what")
 	if what == "POST login" { // not within maxBrowsing, where a client that never sends its body would keep others out
-		return v.login(r.Body)
+		return caller.login(r.Body)
 	}
 	if what == "GET diagnosis" { // not within maxBrowsing either: it is small, and may wait for a node that is down
-		return v.diagnosis()
+		return caller.diagnosis()
 	}
 	if err := s.browsing.Acquire(ctx, 1); err != nil {
 		return nil, err
@@ -116,49 +116,49 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	defer s.browsing.Release(1)
 	switch what {
 	case "GET keys":
-		return v.keys(query, int64(revision))
+		return caller.keys(query, int64(revision))
 	case "GET history":
-		return v.history([]byte(query.Get("key")), int64(revision))
+		return caller.history([]byte(query.Get("key")), int64(revision))
 	}
 	return nil, status.Error(codes.NotFound, "flotilla: the browser has GET keys, GET history, GET diagnosis and POST login")
 }
 
 // login exchanges a name and a password for a token.
-func (v *httpCaller) login(body io.Reader) (any, error) {
+func (caller *httpCaller) login(body io.Reader) (any, error) {
 	var given struct{ Name, Password string }
 	if err := json.NewDecoder(io.LimitReader(body, maxUnassignedBytes)).Decode(&given); err != nil {
 		return nil, malformed(err)
 	}
 	var answer pb.AuthenticateResponse
-	err := v.ask(pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: given.Name, Password: given.Password}, &answer)
+	err := caller.invoke(pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: given.Name, Password: given.Password}, &answer)
 	return map[string]string{"token": answer.Token}, err
 }
 
 // diagnosis returns the diagnosis with its keys, if the HTTP caller may read every key. It makes no call of etcd's API, because an open
 // page would then keep the keyspace awake and be one of its busiest clients.
-func (v *httpCaller) diagnosis() (_ any, err error) {
-	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token}
-	if c.keyspace, err = c.choose(); err == nil && c.keyspace.name != v.keyspace {
+func (caller *httpCaller) diagnosis() (_ any, err error) {
+	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
+	if c.keyspace, err = c.choose(); err == nil && c.keyspace.name != caller.keyspace {
 		err = errTwoKeyspaces
 	}
 	if err == nil && c.caller != nil {
 		query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
-		_, err = answerOf(v.server.node.AskPermit(v.ctx, c.keyspace.id, c.withCaller(query)))
+		_, err = answerOf(caller.server.node.AskPermit(caller.ctx, c.keyspace.id, c.withCaller(query)))
 	}
 	if err != nil {
 		c.auditRefusal("Diagnosis", statusOf(err))
 		return nil, err
 	}
-	return v.server.node.Diagnose(v.ctx, diagnose.Question{Group: c.keyspace.id, Keys: true}), nil
+	return caller.server.node.Diagnose(caller.ctx, diagnose.Question{Group: c.keyspace.id, Keys: true}), nil
 }
 
 // keys returns a page of the keys with a prefix, without their values.
-func (v *httpCaller) keys(query url.Values, revision int64) (browsed, error) {
+func (caller *httpCaller) keys(query url.Values, revision int64) (browserPage, error) {
 	prefix := []byte(query.Get("prefix"))
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
-	err := v.askRange(&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
-	page := browsed{Revision: cmp.Or(revision, answer.GetHeader().GetRevision()), Count: answer.Count, Keys: []browsedKey{}}
+	err := caller.askRange(&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
+	page := browserPage{Revision: cmp.Or(revision, answer.GetHeader().GetRevision()), Count: answer.Count, Keys: []browsedKey{}}
 	for _, kv := range answer.Kvs {
 		page.Keys = append(page.Keys, browsedKeyOf(kv))
 	}
@@ -172,11 +172,11 @@ func (v *httpCaller) keys(query url.Values, revision int64) (browsed, error) {
 }
 
 // history returns the versions of a key from a revision back to the key's creation, newest first.
-func (v *httpCaller) history(key []byte, revision int64) (browsed, error) {
-	page := browsed{Keys: []browsedKey{}, Older: revision}
+func (caller *httpCaller) history(key []byte, revision int64) (browserPage, error) {
+	page := browserPage{Keys: []browsedKey{}, Older: revision}
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
-		err := v.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
+		err := caller.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
 		page.Revision, page.Older = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision()), 0
 		if page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted); page.Compacted {
 			return page, nil
@@ -194,10 +194,10 @@ func (v *httpCaller) history(key []byte, revision int64) (browsed, error) {
 }
 
 // askRange reads linearizably. A standby refuses that, and shows its copy instead.
-func (v *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
-	err := v.ask(pb.KV_Range_FullMethodName, request, answer)
+func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
+	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)); request.Serializable {
-		return v.ask(pb.KV_Range_FullMethodName, request, answer)
+		return caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	}
 	return err
 }

@@ -61,8 +61,8 @@ type call struct {
 	caller *mvccwire.Caller
 	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to log in.
 	loginError error
-	// wanted is the name of the keyspace that the call is for, also if it is not let in.
-	wanted string
+	// requestedKeyspace is the name of the keyspace that the call is for, also if it is not let in.
+	requestedKeyspace string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
 	hostKeyspace string
 	// tokenDigest is that of a token with a proof.
@@ -78,8 +78,8 @@ type call struct {
 	needsSlot bool
 	// audited says that a unary handler has put the call into the audit log.
 	audited bool
-	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
-	diagnoses bool
+	// isDiagnostic says that the call reports on the node, so it takes any state that a cut-off replica has.
+	isDiagnostic bool
 	// answeredBySource says that the source which the keyspace follows has answered a query about leases.
 	answeredBySource bool
 	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
@@ -88,21 +88,21 @@ type call struct {
 
 	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on with an answer.
 
-	// memory has the client's current message. answer has what the latest read or write has returned.
-	memory *budget.Reservation
-	answer atomic.Pointer[budget.Reservation]
+	// memory has the client's current message. responseMemory has what the latest read or write has returned.
+	memory         *budget.Reservation
+	responseMemory atomic.Pointer[budget.Reservation]
 	// received is the size of the request that recvRequest has counted.
 	received int
-	// unmarked is the memory of the messages that send has not counted yet.
-	unmarked int
-	// lists says that the call has read many keys, so its answer counts in usage.unreadLists.
-	lists atomic.Bool
+	// untrackedBytes is the memory of the messages that send has not counted yet.
+	untrackedBytes int
+	// isScan says that the call has read many keys, so its answer counts in usage.unreadLists.
+	isScan atomic.Bool
 	// refusedBy is the limit behind an error of tooMany.
 	refusedBy atomic.Pointer[activity.Limit]
 }
 
 // withContext returns a copy of c with another context, for requests that the server makes on behalf of the same client.
-// The caller must call its dropAnswer.
+// The caller must call its releaseResponse.
 func (c *call) withContext(ctx context.Context) *call {
 	return &call{
 		ctx: ctx, server: c.server, conn: c.conn, hostHeader: c.hostHeader, needsLeader: c.needsLeader,
@@ -110,8 +110,8 @@ func (c *call) withContext(ctx context.Context) *call {
 	}
 }
 
-// dropAnswer gives back the memory of the latest answer, unless that was sent.
-func (c *call) dropAnswer() { c.answer.Swap(nil).Close() }
+// releaseResponse gives back the memory of the latest answer, unless that was sent.
+func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 
 // recv returns the client's next message, or io.EOF if it sends no more.
 // The message counts until the next call.
@@ -128,7 +128,7 @@ func (c *call) recvRequest() ([]byte, error) {
 	admit := c.admitRequest
 	if c.keyspace.group == nil { // the call shares its limits with those of other tenants
 		admit = c.admitUnassigned
-		defer time.AfterFunc(unassignedTimeout, c.conn.cut).Stop()
+		defer time.AfterFunc(unassignedTimeout, c.conn.disconnect).Stop()
 	}
 	request, err := c.transport.recv(admit)
 	if errors.Is(err, io.EOF) {
@@ -171,11 +171,11 @@ func (c *call) serve(m *method) (err error) {
 	} else {
 		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
 		if c.conn.rights == (pki.Rights{}) {
-			most, refusal := int32(maxUnassignedCalls), rpctypes.ErrGRPCRequestTooManyRequests
+			limit, refusal := int32(maxUnassignedCalls), rpctypes.ErrGRPCRequestTooManyRequests
 			if c.loginError != nil && m.isLongLived() { // refused watches must leave capacity for the login that they ask for
-				most, refusal = most/2, errWatchNeedsLogin
+				limit, refusal = limit/2, errWatchNeedsLogin
 			}
-			if !c.server.unassigned.takeFor(c.conn, most) {
+			if !c.server.unassigned.takeFor(c.conn, limit) {
 				return refusal
 			}
 			defer c.server.unassigned.releaseFor(c.conn)
@@ -204,7 +204,7 @@ func (c *call) run(m *method) error {
 	defer func() {
 		c.requestBytes().add(-c.received)
 		c.memory.Close()
-		c.dropAnswer()
+		c.releaseResponse()
 	}()
 	purpose, memory := m.fixedCost()
 	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
@@ -226,10 +226,10 @@ func (c *call) run(m *method) error {
 	if err != nil {
 		return err
 	}
-	if c.lists.Load() {
-		return c.deliver(response, c.unreadLists())
+	if c.isScan.Load() {
+		return c.sendResponse(response, c.unreadLists())
 	}
-	return c.deliver(response, c.unread())
+	return c.sendResponse(response, c.unread())
 }
 
 // serveLongLived runs m in a goroutine of its own, because only the return of gRPC's handler unblocks recv and send.
@@ -243,8 +243,8 @@ func (c *call) serveLongLived(m *method) error {
 		if err := c.server.checkLeader(ctx, k); err != nil {
 			return err
 		}
-		lifetime = c.server.whileLed(k)
-		defer k.led.leave()
+		lifetime = c.server.leaderContext(k)
+		defer k.leaderCheck.leave()
 	}
 	defer context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })()
 	if k.group != nil {
@@ -269,7 +269,7 @@ func (c *call) serveLongLived(m *method) error {
 	case <-ctx.Done():
 	}
 	if m.unary != nil { // Lock or Campaign
-		return claimOutcome(context.Cause(ctx))
+		return lockError(context.Cause(ctx))
 	}
 	return context.Cause(ctx)
 }

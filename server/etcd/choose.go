@@ -17,7 +17,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// This file answers the two questions of every call: which keyspace, and as whom. docs/reference/access.md has the answers as tables.
+// This file decides the keyspace and the identity of every call. docs/reference/access.md has the rules as tables.
 // What the caller may then do is for the keyspace to say, where it applies or answers the request.
 //
 // An anonymous caller has no certificate and is not on a plain loopback port. Such callers get the same refusal whether a
@@ -29,8 +29,8 @@ var unverifiedLogin = mvccwire.Caller{Login: 1}
 
 // choose returns the keyspace of a call other than a login, and sets c.caller.
 func (c *call) choose() (*keyspace, error) {
-	shown := c.conn.readToken(c.token)
-	t, isToken := shown.token, shown.ours
+	presented := c.conn.readToken(c.token)
+	t, isToken := presented.token, presented.ours
 	k, err := c.keyspaceFor(t.keyspace)
 	switch {
 	case isMismatch(err) && (isToken || c.conn.isAnonymous()), isToken && err == nil && t.clusterID != k.clusterID:
@@ -38,16 +38,16 @@ func (c *call) choose() (*keyspace, error) {
 	case err != nil:
 		return nil, err
 	}
-	c.wanted = k.name
+	c.requestedKeyspace = k.name
 	verified := false
 	if t.proof != "" {
-		if verified, err = c.checkToken(k, t, shown.digest); err != nil {
+		if verified, err = c.checkToken(k, t, presented.digest); err != nil {
 			return nil, err
 		}
 	}
 	switch {
 	case verified:
-		c.conn.noteLogin(k.id)
+		c.conn.recordLogin(k.id)
 		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
 	case !c.admittedTo(k): // not left to the keyspace, whose replicas of version 0.2 would not refuse
 		return nil, c.loginNeeded()
@@ -82,10 +82,11 @@ func (c *conn) isAnonymous() bool { return c.credential.kind == noCertificate }
 // loginTarget is where a login leads.
 type loginTarget struct {
 	keyspace *keyspace
-	// short is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
-	short string
-	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only be a user's.
-	contradicts bool
+	// shortName is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
+	shortName string
+	// namesOtherKeyspace says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only be
+	// a user's.
+	namesOtherKeyspace bool
 }
 
 // chooseForLogin returns where a login with this name leads. An anonymous caller who names a wrong keyspace is led to c.keyspace, which
@@ -93,12 +94,12 @@ type loginTarget struct {
 func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	var named string
 	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
-		to.short, named = name[:at], name[at+1:]
+		to.shortName, named = name[:at], name[at+1:]
 	}
 	to.keyspace, err = c.keyspaceFor(named)
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
-		to.short, to.contradicts = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
+		to.shortName, to.namesOtherKeyspace = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if c.conn.isAnonymous() && isMismatch(err) {
 		to.keyspace, err = c.keyspace, nil
@@ -108,7 +109,7 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 
 // isMismatch reports whether an error of keyspaceFor says that the caller has no such keyspace.
 func isMismatch(err error) bool {
-	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted) || errors.Is(err, errNoHome)
+	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted) || errors.Is(err, errNoBoundKeyspace)
 }
 
 // keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login comes from a token or a login,
@@ -117,7 +118,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	conn := c.conn
 	s := selectors{rights: conn.rights, hostCertified: conn.certifiedFor != "", login: login, foreign: conn.credential.kind == foreignCertificate}
 	if s.rights.Keyspace != "" {
-		c.noteMisdial()
+		c.recordWrongHost()
 	} else if s.rights.Scope != pki.ScopeMetrics { // a call that is refused anyway must not cause a lookup in group 0
 		if s.host, err = c.namedByHost(); err == nil && s.foreign && s.host != "" && login == "" {
 			err = c.confirmHost(s.host)
@@ -129,7 +130,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	view := c.server.host.View()
 	if s.foreign {
 		v := conn.trustResultAt(view)
-		s.trustedBy, s.home = v.groups, v.home
+		s.trustedBy, s.boundKeyspace = v.groups, v.boundKeyspace
 	}
 	chosen, err := selectKeyspace(view, s)
 	c.hostKeyspace = chosen.host
@@ -137,23 +138,23 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	case err != nil:
 		return nil, err
 	case s.foreign:
-		return c.known(chosen.name, chosen.id)
+		return c.cachedKeyspace(chosen.name, chosen.id)
 	}
 	return c.find(chosen.name)
 }
 
 // admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
 func (c *call) admittedTo(k *keyspace) bool {
-	return !c.conn.isAnonymous() || c.conn.entersOpen(k.id, c.ctx.Done())
+	return !c.conn.isAnonymous() || c.conn.admitIfOpen(k.id, c.ctx.Done())
 }
 
-// known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
-func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
-	if last := c.conn.chosen.Load(); last != nil && last.id == id && last.name == name {
+// cachedKeyspace is Server.keyspaceOf, without its lock if the connection has used the keyspace last.
+func (c *call) cachedKeyspace(name string, id flotilla.GroupID) (*keyspace, error) {
+	if last := c.conn.lastKeyspace.Load(); last != nil && last.id == id && last.name == name {
 		return last, nil
 	}
 	k, err := c.server.keyspaceOf(name, id)
-	c.conn.chosen.Store(k)
+	c.conn.lastKeyspace.Store(k)
 	return k, err
 }
 
@@ -162,13 +163,13 @@ func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.ac
 
 // acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is missing. A tenant is told to try again,
 // since its keyspace may be new. But a health check must go on to the node, and an anonymous caller must not learn which names exist.
-func (c *call) acceptsStaleNames() bool { return c.diagnoses || c.conn.isAnonymous() }
+func (c *call) acceptsStaleNames() bool { return c.isDiagnostic || c.conn.isAnonymous() }
 
 // lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
 func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
-		return c.known(name, id)
+		return c.cachedKeyspace(name, id)
 	}
 	if catalog.CheckKeyspaceName(name) != nil {
 		return nil, noSuchKeyspace(name)

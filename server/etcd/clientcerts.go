@@ -24,8 +24,8 @@ const (
 	labelledExpiries = 100
 )
 
-// noteCertificate describes the certificate of a connection that has just been verified.
-func (l *listener) noteCertificate(c *conn) {
+// recordCertificate describes the certificate of a connection that has just been verified.
+func (l *listener) recordCertificate(c *conn) {
 	if c.leaf == nil {
 		return
 	}
@@ -49,14 +49,14 @@ func (l *listener) noteCertificate(c *conn) {
 func (c *conn) certificateUse(p limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
-	if k := c.chosen.Load(); k != nil {
+	if k := c.lastKeyspace.Load(); k != nil {
 		use.Keyspace = k.name
 	}
 	return use
 }
 
-// noteClosed remembers the certificate of a connection that no longer counts in the limits. Nobody needs to renew one that was revoked.
-func (l *listener) noteClosed(c *conn, p limitScope) {
+// recordClosed remembers the certificate of a connection that no longer counts in the limits. Nobody needs to renew one that was revoked.
+func (l *listener) recordClosed(c *conn, p limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
 		l.certificates.Closed(c.certificateUse(p))
 	}

@@ -21,8 +21,8 @@ import (
 const (
 	// recordsGroup is the id under which the memory of those records is counted. No group has it.
 	recordsGroup = anonymousGroup - 1
-	// recordsPart limits them to this part of what one keyspace may hold, which is about half of the budget.
-	recordsPart = 8
+	// recordsMemoryDivisor limits them to this part of what one keyspace may hold, which is about half of the budget.
+	recordsMemoryDivisor = 8
 	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from most watch events.
 	streamBatch = 4 << 10
 	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow by design.
@@ -31,13 +31,13 @@ const (
 	deadlineSlack = 5 * time.Millisecond
 )
 
-// recordClients begins to record clients, and to answer other nodes' questions about them.
+// recordClients begins to record clients, and to answer other nodes' requests about them.
 func (s *Server) recordClients() {
 	account := s.node.Tenant(recordsGroup).Memory
 	memory := account.Reservation()
 	context.AfterFunc(s.ctx, memory.Close)
 	s.recorder = diagnose.NewRecorder(diagnose.Config{
-		Memory: memory, MaxBytes: account.MaxReservation() / recordsPart, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
+		Memory: memory, MaxBytes: account.MaxReservation() / recordsMemoryDivisor, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
 	})
 	diagnose.Serve(s.host, s.reportClients)
 	s.running.Go(func() { s.guard.Keep(s.ctx, "expiring the records of clients", func() { s.recorder.Run(s.ctx) }) })
@@ -188,16 +188,16 @@ func (c *call) failureOf(err error) string {
 
 // download is a large answer on its way to the client. gRPC only queues an answer, so it may leave before or after its call ends.
 type download struct {
-	mu    sync.Mutex
-	gone  bool
-	after func()
+	mu       sync.Mutex
+	finished bool
+	after    func()
 }
 
 // finish says that the answer is written or lost. It may be called more than once.
 func (d *download) finish() {
 	d.mu.Lock()
 	after := d.after
-	d.gone, d.after = true, nil
+	d.finished, d.after = true, nil
 	d.mu.Unlock()
 	if after != nil {
 		after()
@@ -207,10 +207,10 @@ func (d *download) finish() {
 // then calls f once the answer is written or lost.
 func (d *download) then(f func()) {
 	d.mu.Lock()
-	gone := d.gone
+	finished := d.finished
 	d.after = f
 	d.mu.Unlock()
-	if gone {
+	if finished {
 		d.finish()
 	}
 }

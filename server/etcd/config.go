@@ -76,23 +76,23 @@ type Limits struct {
 	// Connections is the number of all connections. It is lowered to three eighths of the limit on open files, and
 	// KeyspaceConnections then to half of that.
 	Connections int
-	// Calls is the number of all requests under way, and again of all streams.
+	// Calls is the number of all requests in progress, and again of all streams.
 	Calls int
-	// Bytes is the size of all requests under way, and again of all unread answers.
+	// Bytes is the size of all requests in progress, and again of all unread answers.
 	Bytes int
 	// KeyspaceConnections is the number of connections of one keyspace: those with its certificates, and those that it has let in otherwise.
 	KeyspaceConnections int
-	// KeyspaceRequests is the number of one keyspace's requests under way.
+	// KeyspaceRequests is the number of one keyspace's requests in progress.
 	KeyspaceRequests int
 	// KeyspaceStreams is the number of one keyspace's streams, waiting locks and campaigns.
 	KeyspaceStreams int
 	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as one more.
 	KeyspaceWatches int
-	// KeyspaceBytes is the size of one keyspace's requests under way. It also bounds the answers that its clients have yet to read.
+	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the answers that its clients have yet to read.
 	KeyspaceBytes int
 	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that this node proposes at a time.
 	// Further ones wait in order.
-	// It caps the rate of every keyspace at this many for each commit time. By default a keyspace is held back only while
+	// It caps the rate of every keyspace at this many for each commit time. By default a keyspace is throttled only while
 	// it competes with others for the processors.
 	KeyspaceWrites int
 }
@@ -120,8 +120,8 @@ func (c *Config) complete() error {
 			return errors.New("etcd: a limit is negative")
 		}
 	}
-	if most := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > most {
-		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, most)
+	if upperBound := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > upperBound {
+		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, upperBound)
 	}
 	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
 		return errors.New("etcd: a Certificate needs TLS")
@@ -141,8 +141,8 @@ func (c *Config) complete() error {
 // fitFiles lowers the limits on connections for a process that may open that many files. Connections get three eighths of them,
 // handshakes one, and anonymous connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
-	if most := max(files/8*3, 2); l.Connections > most {
-		l.Connections, l.KeyspaceConnections = most, min(l.KeyspaceConnections, most/2)
+	if upperBound := max(files/8*3, 2); l.Connections > upperBound {
+		l.Connections, l.KeyspaceConnections = upperBound, min(l.KeyspaceConnections, upperBound/2)
 	}
 }
 

@@ -83,7 +83,7 @@ func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certifi
 	if c.refusal == nil {
 		c.refusal = certauth.CheckRevoked(l.view(), c.leaf)
 	}
-	l.noteCertificate(c)
+	l.recordCertificate(c)
 }
 
 // configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify verify the client.
@@ -93,7 +93,7 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 		return nil, err
 	}
 	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
-	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
+	// Clients do not send a certificate whose issuer is not in ClientCAs, and a list of all would tell anonymous callers who the tenants are.
 	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
 	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection
 	shown, keyspace := l.keyspaceCerts.choose(hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]))
@@ -124,7 +124,7 @@ func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verif
 			return nil
 		}
 		if !errors.Is(err, &pki.Error{Fault: pki.FaultUnknownCA}) {
-			c.refusal = unusable(chain[0], err)
+			c.refusal = explainInvalid(chain[0], err)
 			return nil
 		}
 	}
@@ -137,8 +137,8 @@ func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verif
 	return nil
 }
 
-// unusable explains why a certificate has failed its verification.
-func unusable(leaf *x509.Certificate, err error) error {
+// explainInvalid explains why a certificate has failed its verification.
+func explainInvalid(leaf *x509.Certificate, err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Cert != nil {
 		switch at := invalid.Cert; {
 		case invalid.Reason == x509.IncompatibleUsage:

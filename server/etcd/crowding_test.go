@@ -29,7 +29,7 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 		otherWaits time.Duration // from then on
 		cutAt      time.Duration
 	}{
-		{name: "another keyspace waits", otherWaits: time.Second, cutAt: crowdingAfter},
+		{name: "another keyspace waits", otherWaits: time.Second, cutAt: slowReaderTimeout},
 		{name: "another waits much later", otherWaits: 10*time.Minute + time.Millisecond, cutAt: 10*time.Minute + time.Second},
 		{name: "the client has read", read: true, otherWaits: time.Second, cutAt: time.Hour},
 	} {
@@ -37,11 +37,11 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
 			ctx, cut := context.WithTimeout(t.Context(), time.Hour)
 			defer cut()
-			call := &call{conn: &conn{ctx: ctx, cut: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
+			call := &call{conn: &conn{ctx: ctx, disconnect: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
 			call.keyspace.tenant.Memory.Reservation().Count(size) // so that it holds more than the other in any case
 			answer := call.keyspace.tenant.Memory.Reservation()
 			answer.Count(size)
-			if err := call.sendHeld(encoded{make([]byte, size)}, answer, func() {}); err != nil {
+			if err := call.sendReserved(encoded{make([]byte, size)}, answer, func() {}); err != nil {
 				t.Fatal(err)
 			}
 			if c.read {

@@ -4,7 +4,7 @@
 // keyspace (choose.go), and begins a call within that keyspace's limits (call.go). The method's handler takes and returns protobuf
 // bytes, whatever the transport. The keyspace's machine does too, so an answer reaches a gRPC client without being decoded.
 //
-// # The way of a Put
+// # The path of a Put
 //
 // To the disk and back to the client:
 //
@@ -105,7 +105,7 @@
 //	ownwrites.go      letting a client read what it has written at the same node
 //	linked.go         a keyspace that follows a source: forwarding its writes, and the barrier before its reads
 //	requireleader.go  clients that prefer an error to a node without a leader
-//	stranded.go       sending clients away from a node that has fallen behind the cluster
+//	stranded.go       failing the calls at a node that has fallen behind the cluster
 //	header.go         the header of a response
 //	errors.go         our errors as etcd's status codes
 //	overload.go       reporting transient failures so that clients try again
@@ -132,11 +132,11 @@
 //	passwordchecks.go one hash for all logins of a user
 //	passwordpeers.go  one hash for all nodes
 //	permit.go         asking the keyspace for a caller's rights
-//	lock.go           Lock and Unlock; the queue of claims
+//	lock.go           Lock and Unlock; the queue of lock keys
 //	election.go       Campaign, Proclaim, Resign, Leader, Observe
 //	locktxn.go        the transactions and watches that locks and elections are built on
 //	lockmessages.go   their protobuf messages
-//	withdraw.go       taking back the claim of a request that has failed
+//	withdraw.go       deleting the lock key of a request that has failed
 //	cluster.go        MemberList
 //	maintenance.go    Status, Alarm, Hash
 //	snapshot.go       Snapshot; the file is made by Node.makeFile in server/keyspaces
@@ -151,7 +151,7 @@
 //	clients.go        recording the busiest clients and the slow requests
 //	requestkind.go    the kind and the range of a request, for those records
 //	clientcerts.go    client certificates that expire soon: the finding and the metrics
-//	renewal.go        having a client reconnect, to see whether its certificate was renewed
+//	certrecheck.go    having a client reconnect, to see whether its certificate was renewed
 //	browse.go         the status page's browser of keys
 //	httpcaller.go     mapping its HTTP caller to a client of the etcd port
 //	audit.go          the lines of the audit log

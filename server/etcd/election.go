@@ -22,32 +22,32 @@ func (c *call) campaign(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	cl, revision, err := c.acquire(r)
-	return c.responseWith(revision, etcdfield.CampaignResponseLeader, cl.leaderKey()), err
+	lock, revision, err := c.acquire(r)
+	return c.responseWith(revision, etcdfield.CampaignResponseLeader, lock.leaderKey()), err
 }
 
 func (c *call) proclaim(request []byte) (encoded, error) {
-	cl, value, err := readProclaim(request)
+	lock, value, err := readProclaim(request)
 	if err == nil {
-		cl.lease, err = c.leaseOrNew(cl.lease)
+		lock.lease, err = c.leaseOrNew(lock.lease)
 	}
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.transact(cl.stillExists(), putOp(cl.key, value, cl.lease))
-	if err == nil && !done.succeeded {
+	result, err := c.transact(lock.stillExists(), putOp(lock.key, value, lock.lease))
+	if err == nil && !result.succeeded {
 		return nil, errNotElected
 	}
-	return c.bareResponse(done.revision), err
+	return c.bareResponse(result.revision), err
 }
 
 func (c *call) resign(request []byte) (encoded, error) {
-	cl, _, err := readProclaim(request)
+	lock, _, err := readProclaim(request)
 	if err != nil {
 		return nil, err
 	}
-	done, err := c.transact(cl.stillExists(), deleteOp(cl.key))
-	return c.bareResponse(done.revision), err
+	result, err := c.transact(lock.stillExists(), deleteOp(lock.key))
+	return c.bareResponse(result.revision), err
 }
 
 func (c *call) elected(request []byte) (encoded, error) {
@@ -55,15 +55,15 @@ func (c *call) elected(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	seen, err := c.transact(nil, rangeOp(oldestClaim(r.name)))
+	result, err := c.transact(nil, rangeOp(oldestLockKey(r.name)))
 	if err != nil {
 		return nil, err
 	}
-	if len(seen.found) == 0 {
+	if len(result.found) == 0 {
 		return nil, errNoneElected
 	}
-	kv, err := proto.Marshal(seen.found[0])
-	return c.responseWith(seen.revision, etcdfield.LeaderResponseKv, kv), err
+	kv, err := proto.Marshal(result.found[0])
+	return c.responseWith(result.revision, etcdfield.LeaderResponseKv, kv), err
 }
 
 func (c *call) observe() error {
@@ -78,28 +78,28 @@ func (c *call) observe() error {
 	return err
 }
 
-// observeOne sends the values of the present leader, or else of the next, until its claim ends.
+// observeOne sends the values of the present leader, or else of the next, until its key is deleted.
 func (c *call) observeOne(name []byte) error {
-	claims := oldestClaim(name)
-	seen, err := c.transact(nil, rangeOp(claims))
+	keyRange := oldestLockKey(name)
+	result, err := c.transact(nil, rangeOp(keyRange))
 	if err == nil && c.conn.isAnonymous() { // as for a watch, so that the stream ends if it relies on the keyspace being open
-		_, err = c.permit(mvccwire.NeedRead, claims.Key, claims.RangeEnd)
+		_, err = c.permit(mvccwire.NeedRead, keyRange.Key, keyRange.RangeEnd)
 	}
 	if err != nil {
 		return err
 	}
 	var leader string
-	if len(seen.found) > 0 {
-		leader = string(seen.found[0].Key)
-		kv, err := proto.Marshal(seen.found[0])
+	if len(result.found) > 0 {
+		leader = string(result.found[0].Key)
+		kv, err := proto.Marshal(result.found[0])
 		if err == nil {
-			err = c.send(c.responseWith(seen.revision, etcdfield.LeaderResponseKv, kv))
+			err = c.send(c.responseWith(result.revision, etcdfield.LeaderResponseKv, kv))
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return c.watchUntil(watch.Request{Key: claims.Key, End: claims.RangeEnd, Start: seen.revision + 1}, func(e watch.Event) (bool, error) {
+	return c.watchUntil(watch.Request{Key: keyRange.Key, End: keyRange.RangeEnd, Start: result.revision + 1}, func(e watch.Event) (bool, error) {
 		switch {
 		case leader != "" && leader != string(e.Key):
 			return false, nil

@@ -26,7 +26,7 @@ func statusOf(err error) error {
 	}
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
 		if !refusal.Final() {
-			return shortage(refusal)
+			return overloadStatus(refusal)
 		}
 		return exhausted(refusal.Error())
 	}
@@ -84,8 +84,8 @@ func noSuchKeyspace(name string) error {
 	return status.Errorf(codes.NotFound, "flotilla: there is no keyspace %.64q: see `flotilla keyspace list` and `flotilla keyspace create`", name)
 }
 
-// refuse returns a handler that always fails with this advice.
-func refuse(advice string) func(*call, []byte) (encoded, error) {
+// unimplemented returns a handler that always fails with this advice.
+func unimplemented(advice string) func(*call, []byte) (encoded, error) {
 	return func(*call, []byte) (encoded, error) {
 		return nil, status.Error(codes.Unimplemented, "flotilla: "+advice)
 	}

@@ -29,9 +29,9 @@ const (
 	bodyTimeout = 30 * time.Second
 	// jsonCopies is how many times the length of its text a request takes in memory, on its way to a command.
 	jsonCopies = 4
-	// jsonPiece is the text that is written at a time, and maxJSONChunk bounds the buffer for a stream's message.
-	jsonPiece    = 64 << 10
-	maxJSONChunk = 32 << 20
+	// jsonFlushBytes is the text that is written at a time, and maxJSONChunk bounds the buffer for a stream's message.
+	jsonFlushBytes = 64 << 10
+	maxJSONChunk   = 32 << 20
 )
 
 // serveJSON serves m as etcd's JSON gateway does.
@@ -192,7 +192,7 @@ func (t *jsonTransport) send(message encoded, released func()) error {
 	return t.write(out.text)
 }
 
-// jsonOutput gathers the text of one message, and passes it on in pieces of about jsonPiece. Some clients of streams parse chunk
+// jsonOutput gathers the text of one message, and passes it on in chunks of about jsonFlushBytes. Some clients of streams parse chunk
 // by chunk, so a stream's message stays in one piece as long as there is memory for it.
 type jsonOutput struct {
 	t           *jsonTransport
@@ -201,7 +201,7 @@ type jsonOutput struct {
 }
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
-	if needed := len(o.text) + len(p); needed > max(cap(o.text), jsonPiece) && len(o.text) > 0 && !o.grow(2*needed) {
+	if needed := len(o.text) + len(p); needed > max(cap(o.text), jsonFlushBytes) && len(o.text) > 0 && !o.grow(2*needed) {
 		err, o.text = o.t.write(o.text), o.text[:0]
 	}
 	o.text = append(o.text, p...)

@@ -52,9 +52,9 @@ func (c *call) watchHealth() error {
 	if err == nil {
 		err = decode(message, &request)
 	}
-	for told := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(c.ctx, c.server.cfg.ElectionTimeout) {
-		if now := c.server.healthOf(request.Service).Status; now != told {
-			told = now
+	for lastSent := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(c.ctx, c.server.cfg.ElectionTimeout) {
+		if now := c.server.healthOf(request.Service).Status; now != lastSent {
+			lastSent = now
 			response, err := encode(&healthpb.HealthCheckResponse{Status: now})
 			if err == nil {
 				err = c.send(response)
@@ -90,7 +90,7 @@ func (c *call) alarms(stale bool) (names []string, _ error) {
 // probe reads the alarms of the client's keyspace. If the client names none and can reach none, it checks the node instead.
 func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error) {
 	c := s.httpCall(r)
-	c.needsLeader, c.diagnoses = !stale, true
+	c.needsLeader, c.isDiagnostic = !stale, true
 	if c.keyspace, err = c.choose(); err == nil {
 		c.caller = nil // as in etcd, a check of health needs no login
 		if alarms, err = c.alarms(stale); err == nil {
@@ -109,7 +109,7 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 }
 
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a leader in reach. A load balancer
-// in front of clients with passwords has no login, so it may learn nothing of a keyspace, but it must give up a node that is cut off.
+// in front of clients with passwords has no login, so it may learn nothing of a keyspace, but it must stop using a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)

@@ -22,7 +22,7 @@ func (c *call) namedByHost() (string, error) {
 	if c.conn.certifiedFor != "" {
 		return c.conn.certifiedFor, nil
 	}
-	if last := c.conn.named.Load(); last != nil && last.hostHeader == c.hostHeader {
+	if last := c.conn.lastHost.Load(); last != nil && last.hostHeader == c.hostHeader {
 		return last.keyspace, nil
 	}
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
@@ -34,7 +34,7 @@ func (c *call) namedByHost() (string, error) {
 			name = ""
 		}
 	}
-	c.conn.named.Store(&hostChoice{c.hostHeader, name})
+	c.conn.lastHost.Store(&hostChoice{c.hostHeader, name})
 	return name, nil
 }
 

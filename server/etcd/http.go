@@ -70,19 +70,19 @@ func (s *Server) newHTTP() *http.Server {
 		mux.ServeHTTP(w, r)
 	}
 	return &http.Server{
-		Protocols: bothHTTPVersions(), HTTP2: http2Limits(), Handler: s.limitUnread(s.screen(route)),
+		Protocols: bothHTTPVersions(), HTTP2: http2Limits(), Handler: s.limitUnread(s.filterRequests(route)),
 		MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
 	}
 }
 
-// screen refuses the requests of web pages, and all requests once Close has begun.
-func (s *Server) screen(next http.HandlerFunc) http.HandlerFunc {
+// filterRequests refuses the requests of web pages, and all requests once Close has begun.
+func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		switch {
-		case fromPage(r):
+		case fromWebPage(r):
 			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
 			defer s.running.Done()
@@ -107,9 +107,9 @@ func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
 	setGRPCStatus(w.Header(), false, err)
 }
 
-// fromPage reports whether a web page sent r. Only POST reaches keys, and browsers send an Origin with every POST.
+// fromWebPage reports whether a web page sent r. Only POST reaches keys, and browsers send an Origin with every POST.
 // No page is served here, so a page of the same origin is one whose name was rebound to this address.
-func fromPage(r *http.Request) bool {
+func fromWebPage(r *http.Request) bool {
 	site := r.Header.Get("Sec-Fetch-Site")
 	return r.Header.Get("Origin") != "" || site != "" && site != "none"
 }

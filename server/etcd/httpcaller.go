@@ -38,13 +38,13 @@ type httpCaller struct {
 
 // admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host name. It has the certificate that it has
 // presented to the HTTP port, and the token of a login. The HTTP port's own token counts for nothing here. From then on its calls take the
-// same path as all others, with the same checks and limits. The caller must cut the connection of the result.
+// same path as all others, with the same checks and limits. The caller must close the connection of the result.
 func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace string) (*httpCaller, error) {
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw, l := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}, s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
-	c.named.Store(&hostChoice{keyspace: keyspace})
-	c.ctx, c.cut = context.WithCancel(ctx)
+	c.lastHost.Store(&hostChoice{keyspace: keyspace})
+	c.ctx, c.disconnect = context.WithCancel(ctx)
 	err := l.identifyHTTPCaller(c, r, peer.Addr().IsLoopback() && isDirect(r))
 	if err == nil {
 		l.mu.Lock()
@@ -60,7 +60,7 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 		if isRefusal(err) {
 			c.auditRefusal(errors.New(status.Convert(err).Message()))
 		}
-		c.cut()
+		c.disconnect()
 		return nil, err
 	}
 	return &httpCaller{c.ctx, s, c, keyspace, r.Header.Get(tokenHeader)}, nil
@@ -106,30 +106,30 @@ func isDirect(r *http.Request) bool {
 	return host == "localhost" || addr.IsLoopback()
 }
 
-// ask makes a call of a unary method.
-func (v *httpCaller) ask(name string, request, response proto.Message) error {
+// invoke makes a call of a unary method.
+func (caller *httpCaller) invoke(name string, request, response proto.Message) error {
 	message, err := proto.Marshal(request)
 	if err != nil {
 		return err
 	}
-	m := v.server.methods[name]
-	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token, transport: &exchange{request: message, response: response}}
+	m := caller.server.methods[name]
+	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token, transport: &memoryTransport{request: message, response: response}}
 	err = c.serve(m)
-	if id, _ := v.server.host.View().Keyspace(v.keyspace); err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
+	if id, _ := caller.server.host.View().Keyspace(caller.keyspace); err == nil && !m.nodeLevel && c.keyspace.id != id { // a certificate or a token has led elsewhere
 		proto.Reset(response)
 		return errTwoKeyspaces
 	}
 	return err
 }
 
-// exchange is the transport of a call that has one request and one response, both in memory.
-type exchange struct {
+// memoryTransport is the transport of a call that has one request and one response, both in memory.
+type memoryTransport struct {
 	request  []byte
 	response proto.Message
 	received bool
 }
 
-func (e *exchange) recv(admit admitFunc) ([]byte, error) {
+func (e *memoryTransport) recv(admit admitFunc) ([]byte, error) {
 	if e.received {
 		return nil, io.EOF
 	}
@@ -137,7 +137,7 @@ func (e *exchange) recv(admit admitFunc) ([]byte, error) {
 	return e.request, admit(len(e.request), int64(len(e.request))*requestCopies)
 }
 
-func (e *exchange) send(message encoded, released func()) error {
+func (e *memoryTransport) send(message encoded, released func()) error {
 	if released != nil {
 		defer released()
 	}

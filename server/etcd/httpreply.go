@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// writeTimeout bounds the writing of writePiece bytes, so a large message may take longer on a slow link.
-	writeTimeout = time.Minute
-	writePiece   = 256 << 10
+	// writeTimeout bounds the writing of writeChunkBytes bytes, so a large message may take longer on a slow link.
+	writeTimeout    = time.Minute
+	writeChunkBytes = 256 << 10
 	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
 	lastWriteTimeout = time.Second
 )
@@ -47,11 +47,11 @@ func (r *httpReply) write(parts ...[]byte) error {
 	_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 	defer func() { _ = r.control.SetWriteDeadline(time.Time{}) }()
 	for _, part := range parts {
-		for piece := range slices.Chunk(part, writePiece) {
-			if _, err := r.w.Write(piece); err != nil {
+		for chunk := range slices.Chunk(part, writeChunkBytes) {
+			if _, err := r.w.Write(chunk); err != nil {
 				return err
 			}
-			if len(piece) == writePiece && !r.finished.Load() {
+			if len(chunk) == writeChunkBytes && !r.finished.Load() {
 				_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 			}
 		}

@@ -28,20 +28,21 @@ type keyspace struct {
 	// What all its clients at this node share, so that more connections gain them nothing. Each is safe for concurrent use.
 
 	usage
-	tenant  *keyspaces.Tenant
-	traffic traffic
-	clients *diagnose.Table
-	tokens  tokensInUse
-	issued  issuedTokens
-	inquiry tokenInquiry
-	led     leaderCheck
-	// written is the highest revision with which this node has answered a write.
-	written   atomic.Int64
-	following following
+	tenant      *keyspaces.Tenant
+	traffic     traffic
+	clients     *diagnose.Table
+	tokens      tokensInUse
+	issued      issuedTokens
+	tokenLookup tokenLookup
+	leaderCheck leaderCheck
+	// writtenRevision is the highest revision with which this node has answered a write.
+	writtenRevision atomic.Int64
+	following       following
 
 	// Under Server.mu.
 
-	// strandedCtx is cancelled by cancelStranded when the node is found stranded. It is then nil until the next stream.
+	// strandedCtx is cancelled by cancelStranded when the node is found stuck in an old epoch (stranded.go). It is then nil until the next
+	// stream.
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
 	// accessCtx is cancelled by cancelAccess when its clients are denied access. It is then nil until the next stream.
@@ -63,7 +64,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	k := s.keyspaces[id]
 	if k == nil {
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: link.ClusterID(view, id), usage: s.keyspaceUsage()}
-		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
+		k.tenant, k.tokenLookup.gate = s.node.Tenant(id), fair.NewGate(1)
 		k.tokens.verifiedQuota, k.tokens.learnedQuota = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
 		k.ctx, k.end = context.WithCancelCause(s.ctx)

@@ -20,21 +20,21 @@ import (
 // etcd that it has left.
 //
 // A host name in such a certificate leads to its keyspace. But the certificates were made for separate etcds, so they often list the
-// same names, and a guess would lead a client to another tenant. So a name that several keyspaces claim belongs to none of them.
+// same names, and a guess would lead a client to another tenant. So a name that several keyspaces list belongs to none of them.
 type keyspaceCertificates struct {
 	reloading sync.Mutex
 	current   atomic.Pointer[certificateSet] // nil without a directory
 }
 
-// certificateSet is one reading of the directory. Only contested changes afterwards.
+// certificateSet is one reading of the directory. Only ambiguousHost changes afterwards.
 type certificateSet struct {
 	byKeyspace map[string]*tls.Certificate
-	// claims has the keyspaces that list a host name or a wildcard, which is in lower case.
-	claims map[string][]string
-	// faults has an error for each pair of files that was refused.
-	faults []error
-	// contested is the last key of claims that a client has dialled although several keyspaces have it.
-	contested atomic.Pointer[string]
+	// keyspacesByHost has the keyspaces that list a host name or a wildcard, which is in lower case.
+	keyspacesByHost map[string][]string
+	// loadErrors has an error for each pair of files that was refused.
+	loadErrors []error
+	// ambiguousHost is the last key of keyspacesByHost that a client has dialled although several keyspaces have it.
+	ambiguousHost atomic.Pointer[string]
 }
 
 // ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the directory cannot be read. One tenant's
@@ -53,7 +53,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 	if err != nil {
 		return fmt.Errorf("read the server certificates of keyspaces: %w", err)
 	}
-	old, set := k.current.Load(), &certificateSet{byKeyspace: map[string]*tls.Certificate{}, claims: map[string][]string{}}
+	old, set := k.current.Load(), &certificateSet{byKeyspace: map[string]*tls.Certificate{}, keyspacesByHost: map[string][]string{}}
 	for _, file := range files {
 		keyspace, isCertificate := strings.CutSuffix(file.Name(), ".crt")
 		if !isCertificate || strings.HasPrefix(keyspace, ".") {
@@ -64,7 +64,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 			continue
 		}
 		if err != nil {
-			set.faults = append(set.faults, err)
+			set.loadErrors = append(set.loadErrors, err)
 			if old == nil || old.byKeyspace[keyspace] == nil {
 				continue
 			}
@@ -73,7 +73,7 @@ func (k *keyspaceCertificates) reload(dir string) error {
 		set.byKeyspace[keyspace] = cert
 		for _, name := range cert.Leaf.DNSNames {
 			name = strings.ToLower(name)
-			set.claims[name] = slices.Compact(append(set.claims[name], keyspace))
+			set.keyspacesByHost[name] = slices.Compact(append(set.keyspacesByHost[name], keyspace))
 		}
 	}
 	k.current.Store(set)
@@ -104,18 +104,18 @@ func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *
 	}
 	label, domain, _ := strings.Cut(host, ".")
 	name := host
-	if set.claims[name] == nil {
+	if set.keyspacesByHost[name] == nil {
 		name = "*." + domain
 	}
-	switch claims := set.claims[name]; {
+	switch keyspacesByHost := set.keyspacesByHost[name]; {
 	case shared.Leaf.VerifyHostname(host) == nil:
-		if slices.Contains(claims, label) {
+		if slices.Contains(keyspacesByHost, label) {
 			return set.byKeyspace[label], label
 		}
-	case len(claims) == 1:
-		return set.byKeyspace[claims[0]], claims[0]
-	case len(claims) > 1:
-		set.contested.Store(&name)
+	case len(keyspacesByHost) == 1:
+		return set.byKeyspace[keyspacesByHost[0]], keyspacesByHost[0]
+	case len(keyspacesByHost) > 1:
+		set.ambiguousHost.Store(&name)
 	}
 	return shared, ""
 }
@@ -126,12 +126,12 @@ func (k *keyspaceCertificates) problems() (texts []string) {
 	if set == nil {
 		return nil
 	}
-	if len(set.faults) > 0 {
-		texts = append(texts, fmt.Sprintf("server certificates of keyspaces were refused (%d), first %v", len(set.faults), set.faults[0]))
+	if len(set.loadErrors) > 0 {
+		texts = append(texts, fmt.Sprintf("server certificates of keyspaces were refused (%d), first %v", len(set.loadErrors), set.loadErrors[0]))
 	}
-	if name := set.contested.Load(); name != nil {
+	if name := set.ambiguousHost.Load(); name != nil {
 		texts = append(texts, fmt.Sprintf("clients dial %q, which is in the server certificates of %s, so they get none of these",
-			*name, survey.Names("keyspace", slices.Clone(set.claims[*name]))))
+			*name, survey.Names("keyspace", slices.Clone(set.keyspacesByHost[*name]))))
 	}
 	due := slices.DeleteFunc(slices.Sorted(maps.Keys(set.byKeyspace)), func(name string) bool { return !renewalOverdue(set.byKeyspace[name].Leaf) })
 	if len(due) > 0 {

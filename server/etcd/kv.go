@@ -8,7 +8,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment has the whole way.
+// kvPut serves etcd's Put. The request stays encoded until the machine applies it, in mvcc/put.go. The package comment describes the whole path.
 func (c *call) kvPut(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpPut, request) }
 
 // kvRange serves etcd's Range.
@@ -19,8 +19,8 @@ func (c *call) kvDeleteRange(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpDeleteRange, request)
 }
 
-// kvTxn serves etcd's Txn. It drops the claim marks that a client has written, because replicas believe a mark whatever the rights
-// of its caller.
+// kvTxn serves etcd's Txn. It drops any lock request tags (mvccwire.ClaimMark) that a client has sent, because replicas trust a tag
+// whatever the rights of its caller.
 func (c *call) kvTxn(request []byte) (encoded, error) {
 	return c.serveOp(mvccwire.OpTxn, mvccwire.WithoutMarks(request))
 }
@@ -91,6 +91,6 @@ func (c *call) rangeStream() error {
 			header = c.appendHeader(nil, chunk.Revision)
 		}
 		head := append(mvccwire.AppendLength(nil, etcdfield.RangeStreamResponseRangeResponse, len(header)+len(chunk.Message)), header...)
-		return c.deliver(encoded{head, chunk.Message}, c.unreadLists())
+		return c.sendResponse(encoded{head, chunk.Message}, c.unreadLists())
 	})
 }

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// keepAliveWindow is the number of one stream's keep-alives that may be under way.
+	// keepAliveWindow is the number of one stream's keep-alives that may be in progress.
 	keepAliveWindow = 1024
 	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it is carried out.
 	renewalMemory  = 512
@@ -105,7 +105,7 @@ type keepAlives struct {
 	queued *budget.Reservation
 }
 
-// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the way to the leader.
+// leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the round trip to the leader.
 func (c *call) leaseKeepAlive() error {
 	k := &keepAlives{call: c, renewals: make(chan *renewal, keepAliveWindow), queued: c.keyspace.tenant.Memory.Reservation()}
 	defer k.queued.Close()
@@ -223,7 +223,7 @@ func (k *keepAlives) finish(r *renewal) error {
 // replaced: the client's own deadline runs meanwhile. Each try gets twice the time of the last, so a slow leader still succeeds.
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.withContext(c.ctx)
-	defer try.dropAnswer()
+	defer try.releaseResponse()
 	for began, timeout := time.Now(), cfg.ElectionTimeout; ; timeout *= 2 {
 		ctx, cancel := context.WithTimeout(c.ctx, timeout)
 		try.ctx = ctx

@@ -34,8 +34,8 @@ const (
 type following struct {
 	// forwarder is set from the first sign of a link until the first sign of its switch.
 	forwarder atomic.Pointer[link.Forwarder]
-	// never says that the keyspace was seen without a source. It can only get one when it is made.
-	never atomic.Bool
+	// neverFollows says that the keyspace was seen without a source. It can only get one when it is made.
+	neverFollows atomic.Bool
 	// barrierFailed is when a watch last timed out waiting for the source.
 	barrierFailed atomic.Pointer[time.Time]
 }
@@ -52,11 +52,11 @@ func (c *call) forwarder() *link.Forwarder {
 	return f
 }
 
-// hereOrLinked returns the answer of here, or that of linked while the keyspace follows a source.
-func (c *call) hereOrLinked(here func() ([]byte, error), linked func(*link.Forwarder) ([]byte, error)) ([]byte, error) {
+// localOrForwarded returns the result of local, or that of linked while the keyspace follows a source.
+func (c *call) localOrForwarded(local func() ([]byte, error), linked func(*link.Forwarder) ([]byte, error)) ([]byte, error) {
 	f := c.keyspace.following.forwarder.Load()
 	if f == nil {
-		answer, err := here()
+		answer, err := local()
 		if err != nil || len(answer) == 0 || mvccwire.Refusal(answer[0]) != mvccwire.ErrFollowing {
 			return answer, err
 		}
@@ -70,12 +70,12 @@ func (c *call) hereOrLinked(here func() ([]byte, error), linked func(*link.Forwa
 		return answer, err
 	}
 	c.keyspace.following.forwarder.Store(nil)
-	return here()
+	return local()
 }
 
 // writeOrForward calls propose, or sends command to the source. A forwarded write takes no slot, since it may be held for long.
 func (c *call) writeOrForward(ctx context.Context, command []byte, propose func() ([]byte, error)) ([]byte, error) {
-	return c.hereOrLinked(propose, func(f *link.Forwarder) ([]byte, error) {
+	return c.localOrForwarded(propose, func(f *link.Forwarder) ([]byte, error) {
 		if !link.Forwards(mvccwire.Op(command[0])) {
 			return propose()
 		}
@@ -88,7 +88,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 		}
 		answer, err := f.Send(ctx, command)
 		if err == nil {
-			c.noteWritten(answer)
+			c.recordWrite(answer)
 		}
 		return answer, err
 	})
@@ -97,7 +97,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 // readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read of keys first waits until the copy
 // has all that the source has, and the source itself answers about leases.
 func (c *call) readBehindSource(ctx context.Context, query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
-	return c.hereOrLinked(func() ([]byte, error) { return ask(query) }, func(f *link.Forwarder) ([]byte, error) {
+	return c.localOrForwarded(func() ([]byte, error) { return ask(query) }, func(f *link.Forwarder) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout()) // a scan's extra time is not for the source
 		defer cancel()
 		switch mvccwire.Op(query[0]) {
@@ -126,13 +126,13 @@ func (c *call) readBehindSource(ctx context.Context, query []byte, ask func(quer
 // watches and health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
-	if k.following.never.Load() || c.server.host.View().Level() < level.Numbered {
+	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
 		return linkwire.Link{}
 	}
-	l, here := c.server.node.LocalLink(k.id)
-	if here && (l.Follows() || k.group.Condition().Serves()) {
+	l, local := c.server.node.LocalLink(k.id)
+	if local && (l.Follows() || k.group.Condition().Serves()) {
 		if l.State == linkwire.Switched {
-			k.following.never.Store(true)
+			k.following.neverFollows.Store(true)
 		}
 		return l
 	}
@@ -143,7 +143,7 @@ func (c *call) knownLink() linkwire.Link {
 		l, err = linkwire.Read(answer.Message)
 	}
 	if err == nil && !l.Follows() {
-		k.following.never.Store(true)
+		k.following.neverFollows.Store(true)
 	}
 	return l
 }
@@ -168,7 +168,7 @@ func (c *call) watchWhileCopyServes() error {
 	}
 	c.server.running.Go(func() {
 		if err := c.server.guard.Do(c.keyspace.id, panicLabelRequest, func() (err error) {
-			for err == nil && !c.keyspace.following.never.Load() && syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
+			for err == nil && !c.keyspace.following.neverFollows.Load() && syncutil.Sleep(c.ctx, copyCheckInterval) == nil {
 				err = copyRefusal(c.knownLink())
 			}
 			return err

@@ -58,7 +58,7 @@ func (c *linkPings) Write(p []byte) (int, error) {
 	return kept + n, err
 }
 
-// framePosition is a place in a stream of HTTP/2 frames. A write may begin and end anywhere in a frame, and a client's value may
+// framePosition is an offset in a stream of HTTP/2 frames. A write may begin and end anywhere in a frame, and a client's value may
 // look like one.
 type framePosition struct {
 	header      [frameHeaderBytes]byte // of the current frame

@@ -119,8 +119,8 @@ func (l *listener) warn(addr net.Addr, err error) {
 
 // route queues a new connection, or closes it.
 func (l *listener) route(raw net.Conn) {
-	c := &conn{Conn: raw, raw: raw, listener: l, unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
-	c.ctx, c.cut = context.WithCancel(context.Background())
+	c := &conn{Conn: raw, raw: raw, listener: l, peeked: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
+	c.ctx, c.disconnect = context.WithCancel(context.Background())
 	err := l.authenticateConn(c)
 	if err == nil && c.isAnonymous() && c.onlyGRPC() {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw))) // admit checks l.ctx
@@ -134,12 +134,12 @@ func (l *listener) route(raw net.Conn) {
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
 	} else if err == nil {
-		c.cutIfRevoked() // followAccess may have passed between the handshake and admit
+		c.disconnectIfRevoked() // followAccess may have passed between the handshake and admit
 	}
 	switch {
 	case err != nil:
 		l.warn(raw.RemoteAddr(), err)
-		c.cut()
+		c.disconnect()
 		_ = raw.Close()
 	case c.refusal != nil:
 		l.refused.put(c)
@@ -166,7 +166,7 @@ func (l *listener) authenticateConn(c *conn) error {
 			return err
 		}
 	}
-	_, err := io.ReadFull(c.Conn, c.unread)
+	_, err := io.ReadFull(c.Conn, c.peeked)
 	if c.refusal != nil {
 		l.warn(c.raw.RemoteAddr(), cmp.Or(err, c.refusal))
 		c.expires = time.Now().Add(refusalTimeout)
@@ -179,12 +179,12 @@ type conn struct {
 	net.Conn
 	// raw is the connection below TLS.
 	raw net.Conn
-	// unread are the bytes that authenticateConn has taken, and that Read has yet to return.
-	unread   []byte
+	// peeked are the bytes that authenticateConn has taken, and that Read has yet to return.
+	peeked   []byte
 	listener *listener
-	// ctx ends with the connection. Calling cut closes it, and releases its count in the limits.
-	ctx context.Context
-	cut context.CancelFunc
+	// ctx ends with the connection. Calling disconnect closes it, and releases its count in the limits.
+	ctx        context.Context
+	disconnect context.CancelFunc
 
 	// What the client has presented. authenticateConn sets these fields before any request is read, and they never change.
 
@@ -207,18 +207,18 @@ type conn struct {
 
 	// What the latest request has looked up. The next one uses it only if it asks the same, so concurrent calls may overwrite it.
 
-	chosen atomic.Pointer[keyspace]
-	named  atomic.Pointer[hostChoice]
-	shown  atomic.Pointer[presentedToken]
+	lastKeyspace atomic.Pointer[keyspace]
+	lastHost     atomic.Pointer[hostChoice]
+	lastToken    atomic.Pointer[presentedToken]
 
 	// What all calls of the connection count together.
 
 	usage usage
-	// unassigned counts the calls under way that count for no keyspace.
+	// unassigned counts the calls in progress that count for no keyspace.
 	unassigned atomic.Int32
 	// unreadReplies counts the replies that wait in limitUnread, and longLived the streams and locks in serveGRPCOverHTTP.
 	unreadReplies, longLived atomic.Int32
-	// callsBegun and callsEnded count the calls that would fail if the connection were cut.
+	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
@@ -229,34 +229,34 @@ type conn struct {
 
 	// Changed under listener.mu, together with the connection's count in the limits.
 
-	// account is where the connection's memory counts. settled says that it has moved to its keyspace.
-	account atomic.Pointer[budget.Account]
-	settled atomic.Bool
+	// account is where the connection's memory counts. assigned says that it has moved to its keyspace.
+	account  atomic.Pointer[budget.Account]
+	assigned atomic.Bool
 
-	// The keyspaces that have let the client in without a password. If one of them takes that back, the connection is cut.
+	// The keyspaces that have let the client in without a password. If one of them revokes that, the connection is closed.
 
-	// mu is held to replace trustResult, and guards entered.
+	// mu is held to replace trustResult, and guards openUses.
 	mu sync.Mutex
-	// trustResult has those that trust its foreign certificate, and entered those that are open to all.
+	// trustResult has those that trust its foreign certificate, and openUses those that are open to all.
 	trustResult atomic.Pointer[trustResult]
-	entered     []*openUse
+	openUses    []*openUse
 }
 
 // onlyGRPC reports whether the client speaks HTTP/2 and has offered nothing else, as gRPC's libraries do. A client that has also
 // offered HTTP/1.1, such as curl or a proxy, may send both JSON and gRPC over this connection.
-func (c *conn) onlyGRPC() bool { return string(c.unread) == http2Start && !c.offersHTTP1 }
+func (c *conn) onlyGRPC() bool { return string(c.peeked) == http2Start && !c.offersHTTP1 }
 
 func (c *conn) Read(p []byte) (int, error) {
-	if len(c.unread) == 0 {
+	if len(c.peeked) == 0 {
 		return c.Conn.Read(p)
 	}
-	n := copy(p, c.unread)
-	c.unread = c.unread[n:]
+	n := copy(p, c.peeked)
+	c.peeked = c.peeked[n:]
 	return n, nil
 }
 
 func (c *conn) Close() error {
-	defer c.cut()
+	defer c.disconnect()
 	return c.Conn.Close()
 }
 
@@ -285,7 +285,7 @@ func (q *connQueue) put(c *conn) {
 	select {
 	case q.conns <- c:
 	case <-q.closed:
-		c.cut()
+		c.disconnect()
 	}
 }
 

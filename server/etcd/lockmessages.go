@@ -90,24 +90,24 @@ func readCampaign(message []byte) (campaignRequest, error) {
 }
 
 // readProclaim decodes a ProclaimRequest, or a ResignRequest, which has no value.
-func readProclaim(message []byte) (leader claim, value []byte, err error) {
+func readProclaim(message []byte) (leader lockKey, value []byte, err error) {
 	var ints [etcdfield.LeaderKeyLease + 1]int64
 	var blobs [etcdfield.LeaderKeyKey + 1][]byte
 	var outer [etcdfield.ProclaimRequestValue + 1][]byte
 	if err := mvccwire.Decode(message, nil, outer[:]); err != nil || outer[etcdfield.ProclaimRequestLeader] == nil {
-		return claim{}, nil, cmp.Or(err, errNoLeaderKey)
+		return lockKey{}, nil, cmp.Or(err, errNoLeaderKey)
 	}
 	err = mvccwire.Decode(outer[etcdfield.ProclaimRequestLeader], ints[:], blobs[:])
-	return claim{
+	return lockKey{
 		name: blobs[etcdfield.LeaderKeyName], key: blobs[etcdfield.LeaderKeyKey],
 		created: ints[etcdfield.LeaderKeyRev], lease: ints[etcdfield.LeaderKeyLease],
 	}, outer[etcdfield.ProclaimRequestValue], err
 }
 
-// leaderKey encodes cl as a LeaderKey.
-func (cl claim) leaderKey() []byte {
-	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, cl.name), etcdfield.LeaderKeyKey, cl.key)
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, cl.created), etcdfield.LeaderKeyLease, cl.lease)
+// leaderKey encodes lock as a LeaderKey.
+func (lock lockKey) leaderKey() []byte {
+	b := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, etcdfield.LeaderKeyName, lock.name), etcdfield.LeaderKeyKey, lock.key)
+	return mvccwire.AppendInt(mvccwire.AppendInt(b, etcdfield.LeaderKeyRev, lock.created), etcdfield.LeaderKeyLease, lock.lease)
 }
 
 // bareResponse encodes a response that has only a header.

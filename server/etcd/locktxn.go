@@ -17,8 +17,8 @@ import (
 
 // This file has the transactions and watches on which locks and elections are built.
 
-// claimQueueBytes bounds the events that wait for one lock or observer.
-const claimQueueBytes = 16 << 10
+// lockQueueBytes bounds the events that wait for one lock or observer.
+const lockQueueBytes = 16 << 10
 
 func putOp(key, value []byte, lease int64) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: lease}}}
@@ -32,31 +32,31 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// txnOutcome is what transact did. found has the pairs of all its ranges.
-type txnOutcome struct {
+// txnResult is what transact did. found has the pairs of all its ranges.
+type txnResult struct {
 	revision  int64
 	succeeded bool
 	found     []*mvccpb.KeyValue
 }
 
 // transact runs ops if the conditions hold, with the checks and limits of a client's transaction.
-func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnOutcome, error) {
-	return c.transactMarked(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
+func (c *call) transact(conditions []*pb.Compare, ops ...*pb.RequestOp) (txnResult, error) {
+	return c.transactTagged(nil, &pb.TxnRequest{Compare: conditions, Success: ops})
 }
 
-// transactMarked is transact for a whole transaction, which follows an encoded mvccwire.ClaimMark unless mark is nil.
-func (c *call) transactMarked(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
-	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(mark), t)
+// transactTagged is transact for a whole transaction, which follows the encoded tag of a lock request (mvccwire.ClaimMark) unless tag is nil.
+func (c *call) transactTagged(tag []byte, t *pb.TxnRequest) (txnResult, error) {
+	request, err := proto.MarshalOptions{}.MarshalAppend(slices.Clip(tag), t)
 	if err != nil {
-		return txnOutcome{}, err
+		return txnResult{}, err
 	}
 	response, err := c.serveOp(mvccwire.OpTxn, request)
 	if err != nil {
-		return txnOutcome{}, err
+		return txnResult{}, err
 	}
 	var r pb.TxnResponse
 	err = decode(slices.Concat(response...), &r)
-	out := txnOutcome{revision: r.Header.GetRevision(), succeeded: r.Succeeded}
+	out := txnResult{revision: r.Header.GetRevision(), succeeded: r.Succeeded}
 	for _, op := range r.Responses {
 		out.found = append(out.found, op.GetResponseRange().GetKvs()...)
 	}
@@ -74,7 +74,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	}
 	defer feed.Release()
 	woken, done := make(chan struct{}, 1), false
-	queue := c.openQueue(feed, claimQueueBytes, func() { syncutil.Notify(woken) })
+	queue := c.openQueue(feed, lockQueueBytes, func() { syncutil.Notify(woken) })
 	defer queue.reservation.Close()
 	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })

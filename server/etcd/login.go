@@ -51,23 +51,23 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	}
 	defer q.leave()
 	owner := c.asOwner(k)
-	defer owner.dropAnswer()
+	defer owner.releaseResponse()
 	owner.stopwatch.Start()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
-	user, state, err := owner.findUser(r.Name, to.short, false)
+	user, state, err := owner.findUser(r.Name, to.shortName, false)
 	defer func() { c.auditLogin("Authenticate", k, user, state, err) }()
 	if err != nil {
 		return nil, err
 	}
 	owner.stopwatch.Enter(diagnose.Execution)
-	c.noteLockout(k, state)
+	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
 		switch {
-		case to.contradicts:
+		case to.namesOtherKeyspace:
 			return nil, errTwoKeyspaces
-		case state.HasUsers && to.short == "": // the client continues without a token, and needs none to find its keyspace
+		case state.HasUsers && to.shortName == "": // the client continues without a token, and needs none to find its keyspace
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
@@ -75,7 +75,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 			return nil, err
 		}
 		counted.login = user // only now, because people type passwords into the wrong field
-		c.noteUnsafeProxy(k)
+		c.recordUnsafeProxy(k)
 		if t, err = c.server.issue(k, user, state.Revision); err != nil {
 			return nil, err
 		}
@@ -111,8 +111,8 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics of another.
-	misled := to.contradicts && c.conn.credential.kind == foreignCertificate
-	if !c.conn.isAnonymous() && !misled {
+	wrongKeyspace := to.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
+	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
 	}
 	q, err := c.server.passwords.join(queueName{k.id, true})
@@ -121,13 +121,13 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	}
 	defer q.leave()
 	owner := c.asOwner(k)
-	defer owner.dropAnswer()
-	user, state, err := owner.findUser(name, to.short, true)
+	defer owner.releaseResponse()
+	user, state, err := owner.findUser(name, to.shortName, true)
 	if err != nil {
 		return nil, err
 	}
 	if c.needsNoPassword(k, state) {
-		if to.contradicts {
+		if to.namesOtherKeyspace {
 			return nil, errTwoKeyspaces
 		}
 		return k, c.enter(k)
@@ -153,11 +153,11 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 	if c.keyspace.group == nil {
 		return "", state, nil
 	}
-	state, err = c.askAuth(mvccwire.AskCredentials(whole), stale)
+	state, err = c.queryAuth(mvccwire.AskCredentials(whole), stale)
 	if err != nil || state.Found || short == "" || !state.Enabled {
 		return whole, state, err
 	}
-	state, err = c.askAuth(mvccwire.AskCredentials(short), stale)
+	state, err = c.queryAuth(mvccwire.AskCredentials(short), stale)
 	return short, state, err
 }
 
@@ -177,7 +177,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	ctx, cancel := context.WithTimeout(c.ctx, loginTimeout)
 	defer cancel()
 	digest := sha256.Sum256([]byte(name))
-	matches, err := c.server.verify(ctx, passwordQuestion{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
+	matches, err := c.server.verify(ctx, passwordRequest{k.id, c.conn.isAnonymous(), digest[:], hash, []byte(password)})
 	switch {
 	case err == nil && (!usable || !matches):
 		return rpctypes.ErrGRPCAuthFailed
@@ -194,7 +194,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bool, _ error) {
 	s := c.server
 	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
-		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
+		if k.tokens.dueForRecheck(digest, time.Now()) && c.loginHasEnded(k, t) {
 			k.tokens.forget(digest)
 			return false, nil
 		}
@@ -215,7 +215,7 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 		return false, err
 	}
 	if time.Since(t.issued).Abs() > tokenTTL {
-		if used, err := c.usedElsewhere(k, digest); !used || c.hasEnded(k, t) {
+		if used, err := c.usedElsewhere(k, digest); !used || c.loginHasEnded(k, t) {
 			return false, err
 		}
 	}
@@ -223,14 +223,14 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (verified bo
 	return true, nil
 }
 
-// hasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with
+// loginHasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with
 // such a token anyway. But without this check a former user could keep the token in use forever, and with it take a share of the
 // keyspace's connections and limits.
-func (c *call) hasEnded(k *keyspace, t token) bool {
+func (c *call) loginHasEnded(k *keyspace, t token) bool {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
 	as := c.withContext(ctx)
-	defer as.dropAnswer()
+	defer as.releaseResponse()
 	as.keyspace, as.caller = k, &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: true}
 	_, err := as.permit(mvccwire.NeedUser, nil, nil)
 	return errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken)

@@ -15,8 +15,8 @@ import (
 // alarm serves etcd's Alarm.
 func (c *call) alarm(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpAlarm, request) }
 
-// hashed returns the handler that hashes this node's replica. It catches up first, so that the nodes of an idle keyspace agree.
-func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
+// hashHandler returns the handler that hashes this node's replica. It catches up first, so that the nodes of an idle keyspace agree.
+func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.scan(mvccwire.Request(op, message), false)))
 	}
@@ -24,7 +24,7 @@ func hashed(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 
 // status answers without a leader too, if a replica has a state to show.
 func (c *call) status([]byte) (encoded, error) {
-	c.diagnoses = true
+	c.isDiagnostic = true
 	summary, err := c.summary(true)
 	if err != nil {
 		return nil, err

@@ -28,10 +28,10 @@ const (
 	partMemory = 256
 	// queuedMemory is what gRPC takes for a message that waits to be written, besides its bytes.
 	queuedMemory = 256
-	// markBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
-	markBytes = 8 << 10
-	// crowdingAfter is how long a client may take to read a large answer before it must free its memory for other keyspaces.
-	crowdingAfter = 30 * time.Second
+	// maxUntrackedBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
+	maxUntrackedBytes = 8 << 10
+	// slowReaderTimeout is how long a client may take to read a large answer before it must free its memory for other keyspaces.
+	slowReaderTimeout = 30 * time.Second
 )
 
 // fixedCost returns what a call of m counts in the budget besides its messages.
@@ -82,22 +82,22 @@ func countParts(txn []byte, depth int) (n int64) {
 	return n
 }
 
-// holdingAnswer calls ask with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
+// withResponseMemory calls fetch with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
 // memory until it sends the answer, gets another, or ends.
-func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
+func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Context) ([]byte, error)) ([]byte, error) {
 	reservation := c.keyspace.tenant.Memory.Reservation()
 	defer func() { reservation.Close() }()
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
-	answer, err := ask(budget.With(ctx, reservation))
+	answer, err := fetch(budget.With(ctx, reservation))
 	if len(answer) >= minCounted {
-		reservation = c.answer.Swap(reservation)
+		reservation = c.responseMemory.Swap(reservation)
 	}
 	return answer, err
 }
 
-// deliver sends an answer. It counts in the budget and in unread until it is written.
-func (c *call) deliver(message encoded, unread account) error {
-	size, reservation := message.size(), c.answer.Swap(nil)
+// sendResponse sends an answer. It counts in the budget and in unread until it is written.
+func (c *call) sendResponse(message encoded, unread gaugePair) error {
+	size, reservation := message.size(), c.responseMemory.Swap(nil)
 	if size < minCounted {
 		reservation.Close()
 		return c.transport.send(message, nil)
@@ -108,30 +108,30 @@ func (c *call) deliver(message encoded, unread account) error {
 	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the answer to a write
 	counted := min(size, unread.conn.limit/2)                 // so that one long download stops nothing else
 	unread.add(counted)
-	return c.sendHeld(message, reservation, func() { unread.add(-counted) })
+	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
 }
 
 // send sends a message of a stream, and blocks while the client is behind. Only one goroutine may send at a time.
 //
 // gRPC queues 64 KiB of a stream, and one more message of any size, and that memory must be counted. Tracking every message until
-// it is written would cost more than a small message does. But messages are written in order, so after every markBytes one message
+// it is written would cost more than a small message does. But messages are written in order, so after every maxUntrackedBytes one message
 // is tracked, and holds the memory for itself and for those before it. If the budget is exhausted for that, send waits until the
 // message is written, so that the memory which its caller holds covers it meanwhile.
 func (c *call) send(message encoded) error {
-	if c.unmarked += message.size() + queuedMemory; c.unmarked < markBytes || c.window == nil {
+	if c.untrackedBytes += message.size() + queuedMemory; c.untrackedBytes < maxUntrackedBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
-	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.unmarked
-	if c.unmarked = 0; reservation.TryTakeOptional(int64(bytes)) {
-		return c.sendHeld(message, reservation, func() {})
+	reservation, bytes := c.keyspace.tenant.Memory.Reservation(), c.untrackedBytes
+	if c.untrackedBytes = 0; reservation.TryTakeOptional(int64(bytes)) {
+		return c.sendReserved(message, reservation, func() {})
 	}
 	return c.sendAndWait(message, reservation)
 }
 
-// sendAndWait is sendHeld that returns when the message is written or lost.
+// sendAndWait is sendReserved that returns when the message is written or lost.
 func (c *call) sendAndWait(message encoded, reservation *budget.Reservation) error {
 	released := make(chan struct{})
-	if err := c.sendHeld(message, reservation, func() { close(released) }); err != nil {
+	if err := c.sendReserved(message, reservation, func() { close(released) }); err != nil {
 		return err
 	}
 	select {
@@ -142,11 +142,11 @@ func (c *call) sendAndWait(message encoded, reservation *budget.Reservation) err
 	}
 }
 
-// sendHeld sends a message whose memory is in reservation. When it is written or lost, it closes reservation and calls released.
-func (c *call) sendHeld(message encoded, reservation *budget.Reservation, released func()) error {
+// sendReserved sends a message whose memory is in reservation. When it is written or lost, it closes reservation and calls released.
+func (c *call) sendReserved(message encoded, reservation *budget.Reservation, released func()) error {
 	stop := func() {}
 	if message.size() > budget.Small {
-		stop = c.conn.cutIfCrowding(c.keyspace.tenant.Memory, crowdingAfter)
+		stop = c.conn.disconnectIfStarving(c.keyspace.tenant.Memory, slowReaderTimeout)
 	}
 	return c.transport.send(message, sync.OnceFunc(func() {
 		stop()
@@ -155,17 +155,17 @@ func (c *call) sendHeld(message encoded, reservation *budget.Reservation, releas
 	}))
 }
 
-// cutIfCrowding guards against a client that does not read a large answer, and so would keep its memory forever. Once timeout has passed
+// disconnectIfStarving guards against a client that does not read a large answer, and so would keep its memory forever. Once timeout has passed
 // without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing else takes an
 // answer back from gRPC.
-func (c *conn) cutIfCrowding(memory *budget.Account, timeout time.Duration) (stop func()) {
+func (c *conn) disconnectIfStarving(memory *budget.Account, timeout time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.ctx)
 	go func() {
 		for next := time.NewTimer(timeout); ctx.Err() == nil; next.Reset(timeout / 30) {
 			select {
 			case <-next.C:
 				if memory.StarvesOthers() {
-					c.cut()
+					c.disconnect()
 				}
 			case <-ctx.Done():
 			}

@@ -77,35 +77,35 @@ var api = []method{
 
 	{name: pb.Maintenance_Status_FullMethodName, paths: []string{"/v3/maintenance/status"}, unary: (*call).status},
 	{name: pb.Maintenance_Alarm_FullMethodName, paths: []string{"/v3/maintenance/alarm"}, unary: (*call).alarm},
-	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashed(mvccwire.OpHash)},
-	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashed(mvccwire.OpHashKV)},
+	{name: pb.Maintenance_Hash_FullMethodName, paths: []string{"/v3/maintenance/hash"}, unary: hashHandler(mvccwire.OpHash)},
+	{name: pb.Maintenance_HashKV_FullMethodName, paths: []string{"/v3/maintenance/hashkv"}, unary: hashHandler(mvccwire.OpHashKV)},
 	{name: pb.Maintenance_Defragment_FullMethodName, paths: []string{"/v3/maintenance/defragment"}, unary: forAdmins(succeed), writes: true},
 	{
 		name: pb.Maintenance_MoveLeader_FullMethodName, paths: []string{"/v3/maintenance/transfer-leadership"},
-		unary: forAdmins(refuse("leaders are a matter of the whole cluster: use `flotilla group transfer`")),
+		unary: forAdmins(unimplemented("leaders are a matter of the whole cluster: use `flotilla group transfer`")),
 	},
 	{
 		name: pb.Maintenance_Downgrade_FullMethodName, paths: []string{"/v3/maintenance/downgrade"},
-		unary: forAdmins(refuse("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`")),
+		unary: forAdmins(unimplemented("a keyspace has no version of its own: to move it to an etcd, use `flotilla keyspace export`")),
 	},
 	{name: pb.Maintenance_Snapshot_FullMethodName, paths: []string{"/v3/maintenance/snapshot"}, stream: (*call).snapshot},
 
 	{name: pb.Cluster_MemberList_FullMethodName, paths: []string{"/v3/cluster/member/list"}, unary: (*call).memberList, beforeLogin: true},
 	{
 		name: pb.Cluster_MemberAdd_FullMethodName, paths: []string{"/v3/cluster/member/add"},
-		unary: forAdmins(refuse(clusterOnly + "use `flotilla serve --join`")),
+		unary: forAdmins(unimplemented(clusterOnly + "use `flotilla serve --join`")),
 	},
 	{
 		name: pb.Cluster_MemberRemove_FullMethodName, paths: []string{"/v3/cluster/member/remove"},
-		unary: forAdmins(refuse(clusterOnly + "use `flotilla member remove`")),
+		unary: forAdmins(unimplemented(clusterOnly + "use `flotilla member remove`")),
 	},
 	{
 		name: pb.Cluster_MemberUpdate_FullMethodName, paths: []string{"/v3/cluster/member/update"},
-		unary: forAdmins(refuse(clusterOnly + "use `flotilla serve --advertise`")),
+		unary: forAdmins(unimplemented(clusterOnly + "use `flotilla serve --advertise`")),
 	},
 	{
 		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
-		unary: forAdmins(refuse(clusterOnly + "learners are promoted by themselves, see `flotilla member list`")),
+		unary: forAdmins(unimplemented(clusterOnly + "learners are promoted by themselves, see `flotilla member list`")),
 	},
 
 	// These report on the node. As in etcd, the only service is "".

@@ -48,7 +48,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	defer c.requests().add(-1)
 	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
-	defer c.dropAnswer()
+	defer c.releaseResponse()
 	if c.conn.isAnonymous() { // as in etcd, other callers need no login
 		if _, err := c.permit(mvccwire.NeedUser, nil, nil); err != nil {
 			return err
@@ -88,8 +88,8 @@ func (c *call) addReplica(all *series) {
 	all.gauge("etcd_server_proposals_committed_total", "The last committed index of the keyspace's log.", float64(position.Commit))
 	all.gauge("etcd_server_proposals_applied_total", "The last applied index of the keyspace's log.", float64(position.Applied))
 	ask := c.withContext(ctx)
-	ask.diagnoses = true
-	defer ask.dropAnswer()
+	ask.isDiagnostic = true
+	defer ask.releaseResponse()
 	summary, err := ask.summary(true)
 	if err != nil {
 		return

@@ -18,8 +18,8 @@ import (
 const (
 	// noticeTTL is how long a finding stays after the last call that caused it.
 	noticeTTL = time.Hour
-	// maxNotices bounds a node's findings of one code, and maxNoticesOfOne those among them that concern one keyspace.
-	maxNotices, maxNoticesOfOne = 16, 2
+	// maxNotices bounds a node's findings of one code, and maxNoticesPerKeyspace those among them that concern one keyspace.
+	maxNotices, maxNoticesPerKeyspace = 16, 2
 )
 
 // notice identifies one finding.
@@ -41,33 +41,33 @@ type notices struct {
 	list []recentNotice
 }
 
-// noteMisdial records the call if it has dialled another keyspace than that of its certificate. The certificate wins,
+// recordWrongHost records the call if it has dialled another keyspace than that of its certificate. The certificate wins,
 // so the data goes where nobody looks for it.
-func (c *call) noteMisdial() {
+func (c *call) recordWrongHost() {
 	if c.conn.serverName == "" {
 		return
 	}
-	host := c.conn.named.Load()
+	host := c.conn.lastHost.Load()
 	if host == nil {
 		name, _ := c.server.keyspaceIn(c.dialled())
 		if c.conn.certifiedFor != "" {
 			name = c.conn.certifiedFor
 		}
 		host = &hostChoice{c.hostHeader, name}
-		c.conn.named.Store(host)
+		c.conn.lastHost.Store(host)
 	}
 	if certified := c.conn.rights.Keyspace; host.keyspace != certified {
 		if _, exists := c.server.host.View().Keyspace(host.keyspace); exists {
-			c.server.note(notice{findings.KeyspaceMismatch, certified, host.keyspace})
+			c.server.recordNotice(notice{findings.KeyspaceMismatch, certified, host.keyspace})
 		}
 	}
 }
 
-// noteLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
+// recordLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
 // error of a wrong password, since an anonymous caller must not learn that the keyspace exists.
-func (c *call) noteLockout(k *keyspace, state authState) {
+func (c *call) recordLockout(k *keyspace, state authState) {
 	if n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
-		c.server.note(n)
+		c.server.recordNotice(n)
 	} else if state.Enabled || c.conn.isAnonymous() {
 		c.server.notices.forget(n)
 	}
@@ -77,25 +77,25 @@ func (c *call) noteLockout(k *keyspace, state authState) {
 func (c *call) warnOfLockout() {
 	s, k := c.server, c.keyspace
 	if (s.cfg.Passwords || s.cfg.UnsafePlain) && !s.host.View().IsOpen(k.id) {
-		s.cfg.Logger.Warn("auth disable locks out the clients that have only a password", "keyspace", k.name, "next", endLockout(k.name))
+		s.cfg.Logger.Warn("auth disable locks out the clients that have only a password", "keyspace", k.name, "next", lockoutAdvice(k.name))
 	}
 }
 
-func endLockout(keyspace string) string {
+func lockoutAdvice(keyspace string) string {
 	return fmt.Sprintf("run `etcdctl auth enable` with a certificate of `flotilla cert client --keyspace %s`, "+
 		"or let anyone in with `flotilla keyspace open %[1]s`", keyspace)
 }
 
-// noteUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and that has rights of its own.
+// recordUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and that has rights of its own.
 // Its holder needs no login, so it is likely to be a proxy.
-func (c *call) noteUnsafeProxy(k *keyspace) {
+func (c *call) recordUnsafeProxy(k *keyspace) {
 	if conn := c.conn; conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
-		c.server.note(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
+		c.server.recordNotice(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}
 }
 
-// note adds n to the findings, and logs it if it is new.
-func (s *Server) note(n notice) {
+// recordNotice adds n to the findings, and logs it if it is new.
+func (s *Server) recordNotice(n notice) {
 	if s.notices.add(n) {
 		f := n.finding(s.host.NodeID())
 		s.cfg.Logger.Warn(f.Text, "next", f.Next)
@@ -119,7 +119,7 @@ func (m *notices) add(n notice) (isNew bool) {
 			ofKeyspace++
 		}
 	}
-	if isNew = ofCode < maxNotices && ofKeyspace < maxNoticesOfOne; isNew {
+	if isNew = ofCode < maxNotices && ofKeyspace < maxNoticesPerKeyspace; isNew {
 		m.list = append(m.list, recentNotice{n, time.Now()})
 	}
 	return isNew
@@ -156,7 +156,7 @@ func (n notice) finding(node flotilla.NodeID) protocol.Finding {
 			n.keyspace, n.detail)
 	case findings.PasswordsLockedOut:
 		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open", node, n.keyspace)
-		f.Next = endLockout(n.keyspace)
+		f.Next = lockoutAdvice(n.keyspace)
 	case findings.UnsafeForProxy:
 		f.Text = fmt.Sprintf("users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
 			"callers who do not log in have all its rights", n.keyspace, node, n.detail)

@@ -7,7 +7,7 @@ import (
 )
 
 // openUse records how a connection without a certificate has used an open keyspace. It decides whether closing that keyspace
-// cuts the connection. conn.mu guards it.
+// closes the connection. conn.mu guards it.
 type openUse struct {
 	keyspace flotilla.GroupID
 	loggedIn bool
@@ -29,16 +29,16 @@ func (u *openUse) forgetEnded() {
 
 // useOf returns the record for a keyspace, or nil. The caller holds c.mu.
 func (c *conn) useOf(id flotilla.GroupID) *openUse {
-	if i := slices.IndexFunc(c.entered, func(u *openUse) bool { return u.keyspace == id }); i >= 0 {
-		return c.entered[i]
+	if i := slices.IndexFunc(c.openUses, func(u *openUse) bool { return u.keyspace == id }); i >= 0 {
+		return c.openUses[i]
 	}
 	return nil
 }
 
-// entersOpen reports whether a keyspace is open to callers without a certificate. If so, it records that a call relies on that
+// admitIfOpen reports whether a keyspace is open to callers without a certificate. If so, it records that a call relies on that
 // until done is closed.
-func (c *conn) entersOpen(id flotilla.GroupID, done <-chan struct{}) bool {
-	c.mu.Lock() // before the view is read, so that cutIfClosed misses nothing
+func (c *conn) admitIfOpen(id flotilla.GroupID, done <-chan struct{}) bool {
+	c.mu.Lock() // before the view is read, so that disconnectIfClosed misses nothing
 	defer c.mu.Unlock()
 	if !c.listener.view().IsOpen(id) {
 		return false
@@ -46,7 +46,7 @@ func (c *conn) entersOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	u := c.useOf(id)
 	if u == nil {
 		u = &openUse{keyspace: id}
-		c.entered = append(c.entered, u)
+		c.openUses = append(c.openUses, u)
 	}
 	if len(u.calls) == cap(u.calls) {
 		u.forgetEnded()
@@ -57,8 +57,8 @@ func (c *conn) entersOpen(id flotilla.GroupID, done <-chan struct{}) bool {
 	return true
 }
 
-// noteLogin records that the connection has presented a token of the keyspace.
-func (c *conn) noteLogin(id flotilla.GroupID) {
+// recordLogin records that the connection has presented a token of the keyspace.
+func (c *conn) recordLogin(id flotilla.GroupID) {
 	if !c.isAnonymous() {
 		return
 	}
@@ -67,22 +67,22 @@ func (c *conn) noteLogin(id flotilla.GroupID) {
 	if u := c.useOf(id); u != nil {
 		u.loggedIn = true
 	} else if c.listener.view().IsOpen(id) {
-		c.entered = append(c.entered, &openUse{keyspace: id, loggedIn: true})
+		c.openUses = append(c.openUses, &openUse{keyspace: id, loggedIn: true})
 	}
 }
 
-// cutIfClosed cuts the connection if it relies on a keyspace that is no longer open. A connection that has logged in relies on
+// disconnectIfClosed closes the connection if it relies on a keyspace that is no longer open. A connection that has logged in relies on
 // it only while a call that came in without a login still runs.
-func (c *conn) cutIfClosed() {
+func (c *conn) disconnectIfClosed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	view := c.listener.view()
-	for _, u := range c.entered {
+	for _, u := range c.openUses {
 		if g, _ := view.FindGroup(u.keyspace); g.Deleted || g.Access.Open {
 			continue
 		}
 		if u.forgetEnded(); !u.loggedIn || len(u.calls) > 0 {
-			c.cut()
+			c.disconnect()
 		}
 	}
 }

@@ -27,7 +27,7 @@ type overloadError struct {
 	text string
 }
 
-func shortage(why error) error {
+func overloadStatus(why error) error {
 	return overloadError{codes.ResourceExhausted, "flotilla: " + why.Error()}
 }
 
@@ -46,8 +46,8 @@ func httpStatusOf(err error) int {
 
 // isOverload reports whether the gRPC status err refuses a call that may succeed when the node is less busy.
 func isOverload(err error) bool {
-	_, short := errors.AsType[overloadError](err)
-	return short || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
+	_, overloaded := errors.AsType[overloadError](err)
+	return overloaded || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
 }
 
 // repeatable reports whether a client can call m again without knowing the outcome of its last call.

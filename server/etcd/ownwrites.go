@@ -10,23 +10,23 @@ import (
 
 // A member of etcd answers a write only after it has applied it, so whatever a client asks there next includes the write. Here the
 // leader's answer is passed on at once, and it is the next read that waits: the keyspace's handle is monotonic, and watches begin
-// no earlier than keyspace.written.
+// no earlier than keyspace.writtenRevision.
 //
 // A node can be cut off between such an answer and the write's arrival at its replica. It then refuses the serializable reads of
 // connections that have written. Others get what the replica has, because these reads are what is left without a majority.
 
-// noteWritten records the answer to a write.
-func (c *call) noteWritten(reply []byte) {
+// recordWrite records the answer to a write.
+func (c *call) recordWrite(reply []byte) {
 	c.conn.wrote.Store(true)
 	answer, _ := mvccwire.ReadAnswer(reply) // the caller reports a refusal
-	syncutil.StoreMax(&c.keyspace.written, answer.Revision)
+	syncutil.StoreMax(&c.keyspace.writtenRevision, answer.Revision)
 }
 
 // readSerializable is a read that needs no majority.
 func (c *call) readSerializable(ctx context.Context, query []byte) ([]byte, error) {
 	k := c.keyspace
 	permit := mvccwire.Op(query[0]) == mvccwire.OpPermit // shows no data, and a watch must be able to wait for a leader
-	if permit || c.diagnoses || !c.conn.wrote.Load() {
+	if permit || c.isDiagnostic || !c.conn.wrote.Load() {
 		if r, _ := c.server.host.Replica(k.id); r.Condition.HasState() && (r.Leader == wire.NoNode || c.stranded()) {
 			return c.server.host.Group(k.id).QuerySerializable(ctx, query)
 		}

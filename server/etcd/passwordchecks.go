@@ -23,8 +23,8 @@ const (
 	checksPerUser = 4
 )
 
-// passwordQuestion asks whether a password matches a hash. It is also the request of passwordService.
-type passwordQuestion struct {
+// passwordRequest asks whether a password matches a hash. It is also the request of passwordService.
+type passwordRequest struct {
 	Group     flotilla.GroupID
 	Anonymous bool
 	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would be recognized if they shared checks.
@@ -32,7 +32,7 @@ type passwordQuestion struct {
 	Hash, Password []byte
 }
 
-func (q passwordQuestion) queue() queueName { return queueName{q.Group, q.Anonymous} }
+func (q passwordRequest) queue() queueName { return queueName{q.Group, q.Anonymous} }
 
 // checkedUser is whom a check is for. It includes the hash, which each login reads from the keyspace, so the checks of an old
 // password are never found once it is changed.
@@ -55,7 +55,7 @@ type passwordChecks struct {
 	key []byte
 
 	mu sync.Mutex
-	// latest has the checks of each user, oldest first. At least one of them is under way or remembered.
+	// latest has the checks of each user, oldest first. At least one of them is in progress or remembered.
 	latest map[checkedUser][]*passwordCheck
 	// verified counts the remembered passwords of each keyspace that has any, as parts of allVerified.
 	verified    map[flotilla.GroupID]*gauge
@@ -68,9 +68,9 @@ type passwordChecks struct {
 type passwordCheck struct {
 	// mac stands for the password. closeCheck sets it to nil, under passwordChecks.mu.
 	mac []byte
-	// elsewhere says that another node has been asked.
-	elsewhere bool
-	cancel    context.CancelFunc
+	// remote says that another node has been asked.
+	remote bool
+	cancel context.CancelFunc
 	// matches and err are set when done is closed.
 	done    chan struct{}
 	matches bool
@@ -98,13 +98,13 @@ func newPasswordChecks(ctx context.Context) *passwordChecks {
 // checkPlan says how a check is made if there is none to share.
 type checkPlan struct {
 	compare comparer
-	// elsewhere says that compare asks another node. forPeer says that another node is asking. That shares no check which waits
+	// remote says that compare calls another node. forPeer says that another node is asking. That shares no check which waits
 	// for a node, because two nodes could then wait for each other.
-	elsewhere, forPeer bool
+	remote, forPeer bool
 }
 
-// answer reports whether the password of q is right.
-func (p *passwordChecks) answer(ctx context.Context, q passwordQuestion, plan checkPlan) (bool, error) {
+// verify reports whether the password of q is right.
+func (p *passwordChecks) verify(ctx context.Context, q passwordRequest, plan checkPlan) (bool, error) {
 	mac := hmac.New(sha256.New, p.key)
 	mac.Write(q.Hash)
 	mac.Write(q.Password)
@@ -130,7 +130,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 	}
 	latest := p.latest[user]
 	for _, check := range latest {
-		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.elsewhere || !plan.forPeer) {
+		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.remote || !plan.forPeer) {
 			if check.waiters++; check.expiry != nil {
 				check.expiry.Reset(verifiedTTL)
 			}
@@ -142,7 +142,7 @@ func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*pa
 		latest = slices.Delete(latest, 0, 1)
 	}
 	ctx, cancel := context.WithCancel(p.ctx)
-	check := &passwordCheck{mac: mac, elsewhere: plan.elsewhere, cancel: cancel, done: make(chan struct{}), open: true, waiters: 1}
+	check := &passwordCheck{mac: mac, remote: plan.remote, cancel: cancel, done: make(chan struct{}), open: true, waiters: 1}
 	p.latest[user] = append(latest, check)
 	p.underWay++
 	p.running.Go(func() {

@@ -24,8 +24,8 @@ type countedChecks struct {
 func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeout time.Duration) bool {
 	ctx, leave := context.WithTimeout(c.ctx, timeout)
 	defer leave()
-	q := passwordQuestion{Group: group, Hash: []byte(hash), Password: []byte(password)}
-	matches, _ := c.answer(ctx, q, checkPlan{compare: func(ctx context.Context) (bool, error) {
+	q := passwordRequest{Group: group, Hash: []byte(hash), Password: []byte(password)}
+	matches, _ := c.verify(ctx, q, checkPlan{compare: func(ctx context.Context) (bool, error) {
 		if err := syncutil.Sleep(ctx, time.Second); err != nil {
 			return false, err
 		}
@@ -103,7 +103,7 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 
 func TestTheCallsForLoginsKeepTheirBytes(t *testing.T) {
 	uses := tokenUses{[]tokenUse{{7, []byte{1}, 9}}}
-	peerrpctest.Golden(t, passwordService, "etcd.password", passwordQuestion{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
+	peerrpctest.Golden(t, passwordService, "etcd.password", passwordRequest{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
 	peerrpctest.Golden(t, tokenAnnounceService, "etcd.tokens.used", uses, "91919307c4010109", peerrpc.None{}, "")
 	peerrpctest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
 	peerrpctest.Golden(t, tokenGroupsService, "etcd.tokens.groups", peerrpc.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")

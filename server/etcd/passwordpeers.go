@@ -21,31 +21,31 @@ import (
 // it fails, is silent or has an older version, the password is hashed here.
 
 const (
-	// maxPassedOn bounds the checks that wait for other nodes, which leaves most calls between nodes to other work.
-	maxPassedOn = peerrpc.PerPeer / 4
+	// maxRemoteChecks bounds the checks that wait for other nodes, which leaves most calls between nodes to other work.
+	maxRemoteChecks = peerrpc.PerPeer / 4
 	// maxPasswordBytes is how much of a password bcrypt reads. Longer ones are not passed on.
 	maxPasswordBytes = 72
 )
 
 var (
 	callCodec record.Codec
-	// passwordService answers whether the password is right. A question without a hash only asks for a liveness reply.
-	passwordService = peerrpc.NewService("etcd.password", peerrpc.Record[passwordQuestion](&callCodec), peerrpc.Record[bool](&callCodec))
+	// passwordService answers whether the password is right. A request without a hash only asks for a liveness reply.
+	passwordService = peerrpc.NewService("etcd.password", peerrpc.Record[passwordRequest](&callCodec), peerrpc.Record[bool](&callCodec))
 )
 
 // verify reports whether the password of a login at this node is right.
-func (s *Server) verify(ctx context.Context, q passwordQuestion) (bool, error) {
+func (s *Server) verify(ctx context.Context, q passwordRequest) (bool, error) {
 	plan := checkPlan{compare: s.compareHere(q)}
-	if n := s.checks.pending(); n > 0 && n < maxPassedOn && len(q.Password) <= maxPasswordBytes {
+	if n := s.checks.pending(); n > 0 && n < maxRemoteChecks && len(q.Password) <= maxPasswordBytes {
 		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
-			plan = checkPlan{compare: s.compareAt(node, q), elsewhere: true}
+			plan = checkPlan{compare: s.compareAt(node, q), remote: true}
 		}
 	}
-	return s.checks.answer(ctx, q, plan)
+	return s.checks.verify(ctx, q, plan)
 }
 
 // checker chooses one of nodes by rendezvous hashing, so nodes that reach different peers still agree on most users.
-func (q passwordQuestion) checker(nodes []flotilla.NodeID) flotilla.NodeID {
+func (q passwordRequest) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	rank := func(node flotilla.NodeID) []byte {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", node, q.Group, q.Name))
 		return sum[:]
@@ -53,7 +53,7 @@ func (q passwordQuestion) checker(nodes []flotilla.NodeID) flotilla.NodeID {
 	return slices.MaxFunc(nodes, func(a, b flotilla.NodeID) int { return bytes.Compare(rank(a), rank(b)) })
 }
 
-func (s *Server) compareHere(q passwordQuestion) comparer {
+func (s *Server) compareHere(q passwordRequest) comparer {
 	return func(ctx context.Context) (matches bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
 		queue, err := s.passwords.join(q.queue())
@@ -68,37 +68,37 @@ func (s *Server) compareHere(q passwordQuestion) comparer {
 	}
 }
 
-func (s *Server) compareAt(node flotilla.NodeID, q passwordQuestion) comparer {
+func (s *Server) compareAt(node flotilla.NodeID, q passwordRequest) comparer {
 	return func(ctx context.Context) (_ bool, err error) {
 		defer s.guard.Recover(q.Group, "a login", &err)
-		if matches, err := s.askWhileAlive(ctx, node, q); err == nil {
+		if matches, err := s.callWhileAlive(ctx, node, q); err == nil {
 			return matches, nil
 		}
 		return s.compareHere(q)(ctx)
 	}
 }
 
-// askWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node stops answering liveness probes.
-func (s *Server) askWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordQuestion) (bool, error) {
+// callWhileAlive sends q to a node. Its queue may be long, so the wait ends only when the node stops answering liveness probes.
+func (s *Server) callWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordRequest) (bool, error) {
 	var probing sync.WaitGroup
 	defer probing.Wait()
-	ctx, giveUp := context.WithCancel(ctx)
-	defer giveUp()
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
 	probing.Go(func() {
 		for syncutil.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
 			probe, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
-			_, err := passwordService.Call(probe, s.host, node, passwordQuestion{})
+			_, err := passwordService.Call(probe, s.host, node, passwordRequest{})
 			if cancel(); err != nil {
-				giveUp()
+				abort()
 			}
 		}
 	})
 	return passwordService.Call(ctx, s.host, node, q)
 }
 
-func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordQuestion) (bool, error) {
+func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordRequest) (bool, error) {
 	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxCost {
 		return false, nil
 	}
-	return s.checks.answer(ctx, q, checkPlan{compare: s.compareHere(q), forPeer: true})
+	return s.checks.verify(ctx, q, checkPlan{compare: s.compareHere(q), forPeer: true})
 }

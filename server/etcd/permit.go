@@ -29,7 +29,7 @@ func (c *call) loginIsUnknown(answer []byte) bool {
 }
 
 // asOwner returns a call that has all rights in k, for what the server itself must read there.
-// The caller must call its dropAnswer.
+// The caller must call its releaseResponse.
 func (c *call) asOwner(k *keyspace) *call {
 	owner := c.withContext(c.ctx)
 	owner.keyspace, owner.caller = k, nil
@@ -46,9 +46,9 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 		return false, nil
 	}
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
-	state, err := c.askAuth(query, true)
+	state, err := c.queryAuth(query, true)
 	if isRefusalOfCaller(err) {
-		if now, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
+		if now, latest := c.queryAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
 			state, err = now, latest
 		}
 		checked = true
@@ -66,7 +66,7 @@ func (c *call) permitLatest(need mvccwire.Need) error {
 	if c.caller == nil {
 		return nil
 	}
-	_, err := c.askAuth(mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, nil, nil)), false)
+	_, err := c.queryAuth(mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, nil, nil)), false)
 	return err
 }
 
@@ -87,10 +87,10 @@ type authState struct {
 	keyRevision int64
 }
 
-// askAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and shows by being there that Auth
+// queryAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and shows by being there that Auth
 // was never used.
-func (c *call) askAuth(query []byte, stale bool) (authState, error) {
-	mayBeOld := c.mayBeOld()
+func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
+	mayBeOld := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(query, stale, 0))
 	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		return authState{mvccwire.Credentials{Revision: 1}, answer.Revision}, nil

@@ -27,8 +27,8 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 }
 
 // query is read in a given scheduling lane.
-func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
-	query := c.withCaller(bare)
+func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra time.Duration) ([]byte, error) {
+	query := c.withCaller(withoutCaller)
 	if stale && c.needsLeader {
 		c.stopwatch.Enter(diagnose.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
@@ -38,32 +38,32 @@ func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Durati
 	}
 	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
 		if stale {
-			return c.askInLane(ctx, lane, query, c.readSerializable)
+			return c.queryInLane(ctx, lane, query, c.readSerializable)
 		}
-		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) { return c.askInLane(ctx, lane, query, c.readLatest) })
+		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) { return c.queryInLane(ctx, lane, query, c.readLatest) })
 	})
 	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
 		if lane == &c.keyspace.tenant.Share.StaleReads {
-			return c.read(bare, false, extra)
+			return c.read(withoutCaller, false, extra)
 		}
-		return c.query(lane, bare, false, extra)
+		return c.query(lane, withoutCaller, false, extra)
 	}
 	return answer, readError(err)
 }
 
-// askInLane calls ask once the query has its turn.
-func (c *call) askInLane(ctx context.Context, lane *fair.Lane, query []byte, ask func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
+// queryInLane calls run once the lane has admitted the query.
+func (c *call) queryInLane(ctx context.Context, lane *fair.Lane, query []byte, run func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
 	weight := fair.Weight(len(query))
 	if lane.Enter(ctx, weight) != nil {
 		return nil, c.waitedTooLong()
 	}
 	defer lane.Leave(weight)
-	return c.holdingAnswer(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return ask(ctx, query) })
+	return c.withResponseMemory(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return run(ctx, query) })
 }
 
-// scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download holds up only further lists.
+// scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download delays only further lists.
 func (c *call) scan(query []byte, stale bool) ([]byte, error) {
-	c.lists.Store(true)
+	c.isScan.Store(true)
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
 		return nil, err
 	}
@@ -75,7 +75,8 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
 }
 
-// readLatest is a linearizable read. A stranded replica can still answer if it has missed no write, so it gets a short try.
+// readLatest is a linearizable read. A replica whose node is stuck in an old epoch (stranded.go) can still answer if it has missed no
+// write, so it gets a short try.
 func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if c.stranded() {
 		var cancel context.CancelFunc

@@ -19,8 +19,8 @@ func (c *call) tooMany(by activity.Limit) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// limitBehind returns the limit that has ended c with the gRPC status err, or "" if none has.
-func (c *call) limitBehind(err error) activity.Limit {
+// refusingLimit returns the limit that has ended c with the gRPC status err, or "" if none has.
+func (c *call) refusingLimit(err error) activity.Limit {
 	is := func(refusal mvccwire.Refusal) bool { return errors.Is(err, statusOf(refusal)) }
 	switch s := status.Convert(err); {
 	case errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):

@@ -19,9 +19,9 @@ type leaderCheck struct {
 	end context.CancelCauseFunc
 }
 
-// whileLed returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.led.leave.
-func (s *Server) whileLed(k *keyspace) context.Context {
-	l := &k.led
+// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.led.leave.
+func (s *Server) leaderContext(k *keyspace) context.Context {
+	l := &k.leaderCheck
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.streams++

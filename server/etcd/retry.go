@@ -12,9 +12,9 @@ import (
 // maxRetryBackoff is the longest backoff between two tries, and so the longest that a request takes to notice a new leader.
 const maxRetryBackoff = 50 * time.Millisecond
 
-// retry calls ask within timeout. If that fails for a transient reason, such as an election, and has certainly had no effect, retry
+// retry calls attempt within timeout. If that fails for a transient reason, such as an election, and has certainly had no effect, retry
 // calls it again for a while. It never repeats a call whose outcome is unknown, so a write is applied at most once.
-func retry[T any](c *call, timeout time.Duration, ask func(context.Context) (T, error)) (T, error) {
+func retry[T any](c *call, timeout time.Duration, attempt func(context.Context) (T, error)) (T, error) {
 	ctx, began := c.ctx, time.Now()
 	if deadline, ok := ctx.Deadline(); ok && deadline.Sub(began) <= timeout {
 		timeout = deadline.Sub(began)
@@ -28,7 +28,7 @@ func retry[T any](c *call, timeout time.Duration, ask func(context.Context) (T, 
 		retryWindow = min(retryWindow, c.server.cfg.leaderWait())
 	}
 	for delay := time.Millisecond; ; delay = min(2*delay, maxRetryBackoff) {
-		out, err := ask(ctx)
+		out, err := attempt(ctx)
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}

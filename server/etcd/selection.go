@@ -18,7 +18,7 @@ var (
 		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
 	errTrustedBySeveral = status.Error(codes.InvalidArgument,
 		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
-	errNoHome = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
+	errNoBoundKeyspace = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
 		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
@@ -33,10 +33,10 @@ type selectors struct {
 	// login is the keyspace that a token or a login names.
 	login string
 	// foreign says that the client's certificate is from another CA than the cluster's. Only then are the other two set: trustedBy
-	// are the keyspaces that trust the CA, and home is the one among them that the CA is bound to.
-	foreign   bool
-	trustedBy []flotilla.GroupID
-	home      string
+	// are the keyspaces that trust the CA, and boundKeyspace is the one among them that the CA is bound to.
+	foreign       bool
+	trustedBy     []flotilla.GroupID
+	boundKeyspace string
 }
 
 // selection is the result of selectKeyspace.
@@ -66,7 +66,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		return chosen, nil
 	}
 	// A client that names no keyspace reaches the one that its CA is bound to, and never another in its place.
-	name = cmp.Or(name, s.home)
+	name = cmp.Or(name, s.boundKeyspace)
 	switch id, found := view.Keyspace(name); {
 	case found && slices.Contains(s.trustedBy, id):
 		chosen.name, chosen.id = name, id
@@ -76,7 +76,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	case len(s.trustedBy) > 1:
 		return chosen, errTrustedBySeveral
 	}
-	return chosen, errNoHome
+	return chosen, errNoBoundKeyspace
 }
 
 // hostCounts reports whether the dialled host takes part in the choice. A certificate for one keyspace holds under every host name.

@@ -21,7 +21,7 @@ func TestSelectKeyspace(t *testing.T) {
 	admin, tenant, metrics := pki.AllRights(), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, pki.Rights{Scope: pki.ScopeMetrics}
 	errMetrics := status.Error(codes.PermissionDenied, "flotilla: "+metrics.Refusal("use a keyspace"))
 	foreign := func(host, login, home string, trustedBy ...flotilla.GroupID) selectors {
-		return selectors{foreign: true, host: host, login: login, home: home, trustedBy: trustedBy}
+		return selectors{foreign: true, host: host, login: login, boundKeyspace: home, trustedBy: trustedBy}
 	}
 	for name, c := range map[string]struct {
 		in   selectors
@@ -53,7 +53,7 @@ func TestSelectKeyspace(t *testing.T) {
 		"foreign, unknown host, several":  {foreign("lb", "", "a", 1, 2), selection{host: "lb"}, errNotTrusted},
 		"foreign under a deleted host":    {foreign("gone", "", "a", 1), selection{host: "gone"}, errNotTrusted},
 		"foreign, trusted by none":        {foreign("", "", ""), selection{}, errNotTrusted},
-		"foreign, no home, trusted once":  {foreign("", "", "", 1), selection{}, errNoHome},
+		"foreign, no home, trusted once":  {foreign("", "", "", 1), selection{}, errNoBoundKeyspace},
 		"foreign, no home, trusted twice": {foreign("", "", "", 1, 2), selection{}, errTrustedBySeveral},
 	} {
 		if got, err := selectKeyspace(view, c.in); got != c.want || fmt.Sprint(err) != fmt.Sprint(c.err) {

@@ -153,7 +153,7 @@ func (s *Server) shareLogins() {
 // Addr is the address that the server listens on.
 func (s *Server) Addr() string { return s.listener.socket.Addr().String() }
 
-// Close sends clients to other nodes and ends their streams. It lets requests under way finish until ctx ends, then cuts all
+// Close sends clients to other nodes and ends their streams. It lets requests in progress finish until ctx ends, then closes all
 // connections. Call it before Host.Close.
 func (s *Server) Close(ctx context.Context) (err error) {
 	s.closed.Do(func() {
@@ -161,10 +161,10 @@ func (s *Server) Close(ctx context.Context) (err error) {
 		s.stop(rpctypes.ErrGRPCStopped)
 		s.mu.Unlock()
 		err = s.listener.socket.Close()
-		defer context.AfterFunc(ctx, s.listener.cutAll)()
+		defer context.AfterFunc(ctx, s.listener.disconnectAll)()
 		s.running.Go(s.grpc.GracefulStop)
 		if s.http.Shutdown(ctx) != nil {
-			s.listener.cutAll()
+			s.listener.disconnectAll()
 		}
 		s.running.Wait()
 		s.checks.wait()

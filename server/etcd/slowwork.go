@@ -13,7 +13,7 @@ import (
 )
 
 // slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of
-// signatures. They must not take the node's processors, and one keyspace's flood must not hold up another's login.
+// signatures. They must not take the node's processors, and one keyspace's flood must not delay another's login.
 //
 // So there are few slots, and a queue may hold half of them at most. Free slots are given to the queues round-robin. Where the slots are
 // more than the processors that the work may use, a slot stays idle after each computation.

@@ -20,9 +20,9 @@ func (c *call) snapshot() error {
 	}
 	c.learnTerm()
 	left := file.Size
-	return file.Send(c.ctx, func(piece []byte) error {
-		left = max(left-int64(len(piece)), 0)
-		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: piece, Version: clusterVersion})
+	return file.Send(c.ctx, func(chunk []byte) error {
+		left = max(left-int64(len(chunk)), 0)
+		message, err := encode(&pb.SnapshotResponse{Header: c.header(file.Revision), RemainingBytes: uint64(left), Blob: chunk, Version: clusterVersion})
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ func (m *method) waitsForCommits() bool {
 // endIfStranded has cancel called if the node turns out to be stranded for c's keyspace. The caller must call stop.
 func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop func() bool) {
 	why := c.whyStranded()
-	if m.unary != nil { // for Lock and Campaign, claimOutcome turns it into an unknown outcome
+	if m.unary != nil { // for Lock and Campaign, lockError turns it into an unknown outcome
 		why = rpctypes.ErrGRPCNoLeader
 	}
 	s, k := c.server, c.keyspace

@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate costs its holder the connection. A
+// This file takes access away from clients that have been let in (ADR 0025). A revoked certificate closes its holder's connection. A
 // suspension, or a node's loss of contact with the cluster, fails the calls only, because one connection may use several keyspaces.
 
 func errSuspended(name string) error {
@@ -52,8 +52,8 @@ func (s *Server) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop 
 	if k.accessCtx == nil {
 		k.accessCtx, k.cancelAccess = context.WithCancelCause(context.Background())
 	}
-	welcome := k.accessCtx
-	return context.AfterFunc(welcome, func() { cancel(context.Cause(welcome)) })
+	access := k.accessCtx
+	return context.AfterFunc(access, func() { cancel(context.Cause(access)) })
 }
 
 // endDenied ends the streams and the waiting calls of all keyspaces whose clients are denied access.
@@ -71,13 +71,13 @@ func (s *Server) endDenied() {
 	}
 }
 
-// cutIfRevoked cuts the connection if its certificate is revoked. One that is being rejected stays open to receive the reason.
-func (c *conn) cutIfRevoked() {
+// disconnectIfRevoked closes the connection if its certificate is revoked. One that is being rejected stays open to receive the reason.
+func (c *conn) disconnectIfRevoked() {
 	if c.refusal != nil || c.ctx.Err() != nil {
 		return
 	}
 	if err := certauth.CheckRevoked(c.listener.view(), c.leaf); err != nil {
 		c.auditRefusal(err)
-		c.cut()
+		c.disconnect()
 	}
 }

@@ -23,10 +23,10 @@ import (
 )
 
 const (
-	// tokenStart begins every token, and names its format.
-	tokenStart = "flotilla1."
-	// signedStart begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
-	signedStart = "flotilla etcd token 1\x00"
+	// tokenPrefix begins every token, and names its format.
+	tokenPrefix = "flotilla1."
+	// signedPrefix begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
+	signedPrefix = "flotilla etcd token 1\x00"
 	// tokenTTL is how long a node accepts a token after it was issued, or last used at any node. It is etcd's default.
 	tokenTTL = 5 * time.Minute
 	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
@@ -80,12 +80,12 @@ func (t token) claims() []byte {
 }
 
 func (t token) text() string {
-	return tokenStart + base64.RawURLEncoding.EncodeToString(t.claims()) + "." + t.proof
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.claims()) + "." + t.proof
 }
 
 // parseToken reports false for text that is not a flotilla token.
 func parseToken(text string) (_ token, ok bool) {
-	text, ok = strings.CutPrefix(text, tokenStart)
+	text, ok = strings.CutPrefix(text, tokenPrefix)
 	if !ok {
 		return token{}, false
 	}
@@ -104,7 +104,7 @@ func parseToken(text string) (_ token, ok bool) {
 
 // signed returns the bytes that the signature covers.
 func (t token) signed(cluster wire.ClusterID, group flotilla.GroupID) []byte {
-	return slices.Concat([]byte(signedStart), cluster[:], binary.BigEndian.AppendUint64(nil, uint64(group)), t.claims())
+	return slices.Concat([]byte(signedPrefix), cluster[:], binary.BigEndian.AppendUint64(nil, uint64(group)), t.claims())
 }
 
 // sign gives t the proof that a node has issued it for this group of this cluster.
@@ -196,12 +196,12 @@ func (c *conn) readToken(header string) *presentedToken {
 	if header == "" {
 		return &noToken
 	}
-	if last := c.shown.Load(); last != nil && last.header == header {
+	if last := c.lastToken.Load(); last != nil && last.header == header {
 		return last
 	}
 	text := strings.TrimPrefix(header, "Bearer ")
-	shown := &presentedToken{header: header, digest: digestOf(text)}
-	shown.token, shown.ours = parseToken(text)
-	c.shown.Store(shown)
-	return shown
+	presented := &presentedToken{header: header, digest: digestOf(text)}
+	presented.token, presented.ours = parseToken(text)
+	c.lastToken.Store(presented)
+	return presented
 }

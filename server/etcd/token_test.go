@@ -151,14 +151,14 @@ func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 
 func TestASecondTimeoutRefusesNoToken(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var q tokenInquiry
+		var q tokenLookup
 		for i, step := range []struct {
 			node              wire.NodeID
 			answered, settles bool
 		}{
 			{1, false, false}, {1, false, false}, {2, false, false}, {1, true, true}, {1, false, false}, {1, false, false}, {1, false, true},
 		} {
-			if time.Sleep(time.Minute); q.settles(step.node, step.answered) != step.settles {
+			if time.Sleep(time.Minute); q.recordReply(step.node, step.answered) != step.settles {
 				t.Errorf("step %d: want %+v", i, step)
 			}
 		}

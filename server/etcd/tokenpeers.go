@@ -162,18 +162,18 @@ func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
 }
 
-// tokenInquiry is what a node remembers of asking the others for the tokens of one keyspace.
-type tokenInquiry struct {
-	// turn admits one call of usedElsewhere at a time, and guards the other fields.
-	turn *fair.Gate
-	// settled are the nodes that have answered since began, or that are no longer waited for.
-	settled []flotilla.NodeID
-	began   time.Time
+// tokenLookup is what a node remembers of asking the others for the tokens of one keyspace.
+type tokenLookup struct {
+	// gate admits one call of usedElsewhere at a time, and guards the other fields.
+	gate *fair.Gate
+	// finished are the nodes that have answered since began, or that are no longer waited for.
+	finished []flotilla.NodeID
+	began    time.Time
 	// failures has the nodes that did not answer when they were last asked.
 	failures map[flotilla.NodeID]failureSeries
 }
 
-// failureSeries describes the inquiries that a node has failed in a row.
+// failureSeries describes the lookups that a node has failed in a row.
 type failureSeries struct {
 	first, last time.Time
 	count       int
@@ -182,37 +182,37 @@ type failureSeries struct {
 // usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so that any number of unknown ones
 // cost one call to each node in askAgainAfter.
 //
-// Some clients take a refusal as final. So it fails instead while a connected node has not answered, until settles gives up, and while
-// no node is connected although k has voters elsewhere.
+// Some clients take a refusal as final. So it fails instead while a connected node has not answered, until recordReply stops waiting for
+// it, and while no node is connected although k has voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if k.tokens.isLive(d) {
 		return true, nil
 	}
-	s, q := c.server, &k.inquiry
+	s, q := c.server, &k.tokenLookup
 	waiting, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
 	defer cancel()
-	if q.turn.Acquire(waiting, 1) != nil {
+	if q.gate.Acquire(waiting, 1) != nil {
 		return false, c.waitedTooLong()
 	}
-	defer q.turn.Release(1)
+	defer q.gate.Release(1)
 	if time.Since(q.began) > askAgainAfter {
-		q.settled, q.began = nil, time.Now()
+		q.finished, q.began = nil, time.Now()
 	}
 	complete := k.tokens.isLive(d) || s.askForTokens(k)
 	g, _ := s.host.View().FindGroup(k.id)
 	switch {
 	case k.tokens.isLive(d):
 		return true, nil
-	case !complete, len(q.settled) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
+	case !complete, len(q.finished) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
 		return false, errTokenUnknown
 	}
 	return false, nil
 }
 
-// askForTokens asks the nodes that are not settled, and reports whether all are now. The caller has the inquiry's turn.
+// askForTokens asks the nodes that are not finished, and reports whether all are now. The caller holds the lookup's gate.
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
-	q := &k.inquiry
-	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.settled, id) })
+	q := &k.tokenLookup
+	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.finished, id) })
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
 	defer cancel()
 	complete = true
@@ -220,8 +220,8 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 		for _, use := range answer.Reply.Uses {
 			k.tokens.learn(use)
 		}
-		if q.settles(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
-			q.settled = append(q.settled, answer.Node)
+		if q.recordReply(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
+			q.finished = append(q.finished, answer.Node)
 		} else {
 			complete = false
 		}
@@ -229,8 +229,8 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	return complete
 }
 
-// settles notes whether a node has answered, and reports whether the wait for it is over.
-func (q *tokenInquiry) settles(node flotilla.NodeID, answered bool) bool {
+// recordReply records whether a node has answered, and reports whether the wait for it is over.
+func (q *tokenLookup) recordReply(node flotilla.NodeID, answered bool) bool {
 	if answered {
 		delete(q.failures, node)
 		return true

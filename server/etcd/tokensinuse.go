@@ -58,7 +58,7 @@ type tokensInUse struct {
 }
 
 type tokenTimes struct {
-	used, checked, told time.Time
+	used, checked, announced time.Time
 	// unverified says that only other nodes have seen the token.
 	unverified bool
 }
@@ -71,7 +71,7 @@ func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	if !found || last.unverified || now.Sub(last.used) > tokenTTL {
 		return false
 	}
-	u.times[d], u.unannounced[d] = tokenTimes{used: now, checked: last.checked, told: last.told}, struct{}{}
+	u.times[d], u.unannounced[d] = tokenTimes{used: now, checked: last.checked, announced: last.announced}, struct{}{}
 	return true
 }
 
@@ -101,16 +101,16 @@ func (u *tokensInUse) forget(d tokenDigest) {
 	u.remove(d)
 }
 
-// add notes a token that this node has just issued or verified.
+// add records a token that this node has just issued or verified.
 func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.set(d, tokenTimes{used: now, checked: now, told: u.times[d].told}) {
+	if u.set(d, tokenTimes{used: now, checked: now, announced: u.times[d].announced}) {
 		u.unannounced[d] = struct{}{}
 	}
 }
 
-// learn notes a use at another node. That prolongs the token, but this node still checks its proof.
+// learn records a use at another node. That prolongs the token, but this node still checks its proof.
 func (u *tokensInUse) learn(use tokenUse) {
 	if len(use.Digest) != len(tokenDigest{}) {
 		return
@@ -139,7 +139,7 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		if u.verifiedQuota.take(1) {
 			u.learnedQuota.add(-1)
 		} else {
-			times.unverified = true // it keeps its place, and is checked with each request
+			times.unverified = true // it stays in the quota of learned tokens, and is checked with each request
 		}
 	}
 	u.times[d] = times
@@ -167,9 +167,9 @@ func (u *tokensInUse) takeAnnouncements(id flotilla.GroupID) (uses []tokenUse) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for d := range u.unannounced {
-		if last := u.times[d]; time.Since(last.told) >= reannounceAfter {
+		if last := u.times[d]; time.Since(last.announced) >= reannounceAfter {
 			uses = append(uses, last.asUse(id, d))
-			last.told = time.Now()
+			last.announced = time.Now()
 			u.times[d] = last
 			delete(u.unannounced, d)
 		}

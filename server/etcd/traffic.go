@@ -16,7 +16,7 @@ import (
 type traffic struct {
 	// methods has a *methodCounts for each *method that was called, so a quiet keyspace takes next to no memory.
 	methods sync.Map
-	// proposing is the number of writes under way. failed counts those that the keyspace has not answered.
+	// proposing is the number of writes in progress. failed counts those that the keyspace has not answered.
 	proposing atomic.Int64
 	failed    atomic.Uint64
 }
@@ -86,7 +86,7 @@ func (t *countingTransport) end(err error) {
 	if err == nil {
 		return
 	}
-	if by := t.call.limitBehind(err); by != "" {
+	if by := t.call.refusingLimit(err); by != "" {
 		t.call.server.cfg.refused(t.meter, by)
 	}
 }

@@ -113,17 +113,17 @@ type trustResult struct {
 	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
 	signers []*trustedCA
 	groups  []flotilla.GroupID
-	// home is the name of the one among them that the holder reaches without naming any, or "".
-	home string
-	// ends is when the first of those chains expires.
-	ends time.Time
-	// fault is why a chain to a CA was not valid.
-	fault error
+	// boundKeyspace is the name of the one among them that the holder reaches without naming any, or "".
+	boundKeyspace string
+	// expires is when the first of those chains expires.
+	expires time.Time
+	// chainErr is why a chain to a CA was not valid.
+	chainErr error
 }
 
 // check checks a chain against x. was is the result from an earlier index.
 func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult) *trustResult {
-	v := &trustResult{index: x, ends: was.ends, fault: was.fault}
+	v := &trustResult{index: x, expires: was.expires, chainErr: was.chainErr}
 	for _, a := range was.signers {
 		if x.groups[a] != nil {
 			v.signers = append(v.signers, a)
@@ -146,7 +146,7 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	v.groups = slices.Compact(v.groups)
 	bound := x.bindingOf(chain, v.signers)
 	if i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) }); i >= 0 {
-		v.home = x.view.NameOf(v.groups[i])
+		v.boundKeyspace = x.view.NameOf(v.groups[i])
 	}
 	return v
 }
@@ -200,7 +200,7 @@ func (x *trustIndex) candidates(chain []*x509.Certificate, after uint64) (found 
 func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 	if err := c.signed.CheckSignatureFrom(c.signer.cert); err != nil {
 		if _, weak := errors.AsType[x509.InsecureAlgorithmError](err); weak {
-			v.fault = err
+			v.chainErr = err
 		}
 		return
 	}
@@ -213,13 +213,13 @@ func (v *trustResult) try(c candidate, chain []*x509.Certificate) {
 	}
 	paths, err := chain[0].Verify(options)
 	if err != nil {
-		v.fault = err
+		v.chainErr = err
 		return
 	}
 	v.signers = append(v.signers, c.signer)
 	for _, cert := range paths[0] {
-		if v.ends.IsZero() || cert.NotAfter.Before(v.ends) {
-			v.ends = cert.NotAfter
+		if v.expires.IsZero() || cert.NotAfter.Before(v.expires) {
+			v.expires = cert.NotAfter
 		}
 	}
 }
@@ -233,8 +233,8 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	return c.trustResultAt(view).groups
 }
 
-// trustResultAt returns the trust result for the connection's foreign certificate, as of view or later. If a keyspace has taken its trust back,
-// or the operator has moved the clients, it also cuts the connection, which ends the streams in the former keyspace.
+// trustResultAt returns the trust result for the connection's foreign certificate, as of view or later. If a keyspace has revoked its trust,
+// or the operator has moved the clients, it also closes the connection, which ends the streams in the former keyspace.
 func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	t := &c.listener.trust
 	if v := c.trustResult.Load(); v != nil && v.index == t.at(view).index {
@@ -248,24 +248,24 @@ func (c *conn) trustResultAt(view *catalog.View) *trustResult {
 	}
 	v := t.check(now.index, c.credential.chain, was)
 	c.trustResult.Store(v)
-	if v.ends.Before(was.ends) { // a further keyspace trusts it, by a CA that ends sooner
-		c.cutAt(v.ends)
+	if v.expires.Before(was.expires) { // a further keyspace trusts it, by a CA that ends sooner
+		c.disconnectAt(v.expires)
 	}
 	for _, id := range was.groups {
 		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA keep their clients.
 		_, still := slices.BinarySearch(v.groups, id)
 		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(v.groups) == 0) {
-			c.cut()
+			c.disconnect()
 		}
 	}
-	if was.home != "" && v.home != "" && v.home != was.home {
-		c.cut()
+	if was.boundKeyspace != "" && v.boundKeyspace != "" && v.boundKeyspace != was.boundKeyspace {
+		c.disconnect()
 	}
 	return v
 }
 
 // awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace accepts it.
-func (l *listener) awaitTrust(ctx context.Context, c *conn) (ends time.Time, _ error) {
+func (l *listener) awaitTrust(ctx context.Context, c *conn) (expires time.Time, _ error) {
 	if len(c.trustedBy(l.view())) == 0 && l.catchUps.Allow() {
 		ctx, cancel := context.WithTimeout(ctx, trustWait)
 		defer cancel()
@@ -274,20 +274,20 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (ends time.Time, _ e
 	}
 	switch v, leaf := c.trustResult.Load(), c.credential.chain[0]; {
 	case len(v.groups) > 0:
-		return v.ends, nil
-	case v.fault != nil:
-		return ends, unusable(leaf, v.fault)
+		return v.expires, nil
+	case v.chainErr != nil:
+		return expires, explainInvalid(leaf, v.chainErr)
 	default:
-		return ends, fmt.Errorf("no keyspace trusts %.100q, the issuer of the client's certificate: "+
+		return expires, fmt.Errorf("no keyspace trusts %.100q, the issuer of the client's certificate: "+
 			"send its intermediate certificates too, or have the operator run `flotilla keyspace trust NAME ca.crt`", leaf.Issuer)
 	}
 }
 
-// recheck cuts the connection if a keyspace that has let it in no longer would.
+// recheck closes the connection if a keyspace that has let it in no longer would.
 func (c *conn) recheck() {
-	c.cutIfRevoked()
+	c.disconnectIfRevoked()
 	c.trustedBy(c.listener.view())
-	c.cutIfClosed()
+	c.disconnectIfClosed()
 }
 
 // followAccess has all connections and streams checked again whenever an Access has changed.

@@ -17,7 +17,7 @@ type unassignedCalls struct {
 	all gauge
 
 	mu sync.Mutex
-	// of has only the machines with calls under way.
+	// of has only the machines with calls in progress.
 	of map[netip.Prefix]*gauge
 }
 

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Once the node is half full, a keyspace gets more only while it holds at most 1/lightUsePart of its own limit. So a few busy
+	// Once the node is half full, a keyspace gets more only while it holds at most 1/lightUseDivisor of its own limit. So a few busy
 	// keyspaces cannot shut out the rest.
-	lightUsePart = 64
+	lightUseDivisor = 64
 	// watchesPerCall scales Limits.Calls to the watches of a node. A watch costs much less than a stream.
 	watchesPerCall = 8
 )
@@ -95,7 +95,7 @@ func (g *gauge) allows(amount int64, n int) bool {
 		return true
 	}
 	capacity := g.sum.limit
-	if amount > int64(max(g.limit/lightUsePart, 1)) {
+	if amount > int64(max(g.limit/lightUseDivisor, 1)) {
 		capacity /= 2
 	}
 	return g.sum.amount.Load()+int64(n) <= int64(capacity)
@@ -113,26 +113,26 @@ func (g *gauge) take(n int) bool {
 	return true
 }
 
-// account has the two gauges in which a call counts one thing.
-type account struct{ conn, keyspace *gauge }
+// gaugePair has the two gauges in which a call counts one thing.
+type gaugePair struct{ conn, keyspace *gauge }
 
-func (c *call) requests() account { return account{&c.conn.usage.requests, &c.keyspace.requests} }
-func (c *call) streams() account  { return account{&c.conn.usage.streams, &c.keyspace.streams} }
-func (c *call) requestBytes() account {
-	return account{&c.conn.usage.requestBytes, &c.keyspace.requestBytes}
+func (c *call) requests() gaugePair { return gaugePair{&c.conn.usage.requests, &c.keyspace.requests} }
+func (c *call) streams() gaugePair  { return gaugePair{&c.conn.usage.streams, &c.keyspace.streams} }
+func (c *call) requestBytes() gaugePair {
+	return gaugePair{&c.conn.usage.requestBytes, &c.keyspace.requestBytes}
 }
-func (c *call) unread() account { return account{&c.conn.usage.unread, &c.keyspace.unread} }
+func (c *call) unread() gaugePair { return gaugePair{&c.conn.usage.unread, &c.keyspace.unread} }
 
-func (c *call) unreadLists() account {
-	return account{&c.conn.usage.unreadLists, &c.keyspace.unreadLists}
+func (c *call) unreadLists() gaugePair {
+	return gaugePair{&c.conn.usage.unreadLists, &c.keyspace.unreadLists}
 }
 
-func (a account) add(n int) {
+func (a gaugePair) add(n int) {
 	a.conn.add(n)
 	a.keyspace.add(n)
 }
 
-func (a account) take(n int) bool {
+func (a gaugePair) take(n int) bool {
 	if !a.conn.take(n) {
 		return false
 	}
@@ -144,7 +144,7 @@ func (a account) take(n int) bool {
 }
 
 // awaitReaders waits a while for clients to read their answers, if too many bytes are unread.
-func (c *call) awaitReaders(unread account) error {
+func (c *call) awaitReaders(unread gaugePair) error {
 	const step = 20 * time.Millisecond
 	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {
 		if left <= 0 {

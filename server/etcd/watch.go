@@ -51,11 +51,11 @@ type watchCall struct {
 	watches *budget.Reservation
 	// weight is what they count in the keyspace's limit.
 	weight int
-	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
-	asked   watch.Position
-	askedAt time.Time
-	// uncheckedAt is when the keyspace last said that it has Auth off. It belongs to that goroutine too.
-	uncheckedAt time.Time
+	// lastPosition is the answer to the last linearizable read, which came at lastPositionAt. Both belong to the goroutine that receives.
+	lastPosition   watch.Position
+	lastPositionAt time.Time
+	// authOffAt is when the keyspace last said that it has Auth off. It belongs to that goroutine too.
+	authOffAt time.Time
 }
 
 // watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them and calls watchCall.wake.
@@ -186,24 +186,24 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 // positionFor returns the keyspace's position for a new watch. One that names its start misses nothing at a node that lags, so
 // it shares a recent linearizable read. A client resumes its watches one after the other, and each would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
-	if r.Start == 0 || time.Since(w.askedAt) > positionTTL {
-		w.asked = w.latestPosition()
-		w.askedAt = time.Now()
+	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
+		w.lastPosition = w.latestPosition()
+		w.lastPositionAt = time.Now()
 	}
 	here := w.feed.LocalPosition()
-	return w.afterOwnWrites(watch.Position{Revision: max(here.Revision, w.asked.Revision), Compacted: max(here.Compacted, w.asked.Compacted)})
+	return w.afterOwnWrites(watch.Position{Revision: max(here.Revision, w.lastPosition.Revision), Compacted: max(here.Compacted, w.lastPosition.Compacted)})
 }
 
 // afterOwnWrites moves p past the writes that this node has answered. A new leader, or a node without one, may have yet to apply them.
 func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
-	p.Revision = max(p.Revision, w.keyspace.written.Load())
+	p.Revision = max(p.Revision, w.keyspace.writtenRevision.Load())
 	return p
 }
 
 // mayWatch fails unless the caller may read the keys of r. As in etcd, a watch is checked only when it is created. While Auth is
 // off, watches that are resumed share one check, as they share their position.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	if r.Start < 0 || r.Start > 0 && time.Since(w.uncheckedAt) < positionTTL { // Stream.Create refuses a negative start
+	if r.Start < 0 || r.Start > 0 && time.Since(w.authOffAt) < positionTTL { // Stream.Create refuses a negative start
 		return nil
 	}
 	if len(r.Key) == 0 {
@@ -212,7 +212,7 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 	checked, err := w.permit(mvccwire.NeedRead, r.Key, r.End)
 	w.auditRefusal("Watch", err) // the stream continues, so its end would not tell
 	if !checked && err == nil {
-		w.uncheckedAt = time.Now()
+		w.authOffAt = time.Now()
 	}
 	return err
 }

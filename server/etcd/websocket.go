@@ -23,9 +23,9 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 	if err != nil { // Upgrade has told the client
 		return
 	}
-	ctx, left := context.WithCancel(r.Context())
-	defer left()
-	socket := &webSocket{conn: conn, converses: m.clientStreams, left: left}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	socket := &webSocket{conn: conn, clientStreams: m.clientStreams, cancel: cancel}
 	defer socket.end()
 	post := r.Clone(ctx)
 	post.Method, post.Body, post.ContentLength = http.MethodPost, io.NopCloser(socket), -1
@@ -39,10 +39,10 @@ func (s *Server) serveWebSocket(m *method, w http.ResponseWriter, r *http.Reques
 // webSocket is an io.Reader of the client's messages and an http.ResponseWriter for the server's. One goroutine may read while
 // another writes, and any may set deadlines.
 type webSocket struct {
-	conn      *websocket.Conn
-	converses bool
-	// left ends the call when the client has gone.
-	left context.CancelFunc
+	conn          *websocket.Conn
+	clientStreams bool
+	// cancel ends the call when the client has gone.
+	cancel context.CancelFunc
 
 	in io.Reader // the message that is being read, or nil
 	// requested says that the only message of a method without client streaming was read.
@@ -64,21 +64,21 @@ func (s *webSocket) Read(p []byte) (n int, err error) {
 		}
 		if n, err = s.in.Read(p); err == io.EOF {
 			s.in, err = nil, nil
-			if s.requested = !s.converses; s.requested {
+			if s.requested = !s.clientStreams; s.requested {
 				_ = s.SetReadDeadline(time.Time{})
 				go s.awaitClose()
 			}
 		}
 	}
 	if err != nil {
-		s.left()
+		s.cancel()
 	}
 	return n, err
 }
 
 // awaitClose answers pings, and notices when the client leaves a call that waits, such as Lock. It ends with the connection.
 func (s *webSocket) awaitClose() {
-	defer s.left()
+	defer s.cancel()
 	for {
 		if _, _, err := s.conn.NextReader(); err != nil {
 			return
@@ -89,7 +89,7 @@ func (s *webSocket) awaitClose() {
 // Write adds to the current message. The newline after a stream's message ends it.
 func (s *webSocket) Write(p []byte) (n int, err error) {
 	if deadline := s.writeDeadline.Load(); deadline != nil {
-		_ = s.conn.SetWriteDeadline(*deadline) // it only notes the time
+		_ = s.conn.SetWriteDeadline(*deadline) // it only records the time
 	}
 	if s.out == nil {
 		if s.out, err = s.conn.NextWriter(websocket.TextMessage); err != nil {

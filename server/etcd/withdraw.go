@@ -13,11 +13,11 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file takes back the claim of a Lock or Campaign that has failed. Requests with one lease share a key and reach the log in
-// any order, so the key must stay if another of them may have won the lock. A claim that stays ends with its lease.
+// This file deletes the lock key of a Lock or Campaign that has failed. Requests with one lease share a key and reach the log in
+// any order, so the key must stay if another of them may have won the lock. A lock key that stays ends with its lease.
 
-// mayHaveLanded reports whether a write that has failed with err may take effect all the same.
-func mayHaveLanded(err error) bool {
+// mayHaveCommitted reports whether a write that has failed with err may take effect all the same.
+func mayHaveCommitted(err error) bool {
 	return errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, statusOf(mvccwire.ErrAnswerDropped))
 }
 
@@ -26,42 +26,42 @@ func unchangedSince(key []byte, revision int64) []*pb.Compare {
 	return []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision}}}
 }
 
-// withdraw deletes the claim that a failed request is known to have written. It must keep the key in two cases: a later request
-// has written it again, or an earlier request has written it too and it is the oldest claim, so that request may hold the lock.
-// The key then goes only if those other requests were given up as well.
-func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
-	op := deleteOp(cl.key)
+// withdraw deletes the lock key that a failed request is known to have written. It must keep the key in two cases: a later request
+// has written it again, or an earlier request has written it too and it is the oldest lock key, so that request may hold the lock.
+// The key then goes only if those other requests were cancelled as well.
+func (c *call) withdraw(lock lockKey, written *mvccpb.KeyValue) {
+	op := deleteOp(lock.key)
 	if written.Version > 1 {
-		all := oldestClaim(cl.name)
+		all := oldestLockKey(lock.name)
 		oldest := &pb.Compare{
 			Key: all.Key, RangeEnd: all.RangeEnd, Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
-			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: cl.created - 1},
+			TargetUnion: &pb.Compare_CreateRevision{CreateRevision: lock.created - 1},
 		}
 		op = &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{oldest}, Failure: []*pb.RequestOp{op}}}}
 	}
-	_ = c.giveUp(cl, written.ModRevision, op) // there is no caller left to report to
+	_ = c.cancelLockRequest(lock, written.ModRevision, op) // there is no caller left to report to
 }
 
-// withdrawUnknown deletes the claim of a request whose write had an unknown outcome, if that write lands.
+// withdrawUnknown deletes the lock key of a request whose write had an unknown outcome, if that write commits.
 //
-// Once the log says that the request is given up, no leader admits its write. One that was admitted just before may still follow
+// Once the log says that the request is cancelled, no leader admits its write. One that was admitted just before may still follow
 // in the log, so the key is checked again for as long as a request may take.
-func (c *call) withdrawUnknown(cl claim) {
+func (c *call) withdrawUnknown(lock lockKey) {
 	const never = -1 // no key has this revision; the delete only makes the transaction go through the log
 	for delay, waited := maxRetryBackoff, time.Duration(0); ; delay *= 2 {
-		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.ctx, delay) != nil {
+		if c.cancelLockRequest(lock, never, deleteOp(lock.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.ctx, delay) != nil {
 			return
 		}
 		waited += delay
 	}
 }
 
-// giveUp says in the log that cl's request is given up, and runs op if the key was last written at revision. If the key is left
-// and none of the requests that wrote it still wants it, giveUp deletes it.
-func (c *call) giveUp(cl claim, revision int64, op *pb.RequestOp) error {
-	poll := rangeOp(&pb.RangeRequest{Key: cl.key, KeysOnly: true})
-	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: cl.request}.Append(nil), &pb.TxnRequest{
-		Compare: unchangedSince(cl.key, revision), Success: []*pb.RequestOp{op, poll}, Failure: []*pb.RequestOp{poll},
+// cancelLockRequest says in the log that the lock's request is cancelled, and runs op if the key was last written at revision. If the key is left
+// and none of the requests that wrote it still wants it, cancelLockRequest deletes it.
+func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp) error {
+	readKey := rangeOp(&pb.RangeRequest{Key: lock.key, KeysOnly: true})
+	left, err := c.retryUntilAnswered(mvccwire.ClaimMark{Request: lock.request}.Append(nil), &pb.TxnRequest{
+		Compare: unchangedSince(lock.key, revision), Success: []*pb.RequestOp{op, readKey}, Failure: []*pb.RequestOp{readKey},
 	})
 	if err != nil || len(left.found) == 0 {
 		return err
@@ -71,16 +71,16 @@ func (c *call) giveUp(cl claim, revision int64, op *pb.RequestOp) error {
 	defer cancel()
 	seen := mvccwire.KeyValue{Key: kv.Key, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version}
 	if c.server.node.ClaimAbandoned(ctx, c.keyspace.id, seen) {
-		_, err = c.retryUntilAnswered(nil, &pb.TxnRequest{Compare: unchangedSince(cl.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(cl.key)}})
+		_, err = c.retryUntilAnswered(nil, &pb.TxnRequest{Compare: unchangedSince(lock.key, kv.ModRevision), Success: []*pb.RequestOp{deleteOp(lock.key)}})
 	}
 	return err
 }
 
 // retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is not an answer: it may be
 // disarmed.
-func (c *call) retryUntilAnswered(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
+func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {
-		out, err := c.transactMarked(mark, t)
+		out, err := c.transactTagged(tag, t)
 		delay := maxRetryBackoff
 		if errors.Is(err, statusOf(mvccwire.ErrCorrupt)) {
 			delay = c.server.cfg.ElectionTimeout

@@ -22,12 +22,12 @@ func (c *call) write(command []byte) ([]byte, error) {
 	if err := c.mayWrite(command); err != nil {
 		return nil, err
 	}
-	bare := command
+	withoutCaller := command
 	command = c.withCaller(command)
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
-		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err) // the write may have landed, so it is still counted and audited
+		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &err) // the write may have committed, so it is still counted and audited
 		return c.writeOrForward(ctx, command, func() ([]byte, error) {
 			if c.needsSlot {
 				return c.proposeInSlot(ctx, command, began.Add(timeout))
@@ -37,7 +37,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	})
 	c.keyspace.traffic.proposed(err)
 	c.keyspace.tenant.Meter.Wrote(time.Since(began))
-	c.auditWrite(bare, answer, err)
+	c.auditWrite(withoutCaller, answer, err)
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
 	}
@@ -57,10 +57,10 @@ func (c *call) mayWrite(command []byte) error {
 
 // proposeNow hands command to keyspaces.Node.Propose, which is what Server.propose holds.
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
-	return c.holdingAnswer(ctx, func(ctx context.Context) ([]byte, error) {
+	return c.withResponseMemory(ctx, func(ctx context.Context) ([]byte, error) {
 		result, err := c.server.propose(ctx, c.keyspace.group, command)
 		if err == nil {
-			c.noteWritten(result.Value)
+			c.recordWrite(result.Value)
 		}
 		return result.Value, err
 	})

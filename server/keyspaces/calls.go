@@ -14,7 +14,7 @@ import (
 // The services of this package. Node.Start and leases.start register their handlers.
 var (
 	// headroomService asks how much disk space a node has for keyspaces.
-	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, offerCodec)
+	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, diskReportCodec)
 	// fitService asks a voter whether it has space for commands that do not grow a keyspace.
 	fitService = peerrpc.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
 	// indexService answers with the mvcc.Footprint.Index of a replica.
@@ -38,15 +38,15 @@ var (
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
 	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time has not begun.
 	timeToLiveService = peerrpc.NewService("keyspace.ttl", recordOf[leaseRequest](), peerrpc.Optional(recordOf[uint64]()))
-	// claimService takes a KeyValue whose lease field holds a group's id. It answers whether every write of that key was given up.
-	claimService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
+	// lockAbandonedService takes a KeyValue whose lease field holds a group's id. It answers whether every write of that key was cancelled.
+	lockAbandonedService = peerrpc.NewService("keyspace.claim", keyValueCodec, flagCodec)
 
-	// makeService has a replica catch up and make an export.
-	makeService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[madeExport]())
-	// remainsService is makeService for whatever the replica has, including the tail of its log.
-	remainsService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[madeExport]())
-	// readService answers with a piece of an export. A read at the end frees the file.
-	readService = peerrpc.NewService("keyspace.export.read", recordOf[pieceRequest](), peerrpc.Bytes)
+	// exportService has a replica catch up and create an export.
+	exportService = peerrpc.NewService("keyspace.export", peerrpc.GroupID, recordOf[exportHandle]())
+	// staleExportService is exportService for whatever the replica has, including the tail of its log.
+	staleExportService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[exportHandle]())
+	// exportChunkService answers with a chunk of an export. A read at the end frees the file.
+	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
 	// progressService asks for a replica's progress. It needs no quorum.
 	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
 	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.

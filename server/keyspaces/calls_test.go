@@ -14,7 +14,7 @@ import (
 // Other versions rely on these bytes. historywire_test.go has those of a history.
 func TestCallsKeepTheirBytes(t *testing.T) {
 	none := peerrpc.None{}
-	peerrpctest.Golden(t, headroomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
+	peerrpctest.Golden(t, headroomService, "flotilla.room", none, "", diskReport{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
 	peerrpctest.Golden(t, fitService, "keyspace.fit", fitRequest{7, [][]byte{{1}}}, "920791c40101", fitReply{true, []int64{2}}, "92c39102")
 	peerrpctest.Golden(t, indexService, "keyspace.index", 300, "cd012c", 7, "07")
 	peerrpctest.Golden(t, recentService, "keyspace.recent", []byte("a"), "61", protocol.KeyspaceHistory{
@@ -30,13 +30,13 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	}
 	claim := mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: 3, Version: 1, Lease: 7}
 	for reply, abandoned := range map[string]bool{"": false, "01": true} {
-		peerrpctest.Golden(t, claimService, "keyspace.claim", claim, "0a016b1002180320013007", abandoned, reply)
+		peerrpctest.Golden(t, lockAbandonedService, "keyspace.claim", claim, "0a016b1002180320013007", abandoned, reply)
 	}
 
-	made, madeHex := madeExport{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
-	peerrpctest.Golden(t, makeService, "keyspace.export", 300, "cd012c", made, madeHex)
-	peerrpctest.Golden(t, remainsService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
-	peerrpctest.Golden(t, readService, "keyspace.export.read", pieceRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
+	made, madeHex := exportHandle{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
+	peerrpctest.Golden(t, exportService, "keyspace.export", 300, "cd012c", made, madeHex)
+	peerrpctest.Golden(t, staleExportService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
+	peerrpctest.Golden(t, exportChunkService, "keyspace.export.read", chunkRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
 	peerrpctest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
 	peerrpctest.Golden(t, progressService, "keyspace.standing", 300, "cd012c", replicaProgress{9, 300, 1 << 20}, "9309cd012cce00100000")
 

@@ -12,44 +12,44 @@ import (
 // Node.awaitChange, and Apply wakes it through applied. A signal carries no events: the Feed reads them from the machine itself, so
 // no watch can delay a write.
 type changeSignals struct {
-	mu sync.Mutex
-	of map[flotilla.GroupID]chan struct{}
+	mu      sync.Mutex
+	byGroup map[flotilla.GroupID]chan struct{}
 }
 
 // next returns a channel that the next change closes.
 func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of[g] == nil {
-		s.of[g] = make(chan struct{})
+	if s.byGroup[g] == nil {
+		s.byGroup[g] = make(chan struct{})
 	}
-	return s.of[g]
+	return s.byGroup[g]
 }
 
-// raise wakes all goroutines that wait for g.
-func (s *changeSignals) raise(g flotilla.GroupID) {
+// notify wakes all goroutines that wait for g.
+func (s *changeSignals) notify(g flotilla.GroupID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c := s.of[g]; c != nil {
+	if c := s.byGroup[g]; c != nil {
 		close(c)
-		delete(s.of, g)
+		delete(s.byGroup, g)
 	}
 }
 
 // applied is the mvcc.Observer.Advanced of the watches. Machine.Apply calls it after each batch that has made a revision.
-func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.raise(g) }
+func (s *changeSignals) applied(g flotilla.GroupID, _ int64) { s.notify(g) }
 
 // observe has the machines of store raise the signals.
 func (s *changeSignals) observe(store *mvcc.Store) {
-	s.of = map[flotilla.GroupID]chan struct{}{}
-	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.raise, Ended: s.raise})
+	s.byGroup = map[flotilla.GroupID]chan struct{}{}
+	store.Observe(mvcc.Observer{Advanced: s.applied, Replaced: s.notify, Ended: s.notify})
 }
 
-// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service. It also notes the elections
+// signalOutages wakes those who wait at a replica that has lost its leader or gone out of service. It also records the elections
 // that this node wins.
 func (n *Node) signalOutages() {
 	select {
-	case <-n.used:
+	case <-n.firstReplica:
 	case <-n.ctx.Done():
 		return
 	}
@@ -58,10 +58,10 @@ func (n *Node) signalOutages() {
 	terms := map[flotilla.GroupID]flotilla.Term{}
 	for n.ctx.Err() == nil {
 		for _, g := range replicas.Take() {
-			if _, led := n.serving(g); !led {
-				n.changes.raise(g)
+			if _, hasLeader := n.servingMachine(g); !hasLeader {
+				n.changes.notify(g)
 			}
-			n.noteLeader(g, terms)
+			n.recordElection(g, terms)
 		}
 		select {
 		case <-replicas.Changed():
@@ -74,7 +74,7 @@ func (n *Node) signalOutages() {
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)
-		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
+		if m, _ = n.servingMachine(q.group); m != nil && m.Summary().Revision < q.from {
 			select {
 			case <-changed:
 			case <-ctx.Done():

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxCompacting is the number of keyspaces whose compactions may be under way at once.
+	// maxCompacting is the number of keyspaces whose compactions may be in progress at once.
 	maxCompacting = 8
 	// compactTimeout bounds one proposal. A later round repeats it.
 	compactTimeout = 5 * time.Second
@@ -56,11 +56,11 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 
 // compactor compacts the keyspaces that this node leads.
 //
-// A revision carries no time, and writing times to a keyspace would wake it. So each replica notes when it has seen some of the
+// A revision carries no time, and writing times to a keyspace would wake it. So each replica records when it has seen some of the
 // revisions (timeline.go). These rules hold:
 //
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a node is down does not count.
-//  2. Ages survive a leader, a process and a replica: followers note them too, nodes store them, and a new replica asks for them.
+//  2. Ages survive a leader, a process and a replica: followers record them too, nodes store them, and a new replica asks for them.
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
 //  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has caught up after its start.
 //
@@ -80,9 +80,9 @@ type compactor struct {
 
 	file      timelineFile
 	lastRound time.Time
-	// finest is the shortest step of the settings in view, or 0 if none of them compacts.
-	view   *catalog.View
-	finest time.Duration
+	// minStep is the shortest step of the settings in view, or 0 if none of them compacts.
+	view    *catalog.View
+	minStep time.Duration
 }
 
 // compaction is one that is due under a policy.
@@ -106,7 +106,7 @@ func (c *compactor) start() {
 
 // tick runs a round if it is time for one. While nothing asks for compaction, it visits no replica.
 func (c *compactor) tick() {
-	step := c.finestStep()
+	step := c.shortestStep()
 	early := time.Since(c.lastRound).Round(minRoundInterval) < min(step, maxRoundInterval)
 	if step == 0 && len(c.timelines) == 0 || early || !c.node.host.Serving() {
 		return
@@ -119,22 +119,22 @@ func (c *compactor) tick() {
 	}
 }
 
-// finestStep returns the shortest step of all policies, or 0 if all are off.
-func (c *compactor) finestStep() time.Duration {
-	finer := func(step time.Duration, p retention.Policy) time.Duration {
+// shortestStep returns the shortest step of all policies, or 0 if all are off.
+func (c *compactor) shortestStep() time.Duration {
+	shorter := func(step time.Duration, p retention.Policy) time.Duration {
 		if p.IsOff() || step != 0 && step < stepOf(p) {
 			return step
 		}
 		return stepOf(p)
 	}
 	if v := c.node.host.View(); v != c.view {
-		c.view, c.finest = v, 0
+		c.view, c.minStep = v, 0
 		for g := range v.Live() {
 			p, _ := retention.Stored(g.Wishes)
-			c.finest = finer(c.finest, p)
+			c.minStep = shorter(c.minStep, p)
 		}
 	}
-	return finer(c.finest, *c.flags.Load())
+	return shorter(c.minStep, *c.flags.Load())
 }
 
 // observeAll brings the timelines up to date, and returns the compactions that this node is to propose.
@@ -143,9 +143,9 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
 	for _, g := range n.store.Groups() {
 		_ = n.guard.Attempt(g, panicLabelCompaction, func() error { // the guard reports a panic
-			line, next := c.observe(g)
-			if line != nil {
-				kept[g] = line
+			timeline, next := c.observe(g)
+			if timeline != nil {
+				kept[g] = timeline
 			}
 			if next.revision > 0 {
 				due[g] = next
@@ -187,7 +187,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		return nil, compaction{}
 	}
 	now := time.Now() // after Summary, so that the revision is at least this old
-	line.note(p, s.Revision, now)
+	line.record(p, s.Revision, now)
 	if !leads || suspended || machine.Link().Follows() { // a follower takes the compactions of its source
 		return line, compaction{}
 	}

@@ -31,7 +31,7 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 		var got []int64
 		s, now := mvccwire.Summary{Size: 100 + x.obsolete, SizeInUse: 100}, time.Now()
 		for _, s.Revision = range hourly {
-			line.note(retention.Policy(x.retention), s.Revision, now)
+			line.record(retention.Policy(x.retention), s.Revision, now)
 			got = append(got, line.due(s, now))
 			s.Compacted, now = slices.Max(got), now.Add(time.Hour)
 		}
@@ -65,13 +65,13 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 			case n < 35:
 				ages := line.ages(now)
 				if line = new(timeline); n < 33 {
-					line.note(p, s.Revision, now)
+					line.record(p, s.Revision, now)
 				}
-				line.adopt(ages, now)
+				line.mergeOlder(ages, now)
 			case n == 35:
 				p.Age = longest >> rng.IntN(4)
 			}
-			line.note(p, s.Revision, now)
+			line.record(p, s.Revision, now)
 			if revision := line.due(s, now); revision > 0 {
 				if s.Compacted = revision; now.Sub(made[revision]) < p.Age {
 					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(made[revision]), p.Age)

@@ -38,16 +38,16 @@ type permitRequest struct {
 // Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is not set, the result names no key
 // and no file is read. It is exported for packages server and server/etcd, which check the caller's rights.
 func (n *Node) Diagnose(ctx context.Context, q diagnose.Question) (d ops.Diagnosis) {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
 	}
-	var batcher sync.WaitGroup
-	batcher.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
 		d.Callers = diagnose.Gather(ctx, n.host, n.leases.diskSpace.nodes(), q)
 	})
 	d.Space = n.space(ctx, q)
-	batcher.Wait()
+	wg.Wait()
 	return d
 }
 
@@ -56,9 +56,9 @@ func (n *Node) space(ctx context.Context, q diagnose.Question) ops.Space {
 	if err == nil && q.Keys {
 		ctx, cancel := context.WithTimeout(ctx, countWaitTimeout+replicaTimeout)
 		defer cancel()
-		var whole spaceReply
-		if whole, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {
-			return whole.Space
+		var withPrefixes spaceReply
+		if withPrefixes, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {
+			return withPrefixes.Space
 		}
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, 
 }
 
 func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest) (spaceReply, error) {
-	m := n.stalled(q.Group)
+	m := n.staleMachine(q.Group)
 	if m == nil {
 		return spaceReply{}, notServing(q.Group)
 	}
@@ -118,17 +118,17 @@ func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest
 // AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike a query of the group, it never wakes it.
 // It is exported for package server/etcd.
 func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
-	at, err := n.bestReplica(ctx, g)
+	replica, err := n.bestReplica(ctx, g)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
-	return permitService.Call(ctx, n.host, at.Node, permitRequest{g, query[1:]})
+	return permitService.Call(ctx, n.host, replica.Node, permitRequest{g, query[1:]})
 }
 
 func (n *Node) servePermit(ctx context.Context, _ flotilla.NodeID, q permitRequest) ([]byte, error) {
-	if n.stalled(q.Group) == nil {
+	if n.staleMachine(q.Group) == nil {
 		return nil, notServing(q.Group)
 	}
 	return n.host.Group(q.Group).QueryStale(ctx, mvccwire.Request(mvccwire.OpPermit, q.Message))

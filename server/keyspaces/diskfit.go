@@ -27,13 +27,13 @@ const (
 	// maxDeleteFactor is the maximum that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
 	// to be hashed.
 	maxDeleteFactor = 24
-	// fitTimeout is how long a command waits for the voters, which may have to pass all keys.
+	// fitTimeout is how long a command waits for the voters, which may have to scan all keys.
 	fitTimeout = 3 * time.Second
 	// entryHeadroom is what a log must have above its reserve to be sure to take an entry.
 	entryHeadroom = 2 << 20
-	// The space for a delete stays promised for deletePromiseTTL, and a second for each minDeleteRate bytes.
-	deletePromiseTTL = 3 * time.Second
-	minDeleteRate    = 32 << 20
+	// The space for a delete stays reserved for deleteReservationTTL, and a second for each minDeleteRate bytes.
+	deleteReservationTTL = 3 * time.Second
+	minDeleteRate        = 32 << 20
 )
 
 // fitRequest asks a voter whether it has space for commands.
@@ -56,18 +56,18 @@ var (
 
 // AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host calls it before it sets a quota.
 func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return nil
 	}
 	r, ids := &n.leases.diskSpace, n.votersOf(g)
-	var offers map[flotilla.NodeID]offer
+	var reports map[flotilla.NodeID]diskReport
 	guard.Locked(&r.mu, func() {
-		if time.Since(r.at) > shortageAge {
+		if time.Since(r.surveyedAt) > shortageAge {
 			r.beginSurvey()
 		}
-		offers = r.offers
+		reports = r.reports
 	})
-	if !r.logLow.Load() && enough(offers, newKeyspace, ids, func(headroom int64) bool { return headroom > entryHeadroom-logMargin }) {
+	if !r.logLow.Load() && quorumHasSpace(reports, newKeyspace, ids, func(headroom int64) bool { return headroom > entryHeadroom-logMargin }) {
 		return nil
 	}
 	return r.askVoters(ctx, g, [][]byte{nil})[0]
@@ -91,11 +91,11 @@ func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
 	ids := r.node.votersOf(g)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.at) > surveyTTL {
+	if time.Since(r.surveyedAt) > surveyTTL {
 		r.beginSurvey()
 	}
-	return time.Since(r.at) < shortageAge && !slices.ContainsFunc(ids, func(id flotilla.NodeID) bool {
-		o, known := r.offers[id]
+	return time.Since(r.surveyedAt) < shortageAge && !slices.ContainsFunc(ids, func(id flotilla.NodeID) bool {
+		o, known := r.reports[id]
 		return known && o.headroom <= maxDeleteFactor*o.sizes[g]
 	})
 }
@@ -134,15 +134,15 @@ func askUntil[Q, R any](ctx context.Context, via peerrpc.Caller, service peerrpc
 ) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers := make(chan peerrpc.Answer[R], len(nodes))
+	replies := make(chan peerrpc.Answer[R], len(nodes))
 	go func() {
 		for a := range service.Each(ctx, via, nodes, request) {
-			answers <- a
+			replies <- a
 		}
 	}()
 	for range nodes {
 		select {
-		case a := <-answers:
+		case a := <-replies:
 			if a.Err == nil && done(a.Node, a.Reply) {
 				return
 			}
@@ -168,7 +168,7 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
 		return reply, nil // only the log's space was uncertain
 	}
-	if f := m.Footprint(); available > maxDeleteFactor*f.Size && r.deletes.take(f.Delete, available/2) { // the other half is for exact costs
+	if f := m.Footprint(); available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) { // the other half is for exact costs
 		return reply, nil
 	}
 	// A missing answer would let the command pass, so the answer must come in time.
@@ -184,39 +184,39 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 		} else if err != nil {
 			return reply, err
 		}
-		if !r.deletes.take(cost, available) {
+		if !r.deleteReservations.reserve(cost, available) {
 			reply.TooLarge = append(reply.TooLarge, int64(i))
 		}
 	}
 	return reply, nil
 }
 
-// deletes has the space that is promised to deletes which may not be applied yet. Several tenants may follow the same advice at once.
-type deletes struct {
+// deleteReservations has the space that is reserved for deletes which may not be applied yet. Several tenants may follow the same advice at once.
+type deleteReservations struct {
 	mu       sync.Mutex
-	promised []promisedBytes
+	reserved []reservedBytes
 }
 
-type promisedBytes struct {
+type reservedBytes struct {
 	bytes int64
 	until time.Time
 }
 
-// take promises cost bytes if they fit in available beside the others. Up to entryHeadroom always fit, because they can wait in memory.
-func (d *deletes) take(cost, available int64) bool {
+// reserve reserves cost bytes if they fit in available beside the others. Up to entryHeadroom always fit, because they can wait in memory.
+func (d *deleteReservations) reserve(cost, available int64) bool {
 	if cost <= entryHeadroom {
 		return true
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	d.promised = slices.DeleteFunc(d.promised, func(p promisedBytes) bool { return now.After(p.until) })
-	for _, p := range d.promised {
+	d.reserved = slices.DeleteFunc(d.reserved, func(p reservedBytes) bool { return now.After(p.until) })
+	for _, p := range d.reserved {
 		available -= p.bytes
 	}
 	if cost > available {
 		return false
 	}
-	d.promised = append(d.promised, promisedBytes{cost, now.Add(deletePromiseTTL + time.Duration(cost/minDeleteRate)*time.Second)})
+	d.reserved = append(d.reserved, reservedBytes{cost, now.Add(deleteReservationTTL + time.Duration(cost/minDeleteRate)*time.Second)})
 	return true
 }

@@ -32,9 +32,9 @@ func (n *Node) Findings() []protocol.Finding {
 func (n *Node) shortageFindings() []protocol.Finding {
 	r := &n.leases.diskSpace
 	r.mu.Lock()
-	offers, at := r.offers, r.at
+	reports, at := r.reports, r.surveyedAt
 	r.mu.Unlock()
-	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
+	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(reports)), diskReport.lacksSpace) {
 		return nil
 	}
 	view := n.host.View()
@@ -43,18 +43,18 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	names, short := map[flotilla.GroupID]string{}, map[flotilla.NodeID]bool{}
 	for _, k := range view.Keyspaces() {
 		names[k.Group] = k.Name
-		placed, _ := view.FindGroup(k.Group)
-		if enough(offers, k.Group, placed.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
+		entry, _ := view.FindGroup(k.Group)
+		if quorumHasSpace(reports, k.Group, entry.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
 		// Unless most voters have answered, the decision is left to other nodes: one that is cut off, or whose disk is too full for a
 		// new epoch, knows only its own space. Before the upgrade silence is normal, because nodes of 0.2 never answer.
-		if upgraded && !maxAnswered(offers, placed.Members.Voters) {
+		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
 		refused = append(refused, k.Name)
-		for _, id := range placed.Members.Voters {
-			if o, known := offers[id]; known && o.headroomFor(k.Group) <= 0 {
+		for _, id := range entry.Members.Voters {
+			if o, known := reports[id]; known && o.headroomFor(k.Group) <= 0 {
 				short[id] = true
 			}
 		}
@@ -64,28 +64,28 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	}
 	sizes := map[flotilla.GroupID]int64{}
 	for id := range short {
-		for g, size := range offers[id].sizes {
+		for g, size := range reports[id].sizes {
 			if names[g] != "" {
 				sizes[g] = max(sizes[g], size)
 			}
 		}
 	}
-	var majority []string
+	var largestNames []string
 	for _, g := range largest(sizes, namedLargest) {
-		majority = append(majority, names[g])
+		largestNames = append(largestNames, names[g])
 	}
 	// The text has no figures, so that all nodes say the same and status shows it once. The list that may be cut off comes last.
 	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
-	if majority != nil {
-		text += " (largest there: " + survey.Names("keyspace", majority) + ")"
+	if largestNames != nil {
+		text += " (largest there: " + survey.Names("keyspace", largestNames) + ")"
 	}
 	text += ": puts and grants are refused in " + survey.Names("keyspace", refused)
-	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, freeUpSpace)}
+	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, freeSpaceAdvice)}
 }
 
-func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
+func majorityAnswered(reports map[flotilla.NodeID]diskReport, ids []flotilla.NodeID) bool {
 	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
-		_, answered := offers[id]
+		_, answered := reports[id]
 		return voters.Facts{Down: !answered}
 	}).HasQuorum()
 }
@@ -106,7 +106,7 @@ func (r *diskSpace) watchShortage() func() {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if (r.low.Load() || !seen.IsZero()) && time.Since(r.at) > surveyTTL {
+		if (r.low.Load() || !seen.IsZero()) && time.Since(r.surveyedAt) > surveyTTL {
 			r.beginSurvey()
 		}
 	}

@@ -29,55 +29,55 @@ const (
 	logFolder, snapshotFolder = "log", "snap"
 	// logMargin is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	logMargin = 12 << 20
-	// copies is the space that a byte of a long key may eventually take: once in the log and the snapshot, four times in the file, and
+	// diskAmplification is the space that a byte of a long key may eventually take: once in the log and the snapshot, four times in the file, and
 	// eight times in what is kept free for the largest keyspace.
-	copies = 14
+	diskAmplification = 14
 	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees whatever space it can.
 	lowHeadroom = 192 << 20
 	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for one of them.
 	surveyTTL     = 500 * time.Millisecond
 	surveyTimeout = 250 * time.Millisecond
-	// fullFor is how long a node counts as full if nothing is written that would lead to another survey.
-	fullFor = 10 * time.Minute
+	// fullNodeTTL is how long a node counts as full if nothing is written that would lead to another survey.
+	fullNodeTTL = 10 * time.Minute
 
 	// panicLabelDiskSpace names this work in the report of a panic.
 	panicLabelDiskSpace = "measuring the room on the disks"
 
-	freeUpSpace = "delete keys and compact, delete a keyspace, or enlarge the disk"
+	freeSpaceAdvice = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
 
 // diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
 // refused while those still fit. A node's headroom is its free space without the reserves and without what those writes need (headroomLeft).
 //
-// Each node asks the others for theirs while it has writes, and spends only its share
-// between two surveys. A keyspace must leave more space the larger it is (offer.headroomFor), so the largest are refused first.
+// While a node has writes, it polls the others for their headroom (a survey), and spends only its share
+// between two surveys. A keyspace must leave more space the larger it is (diskReport.headroomFor), so the largest are refused first.
 //
-// A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one unhealthy replica, which holds nobody
-// back. That replica fills up to the log's reserve and then falls behind. The majority keeps its space, so deletes still commit.
+// A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one unhealthy replica, which blocks no
+// write. That replica fills up to the log's reserve and then falls behind. The majority keeps its space, so deletes still commit.
 type diskSpace struct {
 	node *Node
 	// low says that this node had little space when it last measured, or has just started.
 	low atomic.Bool
 	// logLow says that its log was near the reserve.
-	logLow            atomic.Bool
-	incomingSnapshots incomingSnapshots
-	deletes           deletes
+	logLow             atomic.Bool
+	incomingSnapshots  incomingSnapshots
+	deleteReservations deleteReservations
 
-	mu      sync.Mutex
-	offers  map[flotilla.NodeID]offer // of the last survey; the map is replaced, never changed
-	askers  int64                     // the nodes that share each offer
-	spent   int64                     // since the survey began
-	at      time.Time
-	running chan struct{} // closed when the survey under way ends; nil without one
+	mu         sync.Mutex
+	reports    map[flotilla.NodeID]diskReport // of the last survey; the map is replaced, never changed
+	nodeCount  int64                          // the nodes that share each report
+	spent      int64                          // since the survey began
+	surveyedAt time.Time
+	running    chan struct{} // closed when the survey in progress ends; nil without one
 }
 
-// enough reports whether keyspace g may grow on the voters ids, where has says whether one voter's space suffices. That is so if a majority
-// has space, or if no voter is known to lack it. A voter without an offer is down or of an earlier version. It holds nobody back,
+// quorumHasSpace reports whether keyspace g may grow on the voters ids, where has says whether one voter's space suffices. That is so if a
+// majority has space, or if no voter is known to lack it. A voter without a report is down or of an earlier version. It blocks no write,
 // but does not count towards the majority.
-func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla.NodeID, has func(diskSpace int64) bool) bool {
+func quorumHasSpace(reports map[flotilla.NodeID]diskReport, g flotilla.GroupID, ids []flotilla.NodeID, has func(headroom int64) bool) bool {
 	anyFull := false
 	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
-		o, known := offers[id]
+		o, known := reports[id]
 		full := known && !has(o.headroomFor(g))
 		anyFull = anyFull || full
 		return voters.Facts{Down: !known, Uncertain: full}
@@ -89,14 +89,14 @@ func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla
 func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	share := func(diskSpace int64) int64 { return diskSpace / copies / r.askers }
+	share := func(headroom int64) int64 { return headroom / diskAmplification / r.nodeCount }
 	for waited := false; ; waited = true {
 		// The first command after a survey may exceed a share, so that large and small commands are refused from the same point on.
-		short := !enough(r.offers, g, nodes, func(diskSpace int64) bool { return diskSpace > 0 && size <= share(diskSpace)+MaxCommand })
-		fits := r.offers != nil && !short &&
-			(r.spent == 0 || enough(r.offers, g, nodes, func(diskSpace int64) bool { return r.spent+size <= share(diskSpace) }))
+		short := !quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool { return headroom > 0 && size <= share(headroom)+MaxCommand })
+		fits := r.reports != nil && !short &&
+			(r.spent == 0 || quorumHasSpace(r.reports, g, nodes, func(headroom int64) bool { return r.spent+size <= share(headroom) }))
 		// A keyspace that is refused starts no survey early, however often it tries while its neighbours spend.
-		if time.Since(r.at) > surveyTTL || !fits && !short && r.spent > 0 {
+		if time.Since(r.surveyedAt) > surveyTTL || !fits && !short && r.spent > 0 {
 			r.beginSurvey()
 		}
 		if fits {
@@ -105,7 +105,7 @@ func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []floti
 		}
 		running := r.running
 		if running == nil || short && waited {
-			return r.offers == nil
+			return r.reports == nil
 		}
 		r.mu.Unlock()
 		select {
@@ -127,52 +127,52 @@ func (r *diskSpace) nodes() (ids []flotilla.NodeID) {
 	return ids
 }
 
-// beginSurvey starts a survey unless one is under way. The caller holds r.mu.
+// beginSurvey starts a survey unless one is in progress. The caller holds r.mu.
 func (r *diskSpace) beginSurvey() {
 	if r.running == nil && r.node.ctx.Err() == nil {
 		r.running = make(chan struct{})
-		before, spent := r.offers, r.spent
+		before, spent := r.reports, r.spent
 		go r.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { r.survey(before, spent) }) // it ends within twice surveyTimeout
 	}
 }
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
-func (r *diskSpace) survey(before map[flotilla.NodeID]offer, spent int64) {
+func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.ctx, surveyTimeout)
 	defer cancel()
-	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
+	nodes, reports := r.nodes(), map[flotilla.NodeID]diskReport{}
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		close(r.running)
-		r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
+		r.reports, r.nodeCount, r.spent, r.surveyedAt, r.running = reports, int64(len(nodes)), r.spent-spent, time.Now(), nil
 	}()
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
-	answers := make(chan peerrpc.Answer[offer], len(nodes))
+	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
 		defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
 		for a := range headroomService.Each(ctx, r.node.host, nodes, peerrpc.None{}) {
-			answers <- a
+			replies <- a
 		}
 	}()
 	late, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
 	defer stop()
 	for range nodes {
 		select {
-		case a := <-answers:
+		case a := <-replies:
 			if a.Err == nil {
-				offers[a.Node] = a.Reply
-			} else if o, known := before[a.Node]; known && o.short() && flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
-				offers[a.Node] = o // it is slow, and no less short than it was
+				reports[a.Node] = a.Reply
+			} else if o, known := before[a.Node]; known && o.lacksSpace() && flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
+				reports[a.Node] = o // it is slow, and no less short than it was
 			}
 		case <-late.Done():
 		}
 	}
 }
 
-func (r *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (offer, error) {
+func (r *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (diskReport, error) {
 	left, sizes, err := r.measure()
-	return offer{left, sizes}, err
+	return diskReport{left, sizes}, err
 }
 
 // measure returns this node's headroom, and the sizes of its keyspaces.
@@ -201,26 +201,27 @@ func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64,
 		}
 		smallest = min(smallest, left)
 	}
-	wanting := r.incomingSnapshots.wanting()
-	r.low.Store(wanting || smallest <= lowHeadroom+largest)
-	r.node.store.Squeeze(wanting || offer{smallest, sizes}.short())
+	refusedRecently := r.incomingSnapshots.refusedRecently()
+	r.low.Store(refusedRecently || smallest <= lowHeadroom+largest)
+	r.node.store.Squeeze(refusedRecently || diskReport{smallest, sizes}.lacksSpace())
 	return smallest, sizes, nil
 }
 
-// volumes returns those of this node, and notes whether its log is nearly full.
+// volumes returns those of this node, and records whether its log is nearly full.
 func (r *diskSpace) volumes() ([]volume, error) {
-	volumes, err := volumesOf(r.node.files.dir, r.node.freeSpace)
+	volumes, err := volumesOf(r.node.tempFiles.dir, r.node.freeSpace)
 	if err == nil {
 		r.logLow.Store(volumes[0].free < logReserve+logMargin)
 	}
 	return volumes, err
 }
 
-// ShortOfRoom returns the sizes of the local keyspaces if growth may soon be refused, and otherwise nil. The host then frees whatever space
-// it can. After a measurement that found ample space it looks only at the free space, until the survey for a write finds less.
+// ShortOfRoom returns the sizes of the local keyspaces if disk space is so low that growth may soon be refused, and otherwise nil. The host
+// then frees whatever space it can. After a measurement that found ample space it looks only at the free space, until the survey for a
+// write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	r := &n.leases.diskSpace
-	if _, _ = r.volumes(); !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.wanting() {
+	if _, _ = r.volumes(); !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.refusedRecently() {
 		return nil
 	}
 	if _, sizes, _ = r.measure(); !r.low.Load() {
@@ -232,20 +233,20 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 // Room returns the disk headroom: by how many bytes the local keyspaces may grow before that is refused, and their sizes. The host asks, so
 // that replicas can move away in time.
 func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err error) {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
 	}
 	return n.leases.diskSpace.measure()
 }
 
 // FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
-// than fullFor says nothing. The host places no replica there.
+// than fullNodeTTL says nothing. The host places no replica there.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {
 	r := &n.leases.diskSpace
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for id, o := range r.offers {
-		if o.headroomFor(newKeyspace) <= 0 && time.Since(r.at) < fullFor {
+	for id, o := range r.reports {
+		if o.headroomFor(newKeyspace) <= 0 && time.Since(r.surveyedAt) < fullNodeTTL {
 			ids = append(ids, id)
 		}
 	}
@@ -295,7 +296,7 @@ func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage
 	for _, f := range keyspaces {
 		keep, files, largest = max(keep, v.needForMaintenance(f)), files+f.File, max(largest, f.File)
 	}
-	if v.files && v.snapshots { // a copy that is under way has taken a part of its space already
+	if v.files && v.snapshots { // a copy that is in progress has taken a part of its space already
 		keep -= min(used.Unfinished, largest)
 	}
 	if v.files {

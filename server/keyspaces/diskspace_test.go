@@ -29,21 +29,21 @@ func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 	var a incomingSnapshots
 	admit := func(g flotilla.GroupID) error {
-		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, promise{Footprint: ofValues(1, 1<<30)[0]})
+		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, diskReservation{Footprint: ofValues(1, 1<<30)[0]})
 	}
-	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.wanting() {
+	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.refusedRecently() {
 		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
 	}
-	a.settle(func(g flotilla.GroupID, _ promise) bool { return g == 1 })
+	a.releaseBuilt(func(g flotilla.GroupID, _ diskReservation) bool { return g == 1 })
 	if err := admit(2); err != nil {
 		t.Errorf("after the first: %v", err)
 	}
 }
 
 func TestGrowthNeedsAMajorityWithSpace(t *testing.T) {
-	offers := map[flotilla.NodeID]offer{1: {headroom: 1 << 30}, 2: {headroom: 1 << 30}, 3: {headroom: -1}, 4: {headroom: -1}} // nodes 5 and 6 have not answered
+	reports := map[flotilla.NodeID]diskReport{1: {headroom: 1 << 30}, 2: {headroom: 1 << 30}, 3: {headroom: -1}, 4: {headroom: -1}} // nodes 5 and 6 have not answered
 	for voters, want := range map[[3]flotilla.NodeID]bool{{1, 2, 3}: true, {1, 3, 4}: false, {1, 3, 5}: false, {1, 2, 5}: true, {1, 5, 6}: true} {
-		r := diskSpace{node: &Node{ctx: context.Background()}, offers: offers, askers: 6, at: time.Now().Add(time.Hour)}
+		r := diskSpace{node: &Node{ctx: context.Background()}, reports: reports, nodeCount: 6, surveyedAt: time.Now().Add(time.Hour)}
 		if got := r.admit(t.Context(), 1, voters[:], 1<<20); got != want {
 			t.Errorf("voters %v: admitted %v, want %v", voters, got, want)
 		}
@@ -81,9 +81,9 @@ func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 }
 
 func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
-	n := &Node{files: newFiles(t.TempDir()), freeSpace: fileutil.FreeSpace}
-	defer n.files.close()
-	free, err := fileutil.FreeSpace(n.files.dir)
+	n := &Node{tempFiles: newTempFiles(t.TempDir()), freeSpace: fileutil.FreeSpace}
+	defer n.tempFiles.close()
+	free, err := fileutil.FreeSpace(n.tempFiles.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,8 +113,8 @@ func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 }
 
 func TestConcurrentDeletesShareTheFreeSpace(t *testing.T) {
-	var d deletes
-	if first, second, small := d.take(2<<30, 3<<30), d.take(2<<30, 3<<30), d.take(1<<10, 0); !first || second || !small {
+	var d deleteReservations
+	if first, second, small := d.reserve(2<<30, 3<<30), d.reserve(2<<30, 3<<30), d.reserve(1<<10, 0); !first || second || !small {
 		t.Errorf("admitted: the first %v, the second %v, a small one %v", first, second, small)
 	}
 }

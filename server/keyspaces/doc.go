@@ -10,7 +10,7 @@
 //
 // # A Put
 //
-// A Put passes through this package three times. The package comment of server/etcd tells the whole way.
+// A Put passes through this package three times. The package comment of server/etcd describes the whole path.
 //
 // Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have space on their disks, and otherwise
 // calls flotilla.Group.Propose.
@@ -24,11 +24,11 @@
 //  1. Open has registered changeSignals.applied (changesignals.go) as an mvcc.Observer. The machine calls it after each batch that
 //     has made a revision, and it wakes those who wait in Node.awaitChange.
 //  2. One of them is Feed.follow (feed.go), the one goroutine that a keyspace with watches has at this node. It waits there by way of
-//     source.read (historysource.go), and now reads the new events with Node.readHistory (history.go) and mvcc.Machine.Slice.
+//     historySource.read (historysource.go), and now reads the new events with Node.readHistory (history.go) and mvcc.Machine.Slice.
 //  3. follow passes them to watch.Hub.Publish. That queues them on each stream with a matching watch, and wakes the stream's
 //     goroutine in server/etcd.
 //
-// If no replica serves at this node, source.read asks another node, where Node.serveHistory waits for the same signal. A watch that
+// If no replica serves at this node, historySource.read asks another node, where Node.serveHistory waits for the same signal. A watch that
 // starts in the past, or whose queue was full, reads the history by itself with Feed.CatchUp until it has reached the others.
 //
 // # Files
@@ -46,7 +46,7 @@
 //	leftovers.go      removing damaged files once they are replaced
 //	figures.go        sizes, write rates and usage for status
 //	sizes.go          quotas and sizes for `flotilla apply`
-//	events.go         noting what happens to each keyspace
+//	events.go         recording what happens to each keyspace
 //	recent.go         one keyspace's events and recent load, from all nodes
 //	diagnosis.go      why a keyspace is full or slow: choosing a replica, and asking it
 //	prefixcounts.go   counting the largest prefixes, and when a count is reused
@@ -56,7 +56,7 @@
 //
 //	propose.go        Propose: the checks before the log
 //	diskspace.go      measuring the space here, asking the other nodes, and admitting growth
-//	diskoffer.go      what a node reports of its free space, and how much of that a keyspace may use
+//	diskreport.go     what a node reports of its free space, and how much of that a keyspace may use
 //	diskfit.go        refusing the other commands if they would stop a keyspace for lack of space
 //	compactnow.go     a compaction that an administrator asks for
 //	diskincoming.go   admitting received snapshots and imports
@@ -76,7 +76,7 @@
 //	historysource.go  choosing the replica that a feed reads from
 //	history.go        reading history from the local replica, for a feed or for another node
 //	historywire.go    the request for history between nodes, and its answer
-//	hungread.go       giving up a read of a disk that hangs
+//	hungread.go       abandoning a read of a disk that hangs
 //	position.go       the revision at which a new watch begins
 //	sharedbatch.go    streams that need the same history read it once
 //	largerevision.go  sending a revision that is too large for one batch
@@ -88,7 +88,7 @@
 //	renewal.go        keep-alives in the leader's memory
 //	renewalbatch.go   sending those of many keyspaces together
 //	timetolive.go     asking the leader how long a lease has left
-//	claims.go         which request has written the key of a lock
+//	lockwrites.go     which request has written the key of a lock
 //
 // Snapshots of etcd:
 //

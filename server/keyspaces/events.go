@@ -20,8 +20,8 @@ import (
 const (
 	// eventsKept bounds the events of one name at one node.
 	eventsKept = 16
-	// goneKept bounds the names that keep their events although no keyspace has them. Such a name may come back, as after a restore.
-	goneKept = 256
+	// deletedNamesKept bounds the names that keep their events although their keyspace is deleted. Such a name may come back, as after a restore.
+	deletedNamesKept = 256
 	// eventsListed bounds those of all names in a debug bundle.
 	eventsListed = 40_000
 )
@@ -31,12 +31,12 @@ type events struct {
 	mu sync.Mutex
 	// byName has the oldest event first.
 	byName map[string][]protocol.KeyspaceEvent
-	// gone are the latest names that were deleted, oldest first.
-	gone []string
+	// deletedNames are the latest names that were deleted, oldest first.
+	deletedNames []string
 }
 
-// note adds an event. A compaction replaces the one before, because a client may compact so often that nothing else would stay.
-func (e *events) note(name, code, format string, args ...any) {
+// record adds an event. A compaction replaces the one before, because a client may compact so often that nothing else would stay.
+func (e *events) record(name, code, format string, args ...any) {
 	event := protocol.KeyspaceEvent{UnixMS: time.Now().UnixMilli(), Code: code, Text: fmt.Sprintf(format, args...)}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,19 +64,19 @@ func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
 	return all
 }
 
-// retire notes that a name is free, and forgets the name that has been free for longest.
-func (e *events) retire(name string, now *catalog.View) {
+// recordNameFreed records that a name is free, and forgets the name that has been free for longest.
+func (e *events) recordNameFreed(name string, now *catalog.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.gone = append(e.gone, name); len(e.gone) > goneKept {
-		if _, back := now.Keyspace(e.gone[0]); !back {
-			delete(e.byName, e.gone[0])
+	if e.deletedNames = append(e.deletedNames, name); len(e.deletedNames) > deletedNamesKept {
+		if _, back := now.Keyspace(e.deletedNames[0]); !back {
+			delete(e.byName, e.deletedNames[0])
 		}
-		e.gone = slices.Delete(e.gone, 0, 1)
+		e.deletedNames = slices.Delete(e.deletedNames, 0, 1)
 	}
 }
 
-// followCatalog notes the changes of keyspaces in the catalog. It begins when the node is ready, because what the node replays
+// followCatalog records the changes of keyspaces in the catalog. It begins when the node is ready, because what the node replays
 // before that has not happened now.
 func (n *Node) followCatalog() {
 	select {
@@ -87,22 +87,22 @@ func (n *Node) followCatalog() {
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
 		for g := range now.ChangedSince(was) {
-			n.events.noteGroup(g, was, now)
+			n.events.recordGroupChange(g, was, now)
 		}
 		was = now
 	}
 }
 
-// noteGroup notes how g, which is of the view now, differs from the view before.
-func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
+// recordGroupChange records how g, which is of the view now, differs from the view before.
+func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	old, _ := was.FindGroup(g.ID)
 	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
 		if g.Name == "" {
-			e.note(old.Name, "deleted", "deleted, with its group %d", g.ID)
+			e.record(old.Name, "deleted", "deleted, with its group %d", g.ID)
 		} else {
-			e.note(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
+			e.record(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
 		}
-		e.retire(old.Name, now)
+		e.recordNameFreed(old.Name, now)
 		if strings.HasSuffix(old.Name, fmt.Sprint("-replaced-", g.ID)) {
 			e.noLongerKept(old.Name)
 		}
@@ -116,101 +116,101 @@ func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
 		if kept, _ := now.FindGroup(before); kept.Name != "" {
 			text += keptAs + kept.Name
 		}
-		e.note(g.Name, "replaced", "%s", text)
+		e.record(g.Name, "replaced", "%s", text)
 	case !existed && old.Name != "":
-		e.note(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
+		e.record(g.Name, "renamed", "group %d has got this name; it was keyspace %s", g.ID, old.Name)
 	case !existed:
-		e.note(g.Name, "created", "made as group %d", g.ID)
+		e.record(g.Name, "created", "made as group %d", g.ID)
 	default:
-		e.noteSettings(g, &old)
+		e.recordSettingsChange(g, &old)
 	}
 }
 
 // keptAs precedes the name of the replaced keyspace at the end of an event.
 const keptAs = ", which is kept as "
 
-// noLongerKept takes a replaced keyspace that is gone out of the event that offers it. It looks at all names, because a long one is
+// noLongerKept takes a replaced keyspace that is gone out of the event that names it. It looks at all names, because a long one is
 // shortened in the name that is derived from it.
 func (e *events) noLongerKept(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	offer := keptAs + name
+	suffix := keptAs + name
 	for _, list := range e.byName {
 		for i := range list {
-			list[i].Text = strings.TrimSuffix(list[i].Text, offer)
+			list[i].Text = strings.TrimSuffix(list[i].Text, suffix)
 		}
 	}
 }
 
-// noteSettings notes how a keyspace that has kept its group differs from old.
-func (e *events) noteSettings(g, old *catalog.Group) {
+// recordSettingsChange records how a keyspace that has kept its group differs from old.
+func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	if !slices.Equal(g.Members.Voters, old.Members.Voters) {
-		e.note(g.Name, "voters", "the voters are now on nodes %s, and were on %s", idList(g.Members.Voters), idList(old.Members.Voters))
+		e.record(g.Name, "voters", "the voters are now on nodes %s, and were on %s", idList(g.Members.Voters), idList(old.Members.Voters))
 	}
 	if g.Access.Open != old.Access.Open {
-		e.note(g.Name, "access", "%s to callers without a certificate", either(g.Access.Open, "opened", "closed"))
+		e.record(g.Name, "access", "%s to callers without a certificate", ifElse(g.Access.Open, "opened", "closed"))
 	}
 	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
-		e.note(g.Name, "access", "the trusted authorities have changed, and are now %d", len(g.Access.Authorities))
+		e.record(g.Name, "access", "the trusted authorities have changed, and are now %d", len(g.Access.Authorities))
 	}
 	w := g.Wishes
 	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {
 		p, set := retention.Stored(w)
-		e.note(g.Name, "settings", "settings changed: compaction %s", either(set, p.String(), "default"))
+		e.record(g.Name, "settings", "settings changed: compaction %s", ifElse(set, p.String(), "default"))
 		w.HistorySeconds, w.HistoryRevisions = old.Wishes.HistorySeconds, old.Wishes.HistoryRevisions
 	}
 	if !w.Equal(old.Wishes) {
-		e.note(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
-			either(w.Replication > 0, fmt.Sprint(w.Replication), "default"), cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
+		e.record(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
+			ifElse(w.Replication > 0, fmt.Sprint(w.Replication), "default"), cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
 	}
 }
 
-// noteLeader notes it if this node has become the leader of g, so each election is noted by one node only. noted has the terms in
-// which it is known to lead, because a replica also changes within a term, as when it falls asleep.
-func (n *Node) noteLeader(g flotilla.GroupID, noted map[flotilla.GroupID]flotilla.Term) {
+// recordElection records an event if this node has become the leader of g, so each election is recorded by one node only. recorded has the
+// terms in which it is known to lead, because a replica also changes within a term, as when it falls asleep.
+func (n *Node) recordElection(g flotilla.GroupID, recorded map[flotilla.GroupID]flotilla.Term) {
 	defer n.guard.Recover(g, "noting events", nil)
-	if name, term := n.ledHere(g); name == "" {
-		delete(noted, g)
-	} else if noted[g] != term {
-		noted[g] = term
-		n.events.note(name, "leader", "node %d leads group %d, in term %d", n.host.NodeID(), g, term)
+	if name, term := n.leadership(g); name == "" {
+		delete(recorded, g)
+	} else if recorded[g] != term {
+		recorded[g] = term
+		n.events.record(name, "leader", "node %d leads group %d, in term %d", n.host.NodeID(), g, term)
 	}
 }
 
-// ledHere returns the name and term of keyspace g if this node leads it, and otherwise no name.
-func (n *Node) ledHere(g flotilla.GroupID) (string, flotilla.Term) {
-	if !n.hosted.Load() {
+// leadership returns the name and term of keyspace g if this node leads it, and otherwise no name.
+func (n *Node) leadership(g flotilla.GroupID) (string, flotilla.Term) {
+	if !n.hasHost.Load() {
 		return "", 0
 	}
 	replica, found := n.host.Replica(g)
 	if !found || replica.Leader != n.host.NodeID() {
 		return "", 0
 	}
-	placed, _ := n.host.View().FindGroup(g)
-	return placed.Name, replica.Term
+	entry, _ := n.host.View().FindGroup(g)
+	return entry.Name, replica.Term
 }
 
-// noteApplied notes what a batch of commands has changed besides keys and leases. Only the leader does, because another replica may
+// recordApplied records what a batch of commands has changed besides keys and leases. Only the leader does, because another replica may
 // apply the batch much later.
-func (n *Node) noteApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
+func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 	if was.Quota == now.Quota && was.NoSpace == now.NoSpace && was.Compacted == now.Compacted && was.AuthEnabled == now.AuthEnabled {
 		return
 	}
-	name, _ := n.ledHere(g)
+	name, _ := n.leadership(g)
 	if name == "" {
 		return
 	}
 	if was.Quota != now.Quota {
-		n.events.note(name, "quota", "the quota is now %s, and was %s", sizeText(now.Quota), sizeText(was.Quota))
+		n.events.record(name, "quota", "the quota is now %s, and was %s", sizeText(now.Quota), sizeText(was.Quota))
 	}
 	if was.Compacted != now.Compacted {
-		n.events.note(name, "compacted", "history compacted up to revision %d", now.Compacted)
+		n.events.record(name, "compacted", "history compacted up to revision %d", now.Compacted)
 	}
 	if was.NoSpace != now.NoSpace {
-		n.events.note(name, "alarm", "alarm NOSPACE %s", either(now.NoSpace, "raised", "cleared"))
+		n.events.record(name, "alarm", "alarm NOSPACE %s", ifElse(now.NoSpace, "raised", "cleared"))
 	}
 	if was.AuthEnabled != now.AuthEnabled {
-		n.events.note(name, "auth", "Auth switched %s", either(now.AuthEnabled, "on", "off"))
+		n.events.record(name, "auth", "Auth switched %s", ifElse(now.AuthEnabled, "on", "off"))
 	}
 }
 
@@ -223,7 +223,7 @@ func idList(ids []flotilla.NodeID) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ", ")
 }
 
-func either(first bool, a, b string) string {
+func ifElse(first bool, a, b string) string {
 	if first {
 		return a
 	}

@@ -36,7 +36,7 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 		}
 		slices.SortFunc(now.Names, func(a, b catalog.Keyspace) int { return strings.Compare(a.Name, b.Name) })
 		for g := range now.ChangedSince(was) {
-			e.noteGroup(g, was, now)
+			e.recordGroupChange(g, was, now)
 		}
 		was = now
 	}
@@ -59,8 +59,8 @@ func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 	var e events
 	first := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a"}}, Names: []catalog.Keyspace{{Name: "a", Group: 1}}}
 	swapped := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a-replaced-1"}, {ID: 2, Name: "a"}}}
-	e.noteGroup(&swapped.Groups[1], first, swapped)
-	e.noteGroup(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
+	e.recordGroupChange(&swapped.Groups[1], first, swapped)
+	e.recordGroupChange(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
 	if got := textsOf(e.of("a")); !slices.Equal(got, []string{"replaced: the name now stands for group 2, and no longer for group 1"}) {
 		t.Errorf("%q", got)
 	}
@@ -68,13 +68,13 @@ func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 
 func TestEventsAreBounded(t *testing.T) {
 	var e events
-	for i := range 2 * goneKept {
-		e.note("a", "leader", "term %d", i)
-		e.note("a", "compacted", "revision %d", i)
-		e.note(fmt.Sprint(i), "deleted", "deleted")
-		e.retire(fmt.Sprint(i), &catalog.View{})
+	for i := range 2 * deletedNamesKept {
+		e.record("a", "leader", "term %d", i)
+		e.record("a", "compacted", "revision %d", i)
+		e.record(fmt.Sprint(i), "deleted", "deleted")
+		e.recordNameFreed(fmt.Sprint(i), &catalog.View{})
 	}
-	if got := textsOf(e.of("a")); len(e.byName) != goneKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
+	if got := textsOf(e.of("a")); len(e.byName) != deletedNamesKept+1 || len(got) != eventsKept || got[0] != "term 497" || got[eventsKept-1] != "revision 511" {
 		t.Errorf("%d names, and %q", len(e.byName), got)
 	}
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// exportRetry is the delay between two tries of a call.
-	exportRetry = 100 * time.Millisecond
+	// exportRetryDelay is the delay between two tries of a call.
+	exportRetryDelay = 100 * time.Millisecond
 	// exportTimeout is how long tries may fail for another reason than a busy node.
 	exportTimeout = 15 * time.Second
 )
@@ -40,14 +40,14 @@ func (n *Node) Export(ctx context.Context, id flotilla.GroupID, w io.Writer) (re
 }
 
 func (s *Snapshot) writeTo(ctx context.Context, w io.Writer) error {
-	return s.Send(ctx, func(piece []byte) error {
-		_, err := w.Write(piece)
+	return s.Send(ctx, func(chunk []byte) error {
+		_, err := w.Write(chunk)
 		return err
 	})
 }
 
-func (n *Node) snapshotOf(made madeExport) *Snapshot {
-	return &Snapshot{Size: made.Size, Revision: made.Revision, host: n.host, holder: made.Holder, ticket: made.Ticket}
+func (n *Node) snapshotOf(handle exportHandle) *Snapshot {
+	return &Snapshot{Size: handle.Size, Revision: handle.Revision, host: n.host, holder: handle.Holder, ticket: handle.Ticket}
 }
 
 // Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
@@ -55,59 +55,59 @@ func (n *Node) snapshotOf(made madeExport) *Snapshot {
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
 	host := n.Host()
 	for since := time.Now(); ; {
-		made, err := callReplica(ctx, host, id, makeService, id)
+		handle, err := callReplica(ctx, host, id, exportService, id)
 		if err == nil {
-			return n.snapshotOf(made), nil
+			return n.snapshotOf(handle), nil
 		}
-		placed, _ := host.View().FindGroup(id) // its replicas may be on the move
-		if placed.Deleted || !worthAnotherExport(err) {
+		entry, _ := host.View().FindGroup(id) // its replicas may be on the move
+		if entry.Deleted || !isRetryableExportError(err) {
 			return nil, err
 		}
 		if flotilla.CodeOf(err) == wire.CodeOverloaded {
 			since = time.Now()
 		}
-		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
+		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return nil, err
 		}
 	}
 }
 
-// worthAnotherExport reports whether a request for an export that has failed with err may succeed a moment later.
-func worthAnotherExport(err error) bool {
+// isRetryableExportError reports whether a request for an export that has failed with err may succeed a moment later.
+func isRetryableExportError(err error) bool {
 	e, ok := errors.AsType[*wire.Error](err)
 	return ok && (e.Retryable() || e.Code == wire.CodeUnknownGroup) && e.Code != wire.CodeStorage && e.Code != wire.CodeStopped
 }
 
-// Send passes the file to send, which may keep the pieces, and frees it. The last piece is the checksum. If send takes longer
-// than a minute, the file is given up.
-func (s *Snapshot) Send(ctx context.Context, send func(piece []byte) error) error {
+// Send passes the file to send, which may keep the chunks, and frees it. The last chunk is the checksum. If send takes longer
+// than a minute, the file expires.
+func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) error {
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		_, _ = s.read(ctx, s.Size) // if this fails, the holder frees the file later
 	}()
 	sum := sha256.New()
-	for at := int64(0); at < s.Size; {
-		piece, err := s.read(ctx, at)
+	for offset := int64(0); offset < s.Size; {
+		chunk, err := s.read(ctx, offset)
 		if err == nil {
-			sum.Write(piece)
-			err = send(piece)
+			sum.Write(chunk)
+			err = send(chunk)
 		}
 		if err != nil {
 			return err
 		}
-		at += int64(len(piece))
+		offset += int64(len(chunk))
 	}
 	return send(sum.Sum(nil))
 }
 
-// read fetches the piece at an offset. It survives a change of the epoch or of the connection.
-func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
+// read fetches the chunk at an offset. It survives a change of the epoch or of the connection.
+func (s *Snapshot) read(ctx context.Context, offset int64) ([]byte, error) {
 	for since := time.Now(); ; {
-		piece, err := readService.Call(ctx, s.host, s.holder, pieceRequest{s.ticket, at})
+		chunk, err := exportChunkService.Call(ctx, s.host, s.holder, chunkRequest{s.ticket, offset})
 		e, failed := errors.AsType[*wire.Error](err)
-		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
-			return piece, err
+		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+			return chunk, err
 		}
 	}
 }

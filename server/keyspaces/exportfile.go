@@ -18,53 +18,53 @@ import (
 )
 
 const (
-	pieceBytes = 512 << 10
+	chunkBytes = 512 << 10
 	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave space for others.
 	maxExports     = 8
 	maxExportsEach = 2
-	// exportIdle is how long a file is held without a read.
-	exportIdle = time.Minute
+	// exportIdleTimeout is how long a file is held without a read.
+	exportIdleTimeout = time.Minute
 	// catchUpTimeout is how long an export waits for this node's replica.
 	catchUpTimeout = 10 * time.Second
 )
 
-// madeExport says which node holds an export, and under which ticket.
-type madeExport struct {
+// exportHandle says which node holds an export, and under which id (the ticket).
+type exportHandle struct {
 	Holder         flotilla.NodeID
 	Ticket         uint64
 	Size, Revision int64
 }
 
-// pieceRequest asks for the bytes of an export from an offset on.
-type pieceRequest struct {
+// chunkRequest asks for the bytes of an export from an offset on.
+type chunkRequest struct {
 	Ticket uint64
 	Offset int64
 }
 
-// files has the temporary files of a node's imports and exports.
-type files struct {
-	dir     string
-	imports *fair.Gate
-	making  *fair.Gate // exports are made one at a time, which bounds their share of processor and disk
-	mu      sync.Mutex
-	exports map[uint64]*export // by ticket; nil after close
+// tempFiles has the temporary files of a node's imports and exports.
+type tempFiles struct {
+	dir        string
+	imports    *fair.Gate
+	converting *fair.Gate // exports are made one at a time, which bounds their share of processor and disk
+	mu         sync.Mutex
+	exports    map[uint64]*export // by ticket; nil after close
 }
 
-// export is a file that is held. While it is being made, db and idle are nil.
+// export is a file that this node keeps until it is read. While it is being made, db and idle are nil.
 type export struct {
 	group flotilla.GroupID
 	db    *etcdfile.Database
 	idle  *time.Timer
 }
 
-var errGivenUp = &wire.Error{Code: wire.CodeStorage, Detail: "the export was given up: it was not read for a minute, or its node has stopped"}
+var errExportExpired = &wire.Error{Code: wire.CodeStorage, Detail: "the export was given up: it was not read for a minute, or its node has stopped"}
 
-func newFiles(dir string) *files {
-	return &files{dir: dir, imports: fair.NewGate(maxImports), making: fair.NewGate(1), exports: map[uint64]*export{}}
+func newTempFiles(dir string) *tempFiles {
+	return &tempFiles{dir: dir, imports: fair.NewGate(maxImports), converting: fair.NewGate(1), exports: map[uint64]*export{}}
 }
 
 // reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a restart.
-func (f *files) reserve(id flotilla.GroupID) (uint64, error) {
+func (f *tempFiles) reserve(id flotilla.GroupID) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	same := 0
@@ -75,7 +75,7 @@ func (f *files) reserve(id flotilla.GroupID) (uint64, error) {
 	}
 	switch {
 	case f.exports == nil:
-		return 0, errGivenUp
+		return 0, errExportExpired
 	case len(f.exports) >= maxExports || same >= maxExportsEach:
 		return 0, &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "this node is busy with other exports"}
 	}
@@ -85,31 +85,31 @@ func (f *files) reserve(id flotilla.GroupID) (uint64, error) {
 }
 
 // store takes ownership of db.
-func (f *files) store(ticket uint64, db *etcdfile.Database) error {
+func (f *tempFiles) store(ticket uint64, db *etcdfile.Database) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e := f.exports[ticket]
 	if e == nil {
 		_ = db.Close() // it was temporary
-		return errGivenUp
+		return errExportExpired
 	}
-	e.db, e.idle = db, time.AfterFunc(exportIdle, func() { f.free(ticket) })
+	e.db, e.idle = db, time.AfterFunc(exportIdleTimeout, func() { f.free(ticket) })
 	return nil
 }
 
 // use returns the file of a ticket, or nil.
-func (f *files) use(ticket uint64) *etcdfile.Database {
+func (f *tempFiles) use(ticket uint64) *etcdfile.Database {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e := f.exports[ticket]
 	if e == nil || e.db == nil {
 		return nil
 	}
-	e.idle.Reset(exportIdle)
+	e.idle.Reset(exportIdleTimeout)
 	return e.db
 }
 
-func (f *files) free(ticket uint64) {
+func (f *tempFiles) free(ticket uint64) {
 	f.mu.Lock()
 	e := f.exports[ticket]
 	delete(f.exports, ticket)
@@ -117,7 +117,7 @@ func (f *files) free(ticket uint64) {
 	e.close()
 }
 
-func (f *files) close() {
+func (f *tempFiles) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range f.exports {
@@ -133,24 +133,24 @@ func (e *export) close() {
 	}
 }
 
-func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, q pieceRequest) ([]byte, error) {
-	db, at := f.use(q.Ticket), q.Offset
+func (f *tempFiles) serveChunk(_ context.Context, _ flotilla.NodeID, q chunkRequest) ([]byte, error) {
+	db, offset := f.use(q.Ticket), q.Offset
 	if db == nil {
-		return nil, errGivenUp
+		return nil, errExportExpired
 	}
-	if at >= db.Size() {
+	if offset >= db.Size() {
 		f.free(q.Ticket)
 		return nil, nil
 	}
-	piece := make([]byte, min(pieceBytes, db.Size()-at))
-	if n, err := db.ReadAt(piece, at); n < len(piece) {
+	chunk := make([]byte, min(chunkBytes, db.Size()-offset))
+	if n, err := db.ReadAt(chunk, offset); n < len(chunk) {
 		return nil, &wire.Error{Code: wire.CodeStorage, Detail: "read the export: " + err.Error()}
 	}
-	return piece, nil
+	return chunk, nil
 }
 
-// finder returns the machine that an export is made of.
-type finder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
+// machineFinder returns the machine that an export is made of.
+type machineFinder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
 
 // stateWriter writes the state that an export of a machine has.
 type stateWriter func(context.Context, flotilla.GroupID, *mvcc.Machine, io.Writer) error
@@ -159,18 +159,18 @@ func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.W
 	return m.WriteState(w)
 }
 
-func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+func (n *Node) serveExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	return n.makeExport(ctx, id, n.caughtUp, writeApplied)
 }
 
-func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+func (n *Node) serveStaleExport(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	return n.makeExport(ctx, id, n.localMachine, n.writeWithTail)
 }
 
-func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder, write stateWriter) (madeExport, error) {
-	ticket, err := n.files.reserve(id)
+func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find machineFinder, write stateWriter) (exportHandle, error) {
+	ticket, err := n.tempFiles.reserve(id)
 	if err != nil {
-		return madeExport{}, err
+		return exportHandle{}, err
 	}
 	var db *etcdfile.Database
 	err = n.guard.Do(id, "an export", func() (err error) {
@@ -181,10 +181,10 @@ func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder,
 		err = &wire.Error{Code: wire.CodeStorage, Group: id, Detail: err.Error()}
 	}
 	if err != nil {
-		n.files.free(ticket)
-		return madeExport{}, err
+		n.tempFiles.free(ticket)
+		return exportHandle{}, err
 	}
-	return madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.files.store(ticket, db)
+	return exportHandle{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.tempFiles.store(ticket, db)
 }
 
 // caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller
@@ -201,13 +201,13 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 		return nil, err
 	}
 	group := n.Host().Group(id)
-	mark, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
+	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {
 		return nil, err
 	} else if err != nil {
 		return nil, &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: err.Error()}
 	}
-	if group.Wait(ctx, mark.Index) != nil || n.Store().Lookup(id) != machine {
+	if group.Wait(ctx, barrier.Index) != nil || n.Store().Lookup(id) != machine {
 		return nil, absent
 	}
 	if machine.Link().State == linkwire.Copying { // an empty snapshot would pass for a backup
@@ -217,15 +217,15 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 }
 
 // makeFile converts this node's replica.
-func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder, write stateWriter) (*etcdfile.Database, error) {
+func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find machineFinder, write stateWriter) (*etcdfile.Database, error) {
 	machine, err := find(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if err := n.files.making.Acquire(ctx, 1); err != nil {
+	if err := n.tempFiles.converting.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
-	defer n.files.making.Release(1)
+	defer n.tempFiles.converting.Release(1)
 	from, to := io.Pipe()
 	var writing sync.WaitGroup
 	defer writing.Wait()
@@ -233,7 +233,7 @@ func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder, w
 	writing.Go(func() {
 		to.CloseWithError(n.guard.Do(id, "an export", func() error { return write(ctx, id, machine, to) }))
 	})
-	db, err := etcdfile.FromState(ctx, from, n.files.dir)
+	db, err := etcdfile.FromState(ctx, from, n.tempFiles.dir)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "make the export: " + err.Error()}
 	}

@@ -13,7 +13,7 @@ import (
 
 func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		f := newFiles(t.TempDir())
+		f := newTempFiles(t.TempDir())
 		defer f.close()
 		fill := func(id flotilla.GroupID) (tickets []uint64) {
 			for ticket, err := f.reserve(id); err == nil; ticket, err = f.reserve(id) {
@@ -35,7 +35,7 @@ func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
 			t.Fatalf("%d exports of one keyspace, %d of others", len(first), others)
 		}
 		for range 3 {
-			if time.Sleep(exportIdle / 2); f.use(first[0]) == nil {
+			if time.Sleep(exportIdleTimeout / 2); f.use(first[0]) == nil {
 				t.Fatal("an export that is read was given up")
 			}
 		}

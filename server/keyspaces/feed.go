@@ -39,16 +39,16 @@ const (
 
 // feeds has a Feed for each keyspace with a watch stream at this node.
 type feeds struct {
-	mu sync.Mutex
-	of map[flotilla.GroupID]*Feed
+	mu      sync.Mutex
+	byGroup map[flotilla.GroupID]*Feed
 }
 
 // Feed keeps the watch.Hub of one keyspace supplied: from the local replica while that serves, or else from another node's.
 // All watch streams of the keyspace share it and its one goroutine. Its methods are safe for concurrent use.
 type Feed struct {
-	*source
+	*historySource
 	memory *budget.Account
-	// replicas is a monotonic handle, so it learns the term from the reads for asked.
+	// replicas is a monotonic handle, so it learns the term from the reads of sharedPosition.
 	replicas *flotilla.Group
 
 	// The goroutine that runs follow lives for as long as the feed has users.
@@ -60,9 +60,9 @@ type Feed struct {
 
 	// What the streams share, so that many of them cost few reads. Each is safe for concurrent use.
 
-	shared   sharedBatches
-	asked    sharedPosition
-	catchUps *semaphore.Weighted
+	shared         sharedBatches
+	sharedPosition sharedPosition
+	catchUps       *semaphore.Weighted
 
 	// mu guards the hub and all its streams, and only Do takes it. Do also copies watches and wantsPrev from the hub, so that
 	// they can be read without the lock.
@@ -74,7 +74,7 @@ type Feed struct {
 
 // Feed returns the feed of a keyspace. It fails if no replica answers. The caller must call Release.
 func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
-	s := &source{node: n, group: g}
+	s := &historySource{node: n, group: g}
 	began := time.Now()
 	now, err := s.position(ctx)
 	for err != nil && time.Since(began) < startWait && syncutil.Sleep(ctx, startWait/20) == nil {
@@ -85,14 +85,14 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	}
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
-	f := n.feeds.of[g]
+	f := n.feeds.byGroup[g]
 	if f == nil || f.ctx.Err() != nil {
 		ctx, stop := context.WithCancelCause(context.Background())
-		f = &Feed{source: s, ctx: ctx, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
-		f.memory, f.shared.of, f.asked.asking = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
+		f = &Feed{historySource: s, ctx: ctx, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
+		f.memory, f.shared.byKey, f.sharedPosition.reading = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
 		f.replicas = n.Host().Group(g).Monotonic()
 		f.running.Go(func() { stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) })) })
-		n.feeds.of[g] = f
+		n.feeds.byGroup[g] = f
 	}
 	f.users++
 	return f, nil
@@ -102,7 +102,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 func (n *Node) Watches(g flotilla.GroupID) int {
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
-	if f := n.feeds.of[g]; f != nil {
+	if f := n.feeds.byGroup[g]; f != nil {
 		return int(f.watches.Load())
 	}
 	return 0
@@ -114,8 +114,8 @@ func (f *Feed) Release() {
 	all.mu.Lock()
 	f.users--
 	last := f.users == 0
-	if last && all.of[f.group] == f {
-		delete(all.of, f.group)
+	if last && all.byGroup[f.group] == f {
+		delete(all.byGroup, f.group)
 	}
 	all.mu.Unlock()
 	if last {
@@ -124,7 +124,7 @@ func (f *Feed) Release() {
 	}
 }
 
-// Life returns a context that ends when the feed has failed after a panic. Its queues may then have a part of a revision, so its
+// Life returns the feed's context, which ends when the feed has failed after a panic. Its queues may then have a part of a revision, so its
 // streams must end without sending them. Later streams get a new feed.
 func (f *Feed) Life() context.Context { return f.ctx }
 

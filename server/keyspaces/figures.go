@@ -17,7 +17,7 @@ const rateSeconds = 10
 // Figures returns what this node knows of every keyspace of the cluster, sorted by name. It is meant for server.Config.Keyspaces.
 // It wakes no group and opens no file.
 func (n *Node) Figures() []protocol.KeyspaceStatus {
-	if !n.hosted.Load() { // server.Open answers clients before Start can be called
+	if !n.hasHost.Load() { // server.Open answers clients before Start can be called
 		return nil
 	}
 	all := n.host.View().Keyspaces()
@@ -111,7 +111,7 @@ func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 	}
 }
 
-// rate returns the revisions per second of g, without the second under way.
+// rate returns the revisions per second of g, without the second in progress.
 func (ms *meters) rate(g flotilla.GroupID) float64 {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -126,7 +126,7 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	return float64(sum) / rateSeconds
 }
 
-// rotate clears the seconds that have begun since the last call, and returns the count of the one under way.
+// rotate clears the seconds that have begun since the last call, and returns the count of the one in progress.
 func (m *meter) rotate(age time.Duration) *uint32 {
 	now, size := int64(age/time.Second), int64(len(m.counts))
 	for s := max(m.second, now-size) + 1; s <= now; s++ {

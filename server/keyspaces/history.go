@@ -20,9 +20,9 @@ const (
 	historyWait = 2 * time.Second
 )
 
-// serving returns the machine of the local replica, and whether that knows a leader.
+// servingMachine returns the machine of the local replica, and whether that knows a leader.
 // It returns nil unless the replica applies what its group commits.
-func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
+func (n *Node) servingMachine(g flotilla.GroupID) (m *mvcc.Machine, hasLeader bool) {
 	if !n.Host().Group(g).Condition().Serves() {
 		return nil, false
 	}
@@ -36,15 +36,15 @@ func notServing(g flotilla.GroupID) error {
 
 // readHistory answers q from the local replica. It does not wake the group, and opens no file while there is nothing new.
 func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
-	m, _ := n.serving(q.group)
+	m, _ := n.servingMachine(q.group)
 	if m == nil {
 		return history{}, notServing(q.group)
 	}
 	return n.readMachine(ctx, m, q)
 }
 
-// stalled returns the machine of the local replica if its state is correct, though perhaps stale. It is for when no member serves.
-func (n *Node) stalled(g flotilla.GroupID) *mvcc.Machine {
+// staleMachine returns the machine of the local replica if its state is correct, though perhaps stale. It is for when no member serves.
+func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 	if !n.Host().Group(g).Condition().HasState() {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		return h, nil
 	}
 	h.NoPrev = q.noPrev
-	changes, err := n.abandonable(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
+	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		if q.skip > 0 || q.from < now.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
@@ -84,7 +84,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 
 // serveHistory answers another node. A replica that knows no leader may be cut off, so it lets nobody wait.
 func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
-	if m, led := n.serving(q.group); m != nil && !led && q.wait && m.Summary().Revision < q.from {
+	if m, hasLeader := n.servingMachine(q.group); m != nil && !hasLeader && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}
 	waiting, cancel := context.WithTimeout(ctx, historyWait)
@@ -104,24 +104,24 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 // readForPeer is readHistory with a reservation for the events and their encoding. It begins with the smallest batch, so that a read that finds
 // little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is enough memory.
 func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, reservation *budget.Reservation, err error) {
-	most, memory := q.maxBytes, n.Tenant(q.group).Memory
-	if most == 0 {
-		most = maxResponse
+	maxBytes, memory := q.maxBytes, n.Tenant(q.group).Memory
+	if maxBytes == 0 {
+		maxBytes = maxResponse
 	}
 	reservation = memory.Reservation()
-	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
+	if q.maxBytes = min(maxBytes, historyBytes); q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {
 		q.maxBytes = minBatch
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, answerWait)
+	waitCtx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	for {
-		if h, err = n.readHistory(ctx, q); err != nil || !h.large() || q.maxBytes == most {
+		if h, err = n.readHistory(ctx, q); err != nil || !h.large() || q.maxBytes == maxBytes {
 			return h, reservation, err
 		}
 		if q.maxBytes < historyBytes {
-			q.maxBytes = min(q.maxBytes*batchGrowth, most)
+			q.maxBytes = min(q.maxBytes*batchGrowth, maxBytes)
 		} else {
-			q.maxBytes += min(q.maxBytes, most-q.maxBytes)
+			q.maxBytes += min(q.maxBytes, maxBytes-q.maxBytes)
 		}
 		reservation.Shrink(0)
 		if err := reservation.TakeOrOverdraw(waitCtx, batchCopies*int64(q.maxBytes)); err != nil {

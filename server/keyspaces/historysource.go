@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// answerWait is the time for another node's answer to arrive. It doubles after each timeout, up to maxDoublings times,
+	// replyTimeout is the time for another node's answer to arrive. It doubles after each timeout, up to maxDoublings times,
 	// because one revision can be large.
-	answerWait   = 2 * time.Second
+	replyTimeout = 2 * time.Second
 	maxDoublings = 6
 	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows only so many calls of all
 	// services. Beyond it, a source asks every pollInterval.
@@ -28,11 +28,11 @@ const (
 	localZoneRetryInterval = time.Minute
 )
 
-// source reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
-type source struct {
+// historySource reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
+type historySource struct {
 	node  *Node
 	group flotilla.GroupID
-	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a member that lags holds nobody up.
+	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a member that lags delays no watch.
 	cursor    atomic.Uint32
 	doublings atomic.Int32
 	// triedLocalZoneAt is when the cursor was last put back to this zone, in Unix seconds.
@@ -42,33 +42,33 @@ type source struct {
 }
 
 // position returns the position of some replica.
-func (s *source) position(ctx context.Context) (watch.Position, error) {
-	if m, _ := s.node.serving(s.group); m != nil {
+func (s *historySource) position(ctx context.Context) (watch.Position, error) {
+	if m, _ := s.node.servingMachine(s.group); m != nil {
 		return positionOf(m.Summary()), nil
 	}
 	h, err := s.askMembers(ctx, historyRequest{group: s.group, from: math.MaxInt64})
-	if m := s.node.stalled(s.group); err != nil && m != nil {
+	if m := s.node.staleMachine(s.group); err != nil && m != nil {
 		return positionOf(m.Summary()), nil
 	}
 	return watch.Position{Revision: h.revision, Compacted: h.Compacted}, err
 }
 
 // read returns the history that q asks for. It returns an empty batch only after a wait.
-func (s *source) read(ctx context.Context, q historyRequest) (history, error) {
+func (s *historySource) read(ctx context.Context, q historyRequest) (history, error) {
 	q.group = s.group
 	s.node.awaitChange(ctx, q)
 	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil || guard.Aborted(err) {
 		return h, err
 	}
 	h, err := s.poll(ctx, q)
-	if m := s.node.stalled(s.group); err != nil && m != nil && m.Summary().Revision >= q.from {
+	if m := s.node.staleMachine(s.group); err != nil && m != nil && m.Summary().Revision >= q.from {
 		return s.node.readMachine(ctx, m, q)
 	}
 	return h, err
 }
 
 // poll is read at the other members.
-func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
+func (s *historySource) poll(ctx context.Context, q historyRequest) (history, error) {
 	if q.wait = s.node.polls.Add(1) <= maxPolls; q.wait {
 		defer s.node.polls.Add(-1)
 		return s.askMembers(ctx, q)
@@ -82,9 +82,9 @@ func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
 }
 
 // askMembers returns the first answer of the other members.
-func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
+func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
 	host := s.node.Host()
-	members, near := otherMembers(host.View(), s.group, host.NodeID())
+	members, inZone := otherMembers(host.View(), s.group, host.NodeID())
 	err = notServing(s.group)
 	for range members {
 		cursor := s.cursor.Load()
@@ -93,7 +93,7 @@ func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, e
 		switch now := time.Now().Unix(); {
 		case err != nil || h.Empty():
 			s.cursor.CompareAndSwap(cursor, cursor+1)
-		case 0 < near && near <= at && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
+		case 0 < inZone && inZone <= at && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
 			s.triedLocalZoneAt.Store(now)
 			s.cursor.Store(0)
 		}
@@ -106,26 +106,26 @@ func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, e
 
 // otherMembers returns the members of group g other than self, and how many of them are in its zone. Those come first. Within each part,
 // the order differs from group to group, so that no node is asked for all.
-func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, near int) {
-	placed, _ := v.FindGroup(g)
-	all := slices.Compact(slices.Sorted(slices.Values(append(placed.Members.Members(), placed.Voters...))))
+func otherMembers(v *catalog.View, g flotilla.GroupID, self flotilla.NodeID) (members []flotilla.NodeID, inZone int) {
+	entry, _ := v.FindGroup(g)
+	all := slices.Compact(slices.Sorted(slices.Values(append(entry.Members.Members(), entry.Voters...))))
 	all = slices.DeleteFunc(all, func(id flotilla.NodeID) bool { return id == self })
 	here, _ := v.Topology.Find(self)
 	for i := range all {
 		id := all[(uint64(i)+uint64(g))%uint64(len(all))]
 		if n, _ := v.Topology.Find(id); n.Zone != "" && n.Zone == here.Zone {
-			members = slices.Insert(members, near, id)
-			near++
+			members = slices.Insert(members, inZone, id)
+			inZone++
 		} else {
 			members = append(members, id)
 		}
 	}
-	return members, near
+	return members, inZone
 }
 
-func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyRequest) (history, error) {
+func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q historyRequest) (history, error) {
 	doublings := s.doublings.Load()
-	ctx, cancel := context.WithTimeout(ctx, historyWait+answerWait<<doublings)
+	ctx, cancel := context.WithTimeout(ctx, historyWait+replyTimeout<<doublings)
 	defer cancel()
 	reply, err := historyService.Call(ctx, s.node.Host(), member, q)
 	if err != nil {
@@ -140,7 +140,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}
-	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the place, unless a compaction has left gaps.
+	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the offset, unless a compaction has left gaps.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)

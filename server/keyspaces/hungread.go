@@ -10,36 +10,36 @@ import (
 	"flotilla/server/internal/stack"
 )
 
-// hungCheck is how often a read of history that takes long checks the condition of its replica.
-const hungCheck = 100 * time.Millisecond
+// hungCheckInterval is how often a read of history that takes long checks the condition of its replica.
+const hungCheckInterval = 100 * time.Millisecond
 
-// hungReads counts, by machine, the reads of history that were given up at an unhealthy replica and have yet to return.
+// hungReads counts, by machine, the reads of history that were abandoned at an unhealthy replica and have yet to return.
 type hungReads struct {
-	mu sync.Mutex
-	of map[*mvcc.Machine]int
+	mu        sync.Mutex
+	byMachine map[*mvcc.Machine]int
 }
 
 // add changes the count of m, and returns it.
 func (r *hungReads) add(m *mvcc.Machine, change int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	count := r.of[m] + change
+	count := r.byMachine[m] + change
 	if count == 0 {
-		delete(r.of, m)
-	} else if r.of == nil {
-		r.of = map[*mvcc.Machine]int{m: count}
+		delete(r.byMachine, m)
+	} else if r.byMachine == nil {
+		r.byMachine = map[*mvcc.Machine]int{m: count}
 	} else {
-		r.of[m] = count
+		r.byMachine[m] = count
 	}
 	return count
 }
 
-// abandonable returns the outcome of read, which uses the file of m and takes about that many bytes of memory.
+// readOrAbandon returns the outcome of read, which uses the file of m and takes about that many bytes of memory.
 //
-// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own. abandonable stops waiting for it if ctx
+// Nothing interrupts a read of a disk that hangs, so read runs in a goroutine of its own. readOrAbandon stops waiting for it if ctx
 // ends, or if it takes long while m does not serve. The memory of such a read counts until it returns. A replica that does not
 // serve gets no further read until then, so that hanging reads do not pile up.
-func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine, bytes int, read func() (mvcc.Slice, error)) (mvcc.Slice, error) {
+func (n *Node) readOrAbandon(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine, bytes int, read func() (mvcc.Slice, error)) (mvcc.Slice, error) {
 	if n.hung.add(m, 0) > 0 {
 		return mvcc.Slice{}, notServing(g)
 	}
@@ -63,7 +63,7 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 			n.hung.add(m, -unhealthy)
 		})
 	}
-	for checks := time.Tick(hungCheck); ; {
+	for checks := time.Tick(hungCheckInterval); ; {
 		select {
 		case <-returned.Done():
 			return slice, failed
@@ -71,7 +71,7 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 			abandon(0)
 			return mvcc.Slice{}, ctx.Err()
 		case <-checks:
-			if now, _ := n.serving(g); now != m {
+			if now, _ := n.servingMachine(g); now != m {
 				abandon(1)
 				return mvcc.Slice{}, notServing(g)
 			}

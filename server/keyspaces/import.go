@@ -39,44 +39,44 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 // producer writes the state of a new keyspace to w.
 type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
 
-// converted returns the producer of the state in a snapshot of etcd.
-func (n *Node) converted(share *fair.Share, snapshot io.Reader, quota int64) producer {
+// etcdSnapshotProducer returns the producer of the state in a snapshot of etcd.
+func (n *Node) etcdSnapshotProducer(share *fair.Share, snapshot io.Reader, quota int64) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.files.dir, quota)
+		return etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.tempFiles.dir, quota)
 	}
 }
 
 // create makes a keyspace of what produce writes. With replace it takes the name from the keyspace that has it.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
-	return n.createBy(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
-		return n.adopt(ctx, name, replace, r)
+	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+		return n.install(ctx, name, replace, r)
 	})
 }
 
-// createBy has adopt make a keyspace of what produce writes.
-func (n *Node) createBy(ctx context.Context, name string, share *fair.Share, produce producer,
-	adopt func(context.Context, io.Reader) (flotilla.Imported, error),
+// createWith has install make a keyspace of what produce writes.
+func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
+	install func(context.Context, io.Reader) (flotilla.Imported, error),
 ) (flotilla.Imported, error) {
-	if err := n.files.imports.Acquire(ctx, 1); err != nil {
+	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return flotilla.Imported{}, err
 	}
-	defer n.files.imports.Release(1)
+	defer n.tempFiles.imports.Release(1)
 	ctx, cancel := context.WithCancel(ctx)
 	var (
-		producing sync.WaitGroup
-		summary   etcdfile.Summary
-		fault     error
+		producing  sync.WaitGroup
+		summary    etcdfile.Summary
+		produceErr error
 	)
 	from, to := io.Pipe()
-	defer from.Close() // these two release the producer if adopt panics
+	defer from.Close() // these two release the producer if install panics
 	defer cancel()
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
 		// The size is known only in the end, and the group is not made before the stream ends.
-		fault = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			if summary, err = n.leases.diskSpace.admitted(produce)(ctx, buffered); err == nil {
+		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
+			if summary, err = n.leases.diskSpace.withSpaceCheck(produce)(ctx, buffered); err == nil {
 				err = buffered.Flush()
 			}
 			if err == nil && summary.HasAuth { // a node of 0.2 could not restore the state
@@ -84,41 +84,41 @@ func (n *Node) createBy(ctx context.Context, name string, share *fair.Share, pro
 			}
 			return err
 		})
-		to.CloseWithError(fault)
-		if fault == nil {
+		to.CloseWithError(produceErr)
+		if produceErr == nil {
 			n.awaitStall(ctx, name, summary.Size)
 			cancel()
 		}
 	})
-	made, err := adopt(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
+	imported, err := install(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
 	from.CloseWithError(context.Canceled)
 	producing.Wait()
 	switch {
-	case fault != nil && !errors.Is(fault, context.Canceled):
-		return flotilla.Imported{}, fileError(fault)
+	case produceErr != nil && !errors.Is(produceErr, context.Canceled):
+		return flotilla.Imported{}, fileError(produceErr)
 	case err != nil:
 		return flotilla.Imported{}, err
 	}
-	made.Revision, made.Notes = summary.Revision, append(made.Notes, summary.Notes...)
-	if revisions.Long(made.Revision) {
-		made.Notes = append(made.Notes, revisions.Warning)
+	imported.Revision, imported.Notes = summary.Revision, append(imported.Notes, summary.Notes...)
+	if revisions.Long(imported.Revision) {
+		imported.Notes = append(imported.Notes, revisions.Warning)
 	}
-	return made, nil
+	return imported, nil
 }
 
-// adopt makes a keyspace of a state.
-func (n *Node) adopt(ctx context.Context, name string, replace bool, r io.Reader) (made flotilla.Imported, err error) {
+// install makes a keyspace of a state.
+func (n *Node) install(ctx context.Context, name string, replace bool, r io.Reader) (imported flotilla.Imported, err error) {
 	if replace {
 		return n.replace(ctx, name, r)
 	}
-	if made.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r); made.Group == 0 {
-		return made, err
+	if imported.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r); imported.Group == 0 {
+		return imported, err
 	}
 	if err != nil {
-		made.Notes = []string{"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy"}
+		imported.Notes = []string{"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy"}
 	}
-	return made, nil
+	return imported, nil
 }
 
 // awaitStall returns when an import of size bytes has timed out, or waits only for nodes that are down.
@@ -140,8 +140,8 @@ func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
 
 // fileError gives an error of package etcdfile its code.
 func fileError(err error) error {
-	if fault, ok := errors.AsType[etcdfile.Fault](err); ok {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fault.Error(), Cause: flotilla.ErrBadFile}
+	if produceErr, ok := errors.AsType[etcdfile.Fault](err); ok {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: produceErr.Error(), Cause: flotilla.ErrBadFile}
 	}
 	if errors.Is(err, state.ErrInvalid) {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error(), Cause: flotilla.ErrBadFile}

@@ -14,9 +14,9 @@ import (
 // memoryWait is how long a response waits for its memory before its watch is canceled.
 const memoryWait = time.Minute
 
-// SendEvents sends encoded events to the only watch of x, as a fragment if more follow. It must close reservation, which accounts for their
-// memory.
-type SendEvents = func(x *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
+// SendEvents sends encoded events to the only watch of selection, as a fragment if more follow. It must close reservation, which accounts
+// for their memory.
+type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
@@ -24,14 +24,14 @@ var errTooMany = errors.New("the events of one revision do not fit in the watch'
 // Otherwise each watch gets its part through send.
 func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
-		x      *watch.Selection
-		events = []watch.Event{}
-		size   int
+		selection *watch.Selection
+		events    = []watch.Event{}
+		size      int
 	)
-	f.Do(func(*watch.Hub) { x = s.Select(revision) })
+	f.Do(func(*watch.Hub) { selection = s.Select(revision) })
 	kept := f.memory.Reservation()
 	defer kept.Close()
-	err := f.walk(x).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
+	err := f.walk(selection).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
 		n := memoryOf(some)
 		if size += n; size > historyBytes {
 			return errTooMany
@@ -44,17 +44,17 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 		return nil
 	})
 	if !errors.Is(err, errTooMany) || send == nil {
-		return f.settle(ctx, s, x, events, err)
+		return f.advanceOrCancel(ctx, s, selection, events, err)
 	}
 	events = nil
 	kept.Close()
-	for _, one := range x.Each() {
+	for _, one := range selection.Each() {
 		deliver := f.sendWhole
 		if one.Fragment() {
 			deliver = f.sendFragments
 		}
 		err := deliver(ctx, one, send)
-		if err := f.settle(ctx, s, one, nil, err); err != nil {
+		if err := f.advanceOrCancel(ctx, s, one, nil, err); err != nil {
 			return err
 		}
 		if err != nil { // the client must learn of the cancellation before another watch's events: it may hold fragments
@@ -64,19 +64,19 @@ func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64
 	return nil
 }
 
-// settle moves the watches of x on, or cancels them if err is about their revision. It returns any other error.
-func (f *Feed) settle(ctx context.Context, s *watch.Stream, x *watch.Selection, events []watch.Event, err error) error {
+// advanceOrCancel advances the watches of selection, or cancels them if err is about their revision. It returns any other error.
+func (f *Feed) advanceOrCancel(ctx context.Context, s *watch.Stream, selection *watch.Selection, events []watch.Event, err error) error {
 	compacted, gone := errors.AsType[compactedAt](err)
 	_, refused := errors.AsType[*budget.Error](err)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil:
-		f.Do(func(*watch.Hub) { s.Pass(x, events) })
+		f.Do(func(*watch.Hub) { s.Pass(selection, events) })
 	case gone:
-		f.Do(func(*watch.Hub) { s.Drop(x, int64(compacted), "") })
+		f.Do(func(*watch.Hub) { s.Drop(selection, int64(compacted), "") })
 	case refused || errors.Is(err, errTooMany):
-		f.Do(func(*watch.Hub) { s.Drop(x, 0, tooLarge(x.Revision(), err)) })
+		f.Do(func(*watch.Hub) { s.Drop(selection, 0, tooLarge(selection.Revision(), err)) })
 	default:
 		return err
 	}
@@ -95,9 +95,9 @@ func tooLarge(revision int64, err error) string {
 }
 
 // sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.
-func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendEvents) error {
+func (f *Feed) sendFragments(ctx context.Context, selection *watch.Selection, send SendEvents) error {
 	begun := false
-	return f.walk(x).each(ctx, func(events []watch.Event, more bool, reservation *budget.Reservation) error {
+	return f.walk(selection).each(ctx, func(events []watch.Event, more bool, reservation *budget.Reservation) error {
 		if len(events) == 0 && (more || !begun) {
 			return nil
 		}
@@ -105,13 +105,13 @@ func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendE
 		size := encodedSize(events)
 		part := reservation.Split(int64(size))
 		reservation.Close()
-		return send(x, appendEncoded(make([]byte, 0, size), events), more, part)
+		return send(selection, appendEncoded(make([]byte, 0, size), events), more, part)
 	})
 }
 
 // sendWhole sends the revision in one response. It measures that first, and builds it once the budget has granted all of it.
-func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvents) error {
-	measuring, size := f.walk(x), int64(0)
+func (f *Feed) sendWhole(ctx context.Context, selection *watch.Selection, send SendEvents) error {
+	measuring, size := f.walk(selection), int64(0)
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
 		if needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse); needed > most {
@@ -129,7 +129,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	if err := reservation.Take(waitCtx, size+measuring.stepBytes()); err != nil {
 		return err
 	}
-	body, building := make([]byte, 0, size), f.walk(x)
+	body, building := make([]byte, 0, size), f.walk(selection)
 	building.reserved, building.sliceBytes = true, measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		body = appendEncoded(body, events)
@@ -140,7 +140,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	}
 	part := reservation.Split(size)
 	reservation.Close()
-	return send(x, body, false, part)
+	return send(selection, body, false, part)
 }
 
 // maxResponse leaves space for the header in the largest message of gRPC.

@@ -22,7 +22,7 @@ import (
 const (
 	// expireInterval is how long a due lease may go unnoticed.
 	expireInterval = 100 * time.Millisecond
-	// maxExpiring is the number of keyspaces whose expiries may be under way at once.
+	// maxExpiring is the number of keyspaces whose expiries may be in progress at once.
 	maxExpiring = 64
 	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
 	expireTimeout = 5 * time.Second
@@ -45,21 +45,21 @@ type leases struct {
 
 	mu    sync.Mutex
 	queue *expiry.Queue
-	// unread has the groups whose leases must be read from their machine.
-	unread   map[flotilla.GroupID]*leaseReading
+	// unloaded has the groups whose leases must be read from their machine.
+	unloaded map[flotilla.GroupID]*leaseCursor
 	expiring int // goroutines in expire
-	// following has the groups whose leases expire at a source. Those in switched have stopped following, and wait for noteLeader.
+	// following has the groups whose leases expire at a source. Those in switched have stopped following, and wait for updateLeader.
 	following, switched map[flotilla.GroupID]bool
 }
 
-// leaseReading says at which id and when the reading of a machine's leases continues.
-type leaseReading struct {
+// leaseCursor says at which id and when the reading of a machine's leases continues.
+type leaseCursor struct {
 	from      int64
 	notBefore time.Duration
 }
 
 func newLeases(n *Node, memory int64) *leases {
-	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leasesPart), unread: map[flotilla.GroupID]*leaseReading{}}
+	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leaseMemoryDivisor), unloaded: map[flotilla.GroupID]*leaseCursor{}}
 	l.diskSpace.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
 	l.following, l.switched = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]bool{}
 	l.postponed.Interval = time.Minute
@@ -71,7 +71,7 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
-	l.node.runPeriodically(expireInterval, l.readAll)
+	l.node.runPeriodically(expireInterval, l.loadAll)
 	l.diskSpace.low.Store(true)
 	headroomService.Serve(l.node.host, l.diskSpace.serve)
 	fitService.Serve(l.node.host, l.diskSpace.serveFit)
@@ -86,7 +86,7 @@ func (l *leases) start() {
 			} else {
 				delete(imports, g)
 			}
-			l.noteLeader(g)
+			l.updateLeader(g)
 		}
 		l.expireDue()
 	})
@@ -101,7 +101,7 @@ func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	defer func() {
 		if !returned {
 			l.queue.Abandon(g)
-			l.unread[g] = &leaseReading{from: math.MinInt64, notBefore: l.now() + rereadDelay}
+			l.unloaded[g] = &leaseCursor{from: math.MinInt64, notBefore: l.now() + rereadDelay}
 		}
 	}()
 	change()
@@ -124,13 +124,13 @@ func (l *leases) replaced(g flotilla.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.changeLocked(g, func() { l.queue.Forget(g) })
-	l.unread[g] = &leaseReading{from: math.MinInt64}
+	l.unloaded[g] = &leaseCursor{from: math.MinInt64}
 }
 
-// readAll adopts the leases of the machines that were made or restored. It reads a page of each in turn, so that a keyspace with
+// loadAll loads the leases of the machines that were made or restored. It reads a page of each in turn, so that a keyspace with
 // millions of leases delays no other.
-func (l *leases) readAll() {
-	for due := l.readingsDue(); len(due) > 0; due = l.readingsDue() {
+func (l *leases) loadAll() {
+	for due := l.cursorsDue(); len(due) > 0; due = l.cursorsDue() {
 		for g, r := range due {
 			if l.node.ctx.Err() != nil {
 				return
@@ -138,7 +138,7 @@ func (l *leases) readAll() {
 			err := l.node.guard.Do(g, "reading the leases", func() error {
 				page, err := l.page(g, r.from, leasePage)
 				if err == nil {
-					l.adopt(g, r, page)
+					l.addPage(g, r, page)
 				}
 				return err
 			})
@@ -150,14 +150,14 @@ func (l *leases) readAll() {
 	}
 }
 
-func (l *leases) readingsDue() map[flotilla.GroupID]*leaseReading {
+func (l *leases) cursorsDue() map[flotilla.GroupID]*leaseCursor {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.unread) == 0 {
+	if len(l.unloaded) == 0 {
 		return nil
 	}
-	due := map[flotilla.GroupID]*leaseReading{}
-	for g, r := range l.unread {
+	due := map[flotilla.GroupID]*leaseCursor{}
+	for g, r := range l.unloaded {
 		if r.notBefore <= l.now() {
 			due[g] = r
 		}
@@ -165,11 +165,11 @@ func (l *leases) readingsDue() map[flotilla.GroupID]*leaseReading {
 	return due
 }
 
-// adopt gives the queue the next page of r, unless the machine was replaced meanwhile.
-func (l *leases) adopt(g flotilla.GroupID, r *leaseReading, page []mvcc.Lease) {
+// addPage gives the queue the next page of r, unless the machine was replaced meanwhile.
+func (l *leases) addPage(g flotilla.GroupID, r *leaseCursor, page []mvcc.Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unread[g] != r {
+	if l.unloaded[g] != r {
 		return
 	}
 	now := l.now()
@@ -178,7 +178,7 @@ func (l *leases) adopt(g flotilla.GroupID, r *leaseReading, page []mvcc.Lease) {
 		r.from = lease.ID + 1
 	}
 	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
-		delete(l.unread, g)
+		delete(l.unloaded, g)
 	}
 }
 
@@ -193,7 +193,7 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 
 // search finds the leases of b, if it is for those that do not fit in the queue.
 func (l *leases) search(b *expiry.Batch) error {
-	sift := func(page []mvcc.Lease) {
+	searchPage := func(page []mvcc.Lease) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.changeLocked(b.Group, func() { l.queue.Search(b, page, l.now()) })
@@ -203,7 +203,7 @@ func (l *leases) search(b *expiry.Batch) error {
 		if err != nil {
 			return err
 		}
-		sift(page)
+		searchPage(page)
 	}
 	return nil
 }
@@ -220,9 +220,9 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	return bytes, overflow
 }
 
-// noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
+// updateLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
 // this node is in charge of the leases, or else 0.
-func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
+func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
 	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -241,9 +241,9 @@ func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term)
 	return s.Leader, s.Term
 }
 
-// noteLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches them meanwhile, so they get their full
+// updateLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches them meanwhile, so they get their full
 // time afterwards. Every replica does that, because any may lead next.
-func (l *leases) noteLink(g flotilla.GroupID, link linkwire.Link) {
+func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if link.Follows() {
@@ -276,7 +276,7 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 				l.changeLocked(g.ID, func() { l.queue.RenewAll(g.ID, l.now()) })
 			})
 		}
-		l.noteLeader(g.ID)
+		l.updateLeader(g.ID)
 	}
 	return now
 }
@@ -285,8 +285,8 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 func (l *leases) importing(g flotilla.GroupID) bool {
 	view := l.node.host.View()
 	_, reserved := view.FindImport(g)
-	placed, _ := view.FindGroup(g)
-	return reserved || view.AwaitsVoters(&placed)
+	entry, _ := view.FindGroup(g)
+	return reserved || view.AwaitsVoters(&entry)
 }
 
 // expireDue begins as many batches as are due and allowed.
@@ -360,9 +360,9 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 	return appliedIn
 }
 
-// expired reports whether the answer to an expiry settles it: the lease has ended, or was renewed or revoked before. Any other
+// expired reports whether the result of an expiry is final: the lease has ended, or was renewed or revoked before. Any other
 // refusal, as under the alarm CORRUPT, leaves the lease due.
-func expired(answer []byte) bool {
-	_, err := mvccwire.ReadAnswer(answer)
+func expired(result []byte) bool {
+	_, err := mvccwire.ReadAnswer(result)
 	return err == nil || err == mvccwire.ErrLeaseNotFound
 }

@@ -15,7 +15,7 @@ import (
 func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 	const broken, intact flotilla.GroupID = 1, 2
 	n := &Node{guard: &guard.Guard{Log: slog.New(slog.DiscardHandler)}}
-	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]*leaseReading{}}
+	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unloaded: map[flotilla.GroupID]*leaseCursor{}}
 	lease := mvcc.Lease{ID: 7, TTL: 60, Stamp: 1}
 	for _, g := range []flotilla.GroupID{broken, intact} {
 		l.queue.Lead(g, 1, 0)
@@ -38,11 +38,11 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 	}
 
 	l.began = l.began.Add(-rereadDelay)
-	reading := l.readingsDue()[broken]
+	reading := l.cursorsDue()[broken]
 	if reading == nil {
 		t.Fatal("the leases are not read again")
 	}
-	l.adopt(broken, reading, []mvcc.Lease{lease})
+	l.addPage(broken, reading, []mvcc.Lease{lease})
 	if l.queue.Extend(broken, lease.ID, 1, l.now()) {
 		t.Error("a lease whose expiry may be proposed was renewed in memory")
 	}

@@ -19,7 +19,7 @@ func (n *Node) dropLeftovers() {
 		var replacement *mvcc.Machine
 		var err error
 		switch replica, here := n.host.Replica(id); {
-		case !here && n.awaits(id), here && (replica.Err != nil || replica.Leader == 0):
+		case !here && n.expectsReplica(id), here && (replica.Err != nil || replica.Leader == 0):
 			continue
 		case here:
 			if replacement, err = n.caughtUp(n.ctx, id); err != nil {
@@ -36,14 +36,14 @@ func (n *Node) dropLeftovers() {
 
 // Close keeps the file if the replica ends only to be rebuilt, as after damage to its log. dropLeftovers removes it later.
 func (m machine) Close() error {
-	if !m.node.hosted.Load() || m.node.awaits(m.group) {
+	if !m.node.hasHost.Load() || m.node.expectsReplica(m.group) {
 		return m.SetAside()
 	}
 	return m.Machine.Close()
 }
 
-// awaits reports whether this node is to get a replica of a keyspace, as it is while a damaged one is rebuilt from its peers.
-func (n *Node) awaits(id flotilla.GroupID) bool {
+// expectsReplica reports whether this node is to get a replica of a keyspace, as it is while a damaged one is rebuilt from its peers.
+func (n *Node) expectsReplica(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)
 	self := n.host.NodeID()
 	return found && !g.Deleted && (g.Members.Contains(self) || slices.Contains(g.Voters, self) || slices.Contains(g.Learners, self))

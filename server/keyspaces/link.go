@@ -13,7 +13,7 @@ import (
 
 // The methods that deal with links are exported for flotilla's own packages. A program has no use for them.
 
-var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + freeUpSpace}
+var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + freeSpaceAdvice}
 
 // LocalLink returns the link that the local replica has applied, from memory, and whether there is such a replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {

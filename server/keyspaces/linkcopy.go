@@ -27,7 +27,7 @@ func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader
 	if err := n.host.Admin().RequireLevel(ctx, level.Numbered, "following a source"); err != nil {
 		return flotilla.Imported{}, err
 	}
-	l, produce := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}, n.converted(n.tenants.scheduler.Share(), snapshot, quota)
+	l, produce := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}, n.etcdSnapshotProducer(n.tenants.scheduler.Share(), snapshot, quota)
 	if snapshot == nil {
 		l.State, produce = linkwire.Copying, func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 			return etcdfile.Summary{}, state.NewWriter(w, state.Head{Revision: 1, Compacted: -1, Quota: quota}).Close()
@@ -75,33 +75,33 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 		return err
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
-	produce := withLink(n.converted(share, snapshot, summary.Quota), kept(old), summary.Revision)
-	return n.createBy(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (made flotilla.Imported, err error) {
-		if made.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
+	produce := withLink(n.etcdSnapshotProducer(share, snapshot, summary.Quota), kept(old), summary.Revision)
+	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+		if imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
 			n.retireCopy(g, old.State)
 		}
-		return made, err
+		return imported, err
 	})
 }
 
 // retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
 // the source has lost. The empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
 func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
-	notified, cancel := context.WithTimeout(n.ctx, swappedTimeout)
+	notified, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
 	n.retire(notified, g)
 	catalogsync.Unconfirmed(notified, n.host, n.host.View())
 	if was != linkwire.Copying {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, swappedTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
 	if err := n.host.Admin().DiscardKeyspace(ctx, g); err != nil {
 		n.log.Warn("cannot delete a copy that a newer one has replaced", "group", g, "error", err)
 	}
 }
 
-// unseal gives up the newer copy for which the local replica is sealed, if there is one. It fails if that has taken the name.
+// unseal discards the newer copy for which the local replica is sealed, if there is one. It fails if that has taken the name.
 func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	l, _ := n.LocalLink(g)
 	if l.Successor == 0 {
@@ -119,11 +119,11 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
 // revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so has no such revision.
 func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64) (commands [][]byte, err error) {
-	if err := n.files.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
+	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
 		return nil, err
 	}
-	defer n.files.imports.Release(1)
-	_, err = piped(ctx, n.converted(n.Tenant(g).Share, snapshot, math.MaxInt64), func(r io.Reader) error {
+	defer n.tempFiles.imports.Release(1)
+	_, err = piped(ctx, n.etcdSnapshotProducer(n.Tenant(g).Share, snapshot, math.MaxInt64), func(r io.Reader) error {
 		saved, err := state.NewReader(r)
 		if err != nil {
 			return err
@@ -157,7 +157,7 @@ func (n *Node) refuseFollower(ctx context.Context, name string) error {
 	if l, here := n.LocalLink(g); here && !l.Follows() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	if l, _, _ := n.ReadLink(ctx, g); !l.Follows() {
 		return nil

@@ -31,24 +31,24 @@ type links struct {
 }
 
 func (n *Node) observeLinks() {
-	n.links.signals.of, n.links.linked = map[flotilla.GroupID]chan struct{}{}, map[flotilla.GroupID]bool{}
-	n.store.Observe(mvcc.Observer{Replaced: n.noteLink, Ended: n.noteLink})
+	n.links.signals.byGroup, n.links.linked = map[flotilla.GroupID]chan struct{}{}, map[flotilla.GroupID]bool{}
+	n.store.Observe(mvcc.Observer{Replaced: n.updateLink, Ended: n.updateLink})
 }
 
-// noteLink is called whenever the link of the local replica may have changed. It does not block.
-func (n *Node) noteLink(g flotilla.GroupID) {
+// updateLink is called whenever the link of the local replica may have changed. It does not block.
+func (n *Node) updateLink(g flotilla.GroupID) {
 	l, _ := n.LocalLink(g)
 	guard.Locked(&n.links.mu, func() {
 		if delete(n.links.linked, g); l.State != linkwire.None {
 			n.links.linked[g] = true
 		}
 	})
-	n.leases.noteLink(g, l)
-	n.links.signals.raise(g)
+	n.leases.updateLink(g, l)
+	n.links.signals.notify(g)
 }
 
-// noteLinkAfter calls noteLink if a batch may have changed the link, other than by staging parts.
-func (m machine) noteLinkAfter(batch []flotilla.Command, before linkwire.Link) {
+// updateLinkAfter calls updateLink if a batch may have changed the link, other than by staging parts.
+func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link) {
 	if before.State == linkwire.None {
 		return
 	}
@@ -58,7 +58,7 @@ func (m machine) noteLinkAfter(batch []flotilla.Command, before linkwire.Link) {
 		m.node.meters.begin(m.group, m.Summary().Revision)
 	}
 	if now.State != before.State || now.AuthRevision != before.AuthRevision || slices.ContainsFunc(batch, isChange) {
-		m.node.noteLink(m.group)
+		m.node.updateLink(m.group)
 	}
 }
 
@@ -102,7 +102,7 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
 			// A keyspace that was replaced must leave the source to its successor, even if somebody resumes it.
-			if placed, _ := view.FindGroup(g); placed.Name != "" && placed.Until == 0 && !placed.Access.Suspended {
+			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !entry.Access.Suspended {
 				terms[g] = s.Term
 			}
 		}

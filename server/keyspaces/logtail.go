@@ -40,11 +40,11 @@ func (n *Node) serveLogEnd(_ context.Context, _ flotilla.NodeID, id flotilla.Gro
 	return end, err
 }
 
-func (f *files) removeScratch() {
+func (f *tempFiles) removeScratch() {
 	_ = os.RemoveAll(filepath.Join(f.dir, scratchDir)) // the next export or start tries again
 }
 
-// writeWithTail is a stateWriter for the state that the whole log here leads to. The caller holds files.making.
+// writeWithTail is a stateWriter for the state that the whole log here leads to. The caller holds files.converting.
 func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvcc.Machine, w io.Writer) error {
 	last, _, err := n.host.Group(id).LogEnd()
 	if err != nil {
@@ -57,9 +57,9 @@ func (n *Node) writeWithTail(ctx context.Context, id flotilla.GroupID, live *mvc
 	if hasAppliedAll() {
 		return live.WriteState(w)
 	}
-	n.files.removeScratch()
-	defer n.files.removeScratch()
-	scratch, err := mvcc.Open(filepath.Join(n.files.dir, scratchDir), mvcc.Options{NoSync: true, Memory: scratchMemory, FreeSpace: n.freeSpace})
+	n.tempFiles.removeScratch()
+	defer n.tempFiles.removeScratch()
+	scratch, err := mvcc.Open(filepath.Join(n.tempFiles.dir, scratchDir), mvcc.Options{NoSync: true, Memory: scratchMemory, FreeSpace: n.freeSpace})
 	if err != nil {
 		return err
 	}

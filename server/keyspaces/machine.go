@@ -29,10 +29,10 @@ const (
 // machine is a replica as the engine sees it. All its work counts in its keyspace's memory and CPU share, whichever node asked for it.
 type machine struct {
 	*mvcc.Machine
-	node   *Node
-	group  flotilla.GroupID
-	tenant *Tenant
-	fill   *fillLog
+	node     *Node
+	group    flotilla.GroupID
+	tenant   *Tenant
+	quotaLog *quotaLogger
 }
 
 var _ multiraft.ContextQuerier = machine{}
@@ -42,7 +42,7 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	if err != nil {
 		return nil, err
 	}
-	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(fillLog)}, nil
+	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
 }
 
 // Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
@@ -56,15 +56,15 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	defer m.tenant.Meter.Applying.Stop()
 	before, link := m.Summary(), m.Link()
 	results, err := m.ApplyMetered(batch, meter)
-	m.node.noteApplied(m.group, before, m.Summary())
-	m.noteLinkAfter(batch, link)
-	m.node.claims.note(m, batch, results)
+	m.node.recordApplied(m.group, before, m.Summary())
+	m.updateLinkAfter(batch, link)
+	m.node.lockWrites.recordBatch(m, batch, results)
 	m.notifyShipper(batch)
-	m.fill.note(m.node.log, m.group, m.Summary())
+	m.quotaLog.update(m.node.log, m.group, m.Summary())
 	return results, err
 }
 
-// Restore pauses between its reads while keyspaces compete for the processors, because an import makes every replica restore.
+// Restore yields between its reads while keyspaces compete for the processors, because an import makes every replica restore.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.ctx, from))
 	if err == nil {
@@ -82,7 +82,7 @@ func (m machine) FreezeToCompare() (flotilla.Frozen, string, error) {
 	return fairFrozen{state, m}, format, nil
 }
 
-// fairFrozen is a state whose writing pauses while keyspaces compete for the processors.
+// fairFrozen is a state whose writing yields while keyspaces compete for the processors.
 type fairFrozen struct {
 	flotilla.Frozen
 	machine machine

@@ -26,7 +26,7 @@ type memoryMeter struct {
 	guaranteed, covered, refused int64
 }
 
-func (m *memoryMeter) held() *budget.Reservation {
+func (m *memoryMeter) ensureReservation() *budget.Reservation {
 	if m.reservation == nil {
 		m.reservation = m.account.Reservation()
 	}
@@ -38,7 +38,7 @@ func (m *memoryMeter) Reserve(total int64) bool {
 	case total <= max(m.covered, unmeteredBytes):
 	case total <= m.guaranteed:
 		m.Insist(total)
-	case m.held().TryTake((total-m.covered)*m.copies) == nil:
+	case m.ensureReservation().TryTake((total-m.covered)*m.copies) == nil:
 		m.covered = total
 	default:
 		m.refused = total
@@ -48,7 +48,7 @@ func (m *memoryMeter) Reserve(total int64) bool {
 }
 
 func (m *memoryMeter) Insist(total int64) {
-	m.held().Count((total - m.covered) * m.copies)
+	m.ensureReservation().Count((total - m.covered) * m.copies)
 	m.covered = total
 }
 
@@ -85,7 +85,7 @@ func (m *memoryMeter) await() error {
 	m.shrink(0)
 	ctx, cancel := context.WithTimeout(m.ctx, queryWait)
 	defer cancel()
-	refusal, refused := errors.AsType[*budget.Error](m.held().Take(ctx, m.refused*m.copies))
+	refusal, refused := errors.AsType[*budget.Error](m.ensureReservation().Take(ctx, m.refused*m.copies))
 	switch {
 	case !refused:
 		m.covered = m.refused

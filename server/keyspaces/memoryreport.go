@@ -23,7 +23,7 @@ const (
 
 // memoryReport says who holds the memory of this node, and who lacks some. What counts for no keyspace is under group 0.
 type memoryReport struct {
-	held     map[flotilla.GroupID]int64 // bytes of the budget
+	used     map[flotilla.GroupID]int64 // bytes of the budget
 	nodeFull bool
 	atShare  []string
 	// leaseBytes is the memory of all deadlines. overflow counts the leases that did not fit there.
@@ -32,7 +32,7 @@ type memoryReport struct {
 }
 
 func (n *Node) memoryReport() memoryReport {
-	r := memoryReport{held: map[flotilla.GroupID]int64{}, overflow: map[flotilla.GroupID]int64{}}
+	r := memoryReport{used: map[flotilla.GroupID]int64{}, overflow: map[flotilla.GroupID]int64{}}
 	for id, tenant := range n.tenants.byGroup.Range {
 		g, account := id.(flotilla.GroupID), tenant.(*Tenant).Memory
 		bytes, overflow := n.leases.usage(g)
@@ -43,7 +43,7 @@ func (n *Node) memoryReport() memoryReport {
 			r.overflow[g] += overflow
 		}
 		if used := account.Used(); used > 0 {
-			r.held[g] += used
+			r.used[g] += used
 		}
 		switch account.Shortage() {
 		case budget.NodeFull:
@@ -74,23 +74,23 @@ func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, un
 }
 
 func (n *Node) memoryFindings() (list []protocol.Finding) {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return nil
 	}
 	r, self := n.memoryReport(), n.host.NodeID()
-	find := func(kind *findings.Kind, text, next string) {
+	report := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	const remedy = "have them close watches and connections, or use other nodes; or raise --memory"
 	if r.nodeFull {
-		find(findings.MemoryFull, fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
-			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.held, "%s with %.1f MiB", 1<<20)), remedy)
+		report(findings.MemoryFull, fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.used, "%s with %.1f MiB", 1<<20)), remedy)
 	} else if r.atShare != nil {
-		find(findings.MemoryShare, fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
+		report(findings.MemoryShare, fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
 			survey.Names("keyspace", r.atShare), self), remedy)
 	}
 	if len(r.overflow) > 0 {
-		find(findings.LeasesOverflow, fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
+		report(findings.LeasesOverflow, fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
 			self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)), "look for a client that leaks leases, and revoke them; or raise --memory")
 	}
 	return list
@@ -103,15 +103,15 @@ type memoryCollector struct{ node *Node }
 
 // Describe implements prometheus.Collector.
 func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
-	example := memoryReport{held: map[flotilla.GroupID]int64{0: 1}} // has every metric
+	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}} // has every metric
 	c.each(example, func(m prometheus.Metric) { ch <- m.Desc() })
 }
 
 // Collect implements prometheus.Collector.
 func (c memoryCollector) Collect(ch chan<- prometheus.Metric) {
 	r := c.node.memoryReport()
-	if len(r.held) == 0 {
-		r.held[0] = 0 // so that an idle node has the metric too
+	if len(r.used) == 0 {
+		r.used[0] = 0 // so that an idle node has the metric too
 	}
 	c.each(r, func(m prometheus.Metric) { ch <- m })
 }
@@ -134,7 +134,7 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)
 	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
 	gauge("leases_overflow", "Leases whose deadlines do not fit in memory, and that may expire late.", overflow)
-	for _, g := range largest(r.held, labelledHolders) {
-		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.", r.held[g], c.node.holderName(g))
+	for _, g := range largest(r.used, labelledHolders) {
+		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.", r.used[g], c.node.holderName(g))
 	}
 }

@@ -37,7 +37,7 @@ type Node struct {
 	store     *mvcc.Store
 	log       *slog.Logger
 	guard     *guard.Guard
-	files     *files
+	tempFiles *tempFiles
 	leases    *leases
 	meters    *meters
 	tenants   *tenants
@@ -46,21 +46,21 @@ type Node struct {
 	freeSpace func(dir string) (int64, error)
 
 	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs. Code that can run that
-	// early must check hosted or wait for started before it uses host.
+	// early must check hasHost or wait for started before it uses host.
 
-	host   *flotilla.Host
-	hosted atomic.Bool
+	host    *flotilla.Host
+	hasHost atomic.Bool
 	// started releases the reports of damage that came before there was a host.
 	started context.CancelFunc
 
-	// The background work. None of it runs before used is closed, and none after Close or Abandon has returned.
+	// The background work. None of it runs before firstReplica is closed, and none after Close or Abandon has returned.
 
-	// used is closed when the first replica of a keyspace is made here.
-	used chan struct{}
+	// firstReplica is closed when the first replica of a keyspace is made here.
+	firstReplica chan struct{}
 	// ctx ends with Close or Abandon, which wait for tasks.
-	ctx   context.Context
-	end   context.CancelFunc
-	tasks sync.WaitGroup
+	ctx    context.Context
+	cancel context.CancelFunc
+	tasks  sync.WaitGroup
 
 	// What brings history to watches. Each has its own lock or needs none.
 
@@ -73,15 +73,15 @@ type Node struct {
 	// What the status shows besides the meters. Likewise safe for concurrent use.
 
 	events        events
-	counts        *prefixCounts
+	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
 	// retired has the last answer of Retired, by group, for the keyspaces that a restore has replaced.
 	retired sync.Map
 
 	// What proposals consult. Likewise safe for concurrent use.
 
-	claims claims
-	links  links
+	lockWrites lockWriteTracker
+	links      links
 
 	// shipper is nil without a continuous backup.
 	shipper atomic.Pointer[Shipper]
@@ -100,7 +100,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if o.Memory == 0 {
 		o.Memory, _ = runtimeutil.Memory()
 	}
-	n := &Node{used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
+	n := &Node{firstReplica: make(chan struct{}), feeds: feeds{byGroup: map[flotilla.GroupID]*Feed{}}}
 	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
 	n.log = o.Logger
 	n.guard = &guard.Guard{Log: n.log, Name: n.nameOf, IsSuspended: n.isSuspended}
@@ -109,7 +109,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		n.freeSpace = fileutil.FreeSpace
 	}
 	n.slice = (*mvcc.Machine).Slice
-	n.counts = newPrefixCounts()
+	n.prefixCounts = newPrefixCounts()
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {
@@ -120,15 +120,15 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if n.store, err = mvcc.Open(dir, o); err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
-	n.ctx, n.end = context.WithCancel(context.Background())
+	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
-	n.store.Observe(mvcc.Observer{Ended: n.claims.forget})
+	n.store.Observe(mvcc.Observer{Ended: n.lockWrites.forget})
 	n.meters = newMeters()
 	n.meters.observe(n.store)
-	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
+	n.tempFiles, cfg.EtcdFiles = newTempFiles(filepath.Dir(dir)), n
 	n.compactor = newCompactor(n, filepath.Dir(dir))
 	n.register(cfg)
 	n.observeLinks()
@@ -138,7 +138,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 
 // nameOf returns the name of a keyspace for a line of the log. It is "" before Start.
 func (n *Node) nameOf(g flotilla.GroupID) string {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return ""
 	}
 	return n.host.View().NameOf(g)
@@ -146,11 +146,11 @@ func (n *Node) nameOf(g flotilla.GroupID) string {
 
 // register adds the kind to a copy of cfg.Kinds, which the caller may share among hosts.
 func (n *Node) register(cfg *flotilla.Config) {
-	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}} // each machine has its own Vet
+	kinds := map[string]flotilla.Kind{mvccwire.Kind: {}} // each machine validates its own commands, in Vet
 	cfg.Keyspaces = true
 	maps.Copy(kinds, cfg.Kinds)
 	cfg.Kinds = kinds
-	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.used) })
+	others, use := cfg.OpenKind, sync.OnceFunc(func() { close(n.firstReplica) })
 	cfg.OpenKind = func(kind string, id flotilla.GroupID) (flotilla.StateMachine, error) {
 		switch {
 		case kind == mvccwire.Kind:
@@ -166,9 +166,9 @@ func (n *Node) register(cfg *flotilla.Config) {
 // Start begins the node's work for host. Call it once, right after flotilla.Open.
 func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
-	n.hosted.Store(true)
+	n.hasHost.Store(true)
 	n.started()
-	n.files.removeScratch() // a crash may have left it
+	n.tempFiles.removeScratch() // a crash may have left it
 	n.leases.start()
 	n.compactor.start()
 	historyService.Serve(host, n.serveHistory)
@@ -178,9 +178,9 @@ func (n *Node) Start(host *flotilla.Host) {
 	permitService.Serve(host, n.servePermit)
 	n.runLoop("following the catalog", n.followCatalog)
 	n.runLoop("measuring the load", func() { n.tenants.sampler.Run(n.ctx) })
-	claimService.Serve(host, n.claims.serve)
-	makeService.Serve(host, n.serveMake)
-	remainsService.Serve(host, n.serveRemains)
+	lockAbandonedService.Serve(host, n.lockWrites.serve)
+	exportService.Serve(host, n.serveExport)
+	staleExportService.Serve(host, n.serveStaleExport)
 	progressService.Serve(host, n.serveProgress)
 	dryrun.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
@@ -188,7 +188,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	hashService.Serve(host, n.serveHash)
 	retireService.Serve(host, n.serveRetire)
 	n.runLoop("checking the replaced keyspaces", n.watchReplaced)
-	readService.Serve(host, n.files.serveRead)
+	exportChunkService.Serve(host, n.tempFiles.serveChunk)
 	n.withTicker(time.Second/mvcc.TicksPerSecond, n.doHousekeeping)
 }
 
@@ -238,7 +238,7 @@ func (n *Node) Abandon() {
 }
 
 func (n *Node) stop() {
-	n.end()
+	n.cancel()
 	n.tasks.Wait()
-	n.files.close()
+	n.tempFiles.close()
 }

@@ -25,12 +25,12 @@ const (
 func (n *Node) Guard() *guard.Guard { return n.guard }
 
 func (n *Node) isSuspended(g flotilla.GroupID) bool {
-	return n.hosted.Load() && n.host.View().IsSuspended(g)
+	return n.hasHost.Load() && n.host.View().IsSuspended(g)
 }
 
 // guardFindings names the keyspaces that are left closed, and the work that has panicked. Deleted keyspaces are left out.
 func (n *Node) guardFindings() (list []protocol.Finding) {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return nil
 	}
 	self := n.host.NodeID()

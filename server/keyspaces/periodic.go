@@ -15,18 +15,18 @@ const (
 )
 
 // runPeriodically calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
-func (n *Node) runPeriodically(runPeriodically time.Duration, do func()) {
-	n.withTicker(runPeriodically, func(*ticks.Ticker) { do() })
+func (n *Node) runPeriodically(interval time.Duration, do func()) {
+	n.withTicker(interval, func(*ticks.Ticker) { do() })
 }
 
 // withTicker is runPeriodically for work that moves its own ticks.
-func (n *Node) withTicker(runPeriodically time.Duration, do func(*ticks.Ticker)) {
+func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
 	n.runLoop("periodic work", func() {
 		select {
-		case <-n.used:
+		case <-n.firstReplica:
 		case <-n.ctx.Done():
 		}
-		ticker := ticks.NewTicker(runPeriodically)
+		ticker := ticks.NewTicker(interval)
 		defer ticker.Stop()
 		for ticker.Wait(n.ctx) == nil {
 			do(ticker)

@@ -19,27 +19,27 @@ const (
 	positionBackoff = 5 * time.Second
 )
 
-// sharedPosition lets the streams of a keyspace share linearizable reads. One read is under way at a time. It may miss a write that
+// sharedPosition lets the streams of a keyspace share linearizable reads. One read is in progress at a time. It may miss a write that
 // was acknowledged after it began, so callers that arrive meanwhile wait, and share the next.
 type sharedPosition struct {
-	asking *semaphore.Weighted // a lock that can be waited for with a context; held during a read
-	begun  atomic.Uint64       // counts the reads
+	reading *semaphore.Weighted // a lock that can be waited for with a context; held during a read
+	begun   atomic.Uint64       // counts the reads
 
-	// Under asking.
-	answered uint64 // the number of the read that gave answer
-	answer   watch.Position
+	// Guarded by reading.
+	lastRead uint64 // the number of the read that gave position
+	position watch.Position
 	noQuorum time.Time // when a read last timed out
 }
 
-// get returns the answer of a call of ask that began after get did, and whether there is one.
-func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (watch.Position, error)) (_ watch.Position, ok bool) {
+// get returns the result of a call of read that began after get did, and whether there is one.
+func (p *sharedPosition) get(ctx context.Context, read func(context.Context) (watch.Position, error)) (_ watch.Position, ok bool) {
 	tooOld := p.begun.Load()
-	if p.asking.Acquire(ctx, 1) != nil {
+	if p.reading.Acquire(ctx, 1) != nil {
 		return watch.Position{}, false
 	}
-	defer p.asking.Release(1)
-	if p.answered > tooOld {
-		return p.answer, true
+	defer p.reading.Release(1)
+	if p.lastRead > tooOld {
+		return p.position, true
 	}
 	if time.Since(p.noQuorum) < positionBackoff {
 		return watch.Position{}, false
@@ -47,9 +47,9 @@ func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (wat
 	limited, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
 	number := p.begun.Add(1)
-	now, err := ask(limited)
+	now, err := read(limited)
 	if err == nil {
-		p.answered, p.answer = number, now
+		p.lastRead, p.position = number, now
 	} else if limited.Err() != nil && ctx.Err() == nil {
 		p.noQuorum = time.Now()
 	}
@@ -63,7 +63,7 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {
 		return f.LocalPosition()
 	}
-	if now, ok := f.asked.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) }); ok {
+	if now, ok := f.sharedPosition.get(ctx, func(ctx context.Context) (watch.Position, error) { return queryPosition(ctx, group) }); ok {
 		return now
 	}
 	return f.LocalPosition()
@@ -74,7 +74,7 @@ func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Ter
 
 // LocalPosition returns the position of the local replica. It is zero if none serves.
 func (f *Feed) LocalPosition() watch.Position {
-	m, _ := f.node.serving(f.group)
+	m, _ := f.node.servingMachine(f.group)
 	if m == nil {
 		return watch.Position{}
 	}

@@ -15,7 +15,7 @@ import (
 
 func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		p, reads := sharedPosition{asking: semaphore.NewWeighted(1)}, int64(0)
+		p, reads := sharedPosition{reading: semaphore.NewWeighted(1)}, int64(0)
 		ask := func(context.Context) (watch.Position, error) {
 			reads++
 			time.Sleep(time.Second)

@@ -104,7 +104,7 @@ func (cs *prefixCounts) evict() bool {
 
 // largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns the previous ones and pending.
 func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine) (_ diagnose.PrefixListing, pending bool, _ error) {
-	c, isNew, err := n.counts.find(g, m.Summary())
+	c, isNew, err := n.prefixCounts.find(g, m.Summary())
 	if err != nil {
 		return diagnose.PrefixListing{}, false, err
 	}
@@ -129,10 +129,10 @@ func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.
 func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	ctx, cancel := context.WithTimeout(n.ctx, countTimeout)
 	defer cancel()
-	if err := n.counts.running.Acquire(ctx, 1); err != nil {
+	if err := n.prefixCounts.running.Acquire(ctx, 1); err != nil {
 		return errTooManyCounts
 	}
-	defer n.counts.running.Release(1)
+	defer n.prefixCounts.running.Release(1)
 	meter := &memoryMeter{ctx: ctx, account: t.Memory, reservation: t.Memory.Reservation(), slot: t.Share.Slot(), copies: 1}
 	defer meter.reservation.Close()
 	defer meter.slot.End(ctx)

@@ -48,7 +48,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	if demand.DeletesMany {
-		// The question to a slow voter may outlast this call, after which the caller may reuse command.
+		// The request to a slow voter may outlast this call, after which the caller may reuse command.
 		if err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
 			return flotilla.Result{}, err
 		}
@@ -64,8 +64,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 }
 
 func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
-	placed, _ := peek.Group(n.host.View(), id)
-	return placed.Members.Voters
+	entry, _ := peek.Group(n.host.View(), id)
+	return entry.Members.Voters
 }
 
 // requireLevel refuses a command whose operation waits for the operator to finalize an upgrade. An older replica would skip it
@@ -78,7 +78,7 @@ func (n *Node) requireLevel(command []byte) error {
 	switch {
 	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil: // a malformed command gets the leader's refusal
 		return nil
-	case !n.hosted.Load(): // a forwarded command can come between flotilla.Open and Start
+	case !n.hasHost.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}
 	}
 	return n.host.View().Require(needed, fmt.Sprintf("operation %d of a keyspace", command[0]))
@@ -89,5 +89,5 @@ func (n *Node) AdmitKeyspace(ctx context.Context) error {
 	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {
 		return nil
 	}
-	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + freeUpSpace}
+	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + freeSpaceAdvice}
 }

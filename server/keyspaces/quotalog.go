@@ -11,9 +11,9 @@ import (
 const (
 	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns from the same.
 	nearlyFull = 0.8
-	// reliefLogInterval is how long after a line the log omits that space was freed. So a tenant that stays at its quota causes
+	// freedLogInterval is how long after a line the log omits that space was freed. So a tenant that stays at its quota causes
 	// a few lines a minute at most.
-	reliefLogInterval = time.Minute
+	freedLogInterval = time.Minute
 )
 
 // fullness says how much of its quota a keyspace uses.
@@ -35,16 +35,16 @@ func fullnessOf(s mvccwire.Summary) fullness {
 	return belowThreshold
 }
 
-// fillLog logs how one replica fills. Only the replica's Apply uses it.
-type fillLog struct {
+// quotaLogger logs how one replica fills. Only the replica's Apply uses it.
+type quotaLogger struct {
 	logged   fullness
 	loggedAt time.Time
 }
 
-// note logs a change since the last line.
-func (f *fillLog) note(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
+// update logs a change since the last line.
+func (f *quotaLogger) update(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
 	now := fullnessOf(s)
-	if now == f.logged || now < f.logged && time.Since(f.loggedAt) < reliefLogInterval {
+	if now == f.logged || now < f.logged && time.Since(f.loggedAt) < freedLogInterval {
 		return
 	}
 	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}

@@ -22,7 +22,7 @@ const (
 // Recent returns what the nodes in reach remember of the keyspace of this name. It is meant for server.Config.KeyspaceHistory.
 // A node that has not answered when ctx ends is left out. It wakes no group.
 func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory {
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return mergeRecent(nil)
 	}
 	nodes := n.host.Reached()

@@ -17,7 +17,7 @@ const (
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
-	// renewTimeout bounds one call, and the wait for a place in one. A leader that is silent must not hold up the keep-alives that come
+	// renewTimeout bounds one call, and the wait for a slot in one. A leader that is silent must not delay the keep-alives that come
 	// after its successor's election.
 	renewTimeout = 500 * time.Millisecond
 )
@@ -33,7 +33,7 @@ type renewReply struct{ Answers [][]byte }
 
 // renewals carries keep-alives to their leaders, which renew the leases in memory (expiry.Queue.Extend).
 //
-// A keyspace has one call under way, and the keep-alives that come meanwhile share the next. So a busy keyspace costs few calls and
+// A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. So a busy keyspace costs few calls and
 // few read rounds, and takes no calls away from its neighbours. Whatever goes wrong, the answer is "use the log", which is always
 // right: it orders the keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
 type renewals struct {
@@ -95,7 +95,7 @@ func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, se
 	return delay, sending
 }
 
-// take returns the next keep-alives of g. If there are none, the caller's turn as the sender is over. Those that have waited too long
+// take returns the next keep-alives of g. If there are none, the caller stops being the sender. Those that have waited too long
 // go to the log, which takes more of them in a round trip to a distant leader than a call does.
 func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
@@ -185,7 +185,7 @@ func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewReque
 
 // extend carries out keep-alives at the leader. One linearizable read confirms the leadership for all, and brings the machine up to date.
 func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]byte) (answers [][]byte, err error) {
-	leader, term := l.noteLeader(g)
+	leader, term := l.updateLeader(g)
 	if leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
@@ -208,7 +208,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 			return nil, err
 		}
 	}
-	if _, still := l.noteLeader(g); still != term {
+	if _, still := l.updateLeader(g); still != term {
 		return make([][]byte, len(commands)), nil
 	}
 	l.mu.Lock()

@@ -24,7 +24,7 @@ type renewalBatcher struct {
 	present, previous map[flotilla.GroupID]bool
 }
 
-// delay notes that g has a keep-alive, and returns how long that is to wait.
+// delay records that g has a keep-alive, and returns how long that is to wait.
 func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
 	if window := now.Truncate(batchWindow); !window.Equal(c.window) {
 		if c.previous = c.present; window.Sub(c.window) != batchWindow {
@@ -32,8 +32,8 @@ func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration 
 		}
 		c.window, c.present = window, make(map[flotilla.GroupID]bool, len(c.previous))
 	}
-	eager := c.present[g] || c.previous[g]
-	if c.present[g] = true; eager || len(c.previous) < minBatchKeyspaces {
+	justRenewed := c.present[g] || c.previous[g]
+	if c.present[g] = true; justRenewed || len(c.previous) < minBatchKeyspaces {
 		return 0
 	}
 	return c.window.Add(batchWindow).Sub(now)

@@ -18,9 +18,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyRestored copies a saved state, and gives it the quota and the revisions that it has after a restore. live is the revision of the
+// copyRestored copies a saved state, and gives it the quota and the revisions that it has after a restore. liveRevision is the revision of the
 // keyspace that it replaces, or 0 if there is none or it cannot be asked.
-func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live int64, o flotilla.RestoreOptions) (etcdfile.Summary, error) {
+func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, liveRevision int64, o flotilla.RestoreOptions) (etcdfile.Summary, error) {
 	var peeked bytes.Buffer
 	saved, err := state.NewReader(io.TeeReader(r, &peeked))
 	if err != nil {
@@ -29,10 +29,10 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 	r = io.MultiReader(&peeked, r)
 	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
 	// created again is different: the clients of the lost one may still remember long revisions.
-	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || revisions.FromClock(live))
-	falls := o.Renumber && revisions.Long(live)
-	if falls {
-		live = 0
+	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || revisions.FromClock(liveRevision))
+	revisionDrops := o.Renumber && revisions.Long(liveRevision)
+	if revisionDrops {
+		liveRevision = 0
 	}
 	edit := func(h *state.Head) error {
 		h.Quota = cmp.Or(o.Quota, h.Quota)
@@ -40,7 +40,7 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 		case renumbers:
 			return h.Bump(max(o.Bump, 1))
 		case o.Replace:
-			return h.Bump(max(revisions.Fresh(max(live, h.Revision), time.Now())-h.Revision, o.Bump))
+			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, o.Bump))
 		case o.Bump > 0:
 			return h.Bump(o.Bump)
 		}
@@ -48,20 +48,20 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 	}
 	if !renumbers {
 		summary, err := copyState(w, r, edit)
-		if falls {
+		if revisionDrops {
 			summary.Notes = append(summary.Notes, "the revision has fallen: restart all clients of the keyspace, or their watches stay silent")
 		}
 		return summary, err
 	}
 	return edited(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
-		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
-		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.files.dir, live)
+		const add = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
+		return etcdfile.Summary{Notes: []string{add}}, renumber(w, r, n.tempFiles.dir, liveRevision)
 	}, edit)(ctx, w)
 }
 
-// renumber copies a state, with fresh short revisions above live in place of its long ones. It reads the state twice, so it keeps it
+// renumber copies a state, with fresh short revisions above liveRevision in place of its long ones. It reads the state twice, so it keeps it
 // in a temporary file in dir.
-func renumber(w io.Writer, r io.Reader, dir string, live int64) error {
+func renumber(w io.Writer, r io.Reader, dir string, liveRevision int64) error {
 	file, err := os.CreateTemp(dir, ".renumber-*")
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func renumber(w io.Writer, r io.Reader, dir string, live int64) error {
 		defer os.Remove(file.Name())
 	}
 	defer file.Close()
-	m, err := planRenumbering(io.TeeReader(r, file), live)
+	m, err := planRenumbering(io.TeeReader(r, file), liveRevision)
 	if err != nil {
 		return err
 	}
@@ -97,18 +97,18 @@ func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
 		return renumbering{}, err
 	}
 	blocks := map[int64]bool{}
-	note := func(revision int64) {
+	add := func(revision int64) {
 		if revisions.Long(revision) {
 			blocks[revision/revisionBlock] = true
 		} else {
 			highestShort = max(highestShort, revision)
 		}
 	}
-	note(saved.Head().Revision)
+	add(saved.Head().Revision)
 	err = saved.Each(func(state.Lease) error { return nil }, func(c state.Record) error {
 		kv, err := mvccwire.ReadKeyValue(c.KV)
-		note(c.Revision)
-		note(kv.CreateRevision)
+		add(c.Revision)
+		add(kv.CreateRevision)
 		return err
 	})
 	m := renumbering{slices.Sorted(maps.Keys(blocks)), revisions.Fresh(highestShort, time.Now())}
@@ -122,8 +122,8 @@ func (m renumbering) of(revision int64) int64 {
 	if !revisions.Long(revision) {
 		return revision
 	}
-	place, _ := slices.BinarySearch(m.blocks, revision/revisionBlock)
-	return m.first + int64(place)*revisionBlock + revision%revisionBlock
+	i, _ := slices.BinarySearch(m.blocks, revision/revisionBlock)
+	return m.first + int64(i)*revisionBlock + revision%revisionBlock
 }
 
 // copy copies the state for which m was planned, renumbered and compacted.

@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	// swappedTimeout is how long a restore waits for the nodes to learn of it, and askTimeout for the keyspace that it replaces.
-	swappedTimeout = 5 * time.Second
-	askTimeout     = 2 * time.Second
-	// revivedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
-	revivedTTL = 60
+	// swapTimeout is how long a restore waits for the nodes to learn of it, and queryTimeout for the keyspace that it replaces.
+	swapTimeout  = 5 * time.Second
+	queryTimeout = 2 * time.Second
+	// regrantedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
+	regrantedTTL = 60
 )
 
 var _ steward.Restorer = (*Node)(nil)
@@ -49,7 +49,7 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return n.copyRestored(ctx, w, r, live.Revision, o)
 	}
-	convert := n.converted(n.tenants.scheduler.Share(), r, o.Quota)
+	convert := n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, o.Quota)
 	switch {
 	case o.State:
 		return n.create(ctx, name, o.Replace, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) })
@@ -61,7 +61,7 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 
 // summaryOf returns the figures of a keyspace, from the most advanced replica that answers. They are zero if none does.
 func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	if id, found := n.host.View().Keyspace(name); found {
 		progress := progressService.Gather(ctx, n.host, n.membersOf(id), id)
@@ -127,18 +127,18 @@ func piped(ctx context.Context, produce producer, consume func(io.Reader) error)
 }
 
 // replace makes a keyspace of a state, gives it a name that may be taken, and waits until the nodes serve it under that name.
-func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flotilla.Imported, err error) {
+func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
 	var oldName string
-	if made.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r); err != nil {
-		return made, err
+	if imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r); err != nil {
+		return imported, err
 	}
-	n.log.Info("a keyspace was restored", "keyspace", name, "group", made.Group, "replaced", oldName)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedTimeout)
+	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
 	old, replaced := n.host.View().Keyspace(oldName)
 	if !replaced {
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
-		return made, nil
+		return imported, nil
 	}
 	retired := make(chan bool, 1)
 	go func() {
@@ -146,21 +146,21 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		defer n.guard.Recover(old, "a restore", nil)
 		retired <- n.retire(ctx, old)
 	}()
-	late := catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+	unconfirmed := catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 	isRetired, kept := <-retired, "until you delete it"
 	if isRetired {
 		kept = "for a day"
 	}
-	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept %s, suspended, as the keyspace %s", kept, oldName))
-	if len(late) > 0 {
-		made.Notes = append(made.Notes, lateNote(late, isRetired))
+	imported.Notes = append(imported.Notes, fmt.Sprintf("what it has replaced is kept %s, suspended, as the keyspace %s", kept, oldName))
+	if len(unconfirmed) > 0 {
+		imported.Notes = append(imported.Notes, unconfirmedNote(unconfirmed, isRetired))
 	}
-	return made, nil
+	return imported, nil
 }
 
-func lateNote(late []flotilla.NodeID, retired bool) string {
+func unconfirmedNote(unconfirmed []flotilla.NodeID, retired bool) string {
 	const until = "until it hears of the restore"
-	who := "no word from " + survey.Names("node", late)
+	who := "no word from " + survey.Names("node", unconfirmed)
 	if retired {
 		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
 	}
@@ -176,14 +176,14 @@ type copyRequest struct {
 }
 
 // CopyKeyspace has a node with a replica do the work, so the data travels only to the voters of the copy.
-func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name string, revision int64) (made flotilla.Imported, err error) {
+func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name string, revision int64) (imported flotilla.Imported, err error) {
 	if revision < 0 {
-		return made, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
+		return imported, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
 	}
 	for since := time.Now(); ; {
-		made, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
-		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
-			return made, err
+		imported, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
+		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
+			return imported, err
 		}
 	}
 }
@@ -213,7 +213,7 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 	var lost []state.Lease
 	if revision < capture.Revision {
 		if _, err := piped(ctx, write, func(r io.Reader) (err error) {
-			lost, err = state.LostLeases(r, revision, revivedTTL)
+			lost, err = state.LostLeases(r, revision, regrantedTTL)
 			return err
 		}); err != nil {
 			return s, err
@@ -228,7 +228,7 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 		return nil
 	}, lost...)(ctx, w)
 	if len(lost) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have ended since are granted again for %d s: %d in all", revivedTTL, len(lost)))
+		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have ended since are granted again for %d s: %d in all", regrantedTTL, len(lost)))
 	}
 	return s, err
 }
@@ -239,7 +239,7 @@ func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotill
 }
 
 func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (flotilla.StateHash, error) {
-	machine, _ := n.serving(id)
+	machine, _ := n.servingMachine(id)
 	if machine == nil {
 		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica serves here"}
 	}

@@ -43,7 +43,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
-		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || syncutil.Sleep(ctx, exportRetry) != nil {
+		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return peerrpc.None{}, err
 		}
 	}
@@ -52,7 +52,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 // Retired reports whether the majority of keyspace id confirms that a restore has ended its writes. The steward asks before it
 // deletes a keyspace that was replaced.
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil)) // the one query that retirement refuses
 	if err == nil {
@@ -119,17 +119,17 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 
 // isResumed reports whether a keyspace that a restore has replaced serves under its new name.
 func (n *Node) isResumed(id flotilla.GroupID) bool {
-	placed, _ := peek.Group(n.host.View(), id)
-	return placed.Until != 0 && !placed.Access.Suspended
+	entry, _ := peek.Group(n.host.View(), id)
+	return entry.Until != 0 && !entry.Access.Suspended
 }
 
 // hasItsName reports whether group 0 confirms that no restore has replaced a keyspace.
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
 		return false
 	}
-	placed, _ := n.host.View().FindGroup(id)
-	return placed.Name != "" && placed.Until == 0
+	entry, _ := n.host.View().FindGroup(id)
+	return entry.Name != "" && entry.Until == 0
 }

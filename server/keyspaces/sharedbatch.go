@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	// shareFor is how long a batch stays for other streams. Clients that resume together ask for the same batches, and all streams
+	// sharedBatchTTL is how long a batch stays for other streams. Clients that resume together ask for the same batches, and all streams
 	// meet a large revision at the same moment.
-	shareFor = time.Second
-	// sharePart is the fraction of a keyspace's memory limit up to which batches stay.
-	sharePart = 4
+	sharedBatchTTL = time.Second
+	// sharedMemoryDivisor is the fraction of a keyspace's memory limit up to which batches stay.
+	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
 )
@@ -25,7 +25,7 @@ const (
 // later reads it again. Nor does one wait for another's memory, because a stream has reserved memory before it asks for a batch.
 type sharedBatches struct {
 	mu    sync.Mutex
-	of    map[batchKey]*sharedBatch
+	byKey map[batchKey]*sharedBatch
 	kept  []*sharedBatch // those that were read, oldest first
 	bytes int64          // their sum
 }
@@ -51,10 +51,10 @@ type sharedBatch struct {
 func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
 	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	all.mu.Lock()
-	b, found := all.of[key]
+	b, found := all.byKey[key]
 	if !found {
 		b = &sharedBatch{key: key, read: make(chan struct{})}
-		all.of[key] = b
+		all.byKey[key] = b
 	}
 	all.mu.Unlock()
 	if !found {
@@ -102,17 +102,17 @@ func (f *Feed) keepBatch(b *sharedBatch, reservation *budget.Reservation) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if reservation == nil {
-		delete(all.of, b.key)
+		delete(all.byKey, b.key)
 		return
 	}
 	b.reservation, all.kept, all.bytes = reservation, append(all.kept, b), all.bytes+reservation.Size()
-	b.expiry = time.AfterFunc(shareFor, func() {
+	b.expiry = time.AfterFunc(sharedBatchTTL, func() {
 		defer f.node.guard.Recover(f.group, panicLabelFeed, nil)
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		all.drop(b)
 	})
-	for all.bytes > reservation.Account().MaxReservation()/sharePart {
+	for all.bytes > reservation.Account().MaxReservation()/sharedMemoryDivisor {
 		all.drop(all.kept[0])
 	}
 }
@@ -121,7 +121,7 @@ func (f *Feed) keepBatch(b *sharedBatch, reservation *budget.Reservation) {
 func (all *sharedBatches) drop(b *sharedBatch) {
 	if i := slices.Index(all.kept, b); i >= 0 {
 		all.kept, all.bytes = slices.Delete(all.kept, i, i+1), all.bytes-b.reservation.Size()
-		delete(all.of, b.key)
+		delete(all.byKey, b.key)
 		b.expiry.Stop()
 		b.reservation.Close()
 	}

@@ -15,23 +15,23 @@ type Shipper interface {
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
-// lastShipper is a Shipper that also ships the last commands of a keyspace that is deleted. Shipper is released, so it cannot grow.
-type lastShipper interface {
+// deletionShipper is a Shipper that also ships the last commands of a keyspace that is deleted. Shipper is released, so it cannot grow.
+type deletionShipper interface {
 	hooks.Deletion
 	// Commands is called after Applied, with the batch, or with nil after a snapshot. It must not block, and must copy what it keeps.
 	Commands(g flotilla.GroupID, batch []flotilla.Command)
 }
 
-func (n *Node) lastShipper() (last lastShipper) {
+func (n *Node) deletionShipper() (shipper deletionShipper) {
 	if s := n.shipper.Load(); s != nil {
-		last, _ = (*s).(lastShipper)
+		shipper, _ = (*s).(deletionShipper)
 	}
-	return last
+	return shipper
 }
 
 // BeforeDelete lets the backup take what it lacks of a keyspace. The host calls it, and an error refuses the deletion.
 func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
-	if s := n.lastShipper(); s != nil {
+	if s := n.deletionShipper(); s != nil {
 		return s.BeforeDelete(ctx, g)
 	}
 	return nil
@@ -48,7 +48,7 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool
 	if s := n.shipper.Load(); s != nil {
 		return (*s).Shipped(g)
 	}
-	if !n.hosted.Load() {
+	if !n.hasHost.Load() {
 		return 0, true
 	}
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
@@ -60,7 +60,7 @@ func (m machine) notifyShipper(batch []flotilla.Command) {
 		index, revision := m.Latest()
 		(*s).Applied(m.group, index, revision)
 	}
-	if s := m.node.lastShipper(); s != nil {
+	if s := m.node.deletionShipper(); s != nil {
 		s.Commands(m.group, batch)
 	}
 }

@@ -45,16 +45,16 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer. It also asks nodes that are no members by the local catalog, because without a quorum
-// the catalog may never learn of the last move.
+// ExportRemains implements steward.Restorer: it exports from the best surviving replica. It also asks nodes that are no members by the
+// local catalog, because without a quorum the catalog may never learn of the last move.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
-	made, err := exportFurthest(ctx, n.host, nodes, id)
+	handle, err := exportFurthest(ctx, n.host, nodes, id)
 	if err != nil {
 		return 0, err
 	}
-	n.log.Info("a keyspace is exported without a quorum", "group", id, "from", made.Holder, "revision", made.Revision)
-	return made.Revision, n.snapshotOf(made).writeTo(ctx, w)
+	n.log.Info("a keyspace is exported without a quorum", "group", id, "from", handle.Holder, "revision", handle.Revision)
+	return handle.Revision, n.snapshotOf(handle).writeTo(ctx, w)
 }
 
 // survivorSearch is the search for the best export of a keyspace that has no quorum.
@@ -74,48 +74,48 @@ type survivorSearch struct {
 }
 
 // exportFurthest has the most advanced replica among nodes make an export.
-func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (exportHandle, error) {
 	r := survivorSearch{via, id, map[flotilla.NodeID]replicaProgress{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
 	for since := time.Now(); ; {
 		r.survey(ctx, nodes)
 		if ctx.Err() != nil {
-			return madeExport{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
+			return exportHandle{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 		}
 		best := r.best()
 		if len(best) == 0 {
-			return madeExport{}, &wire.Error{
+			return exportHandle{}, &wire.Error{
 				Code: wire.CodeConflict, Group: id,
 				Detail: "no replica is in service at a node in reach: bring it back from the backup with flotilla keyspace restore, or see flotilla offline save",
 			}
 		}
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
 			err := r.failures[node]
-			return err != nil && (!worthAnotherExport(err) || time.Since(since) > exportTimeout)
+			return err != nil && (!isRetryableExportError(err) || time.Since(since) > exportTimeout)
 		})
 		if len(candidates) == 0 {
-			return madeExport{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
+			return exportHandle{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
 				"node %d has the newest state, revision %d, and cannot export it; mend that, or stop the node and try again for an older state: %v",
 				best[0], r.progress[best[0]].Revision, r.failures[best[0]])}
 		}
 		for _, node := range candidates {
-			made, err := r.exportAt(ctx, node)
+			handle, err := r.exportAt(ctx, node)
 			if err == nil {
-				return made, nil
+				return handle, nil
 			}
 			if r.failures[node] = err; flotilla.CodeOf(err) == wire.CodeOverloaded { // as in Snapshot, a busy node is waited for
 				since = time.Now()
 			}
 		}
-		_ = syncutil.Sleep(ctx, exportRetry) // the next round reports the end of ctx
+		_ = syncutil.Sleep(ctx, exportRetryDelay) // the next round reports the end of ctx
 	}
 }
 
-// survey updates the progress of each replica. A node that is overloaded or in another epoch is asked again for twice askTimeout, because
+// survey updates the progress of each replica. A node that is overloaded or in another epoch is asked again for twice queryTimeout, because
 // a silent node takes up the first.
 func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
-		asking, cancel := context.WithTimeout(ctx, askTimeout)
+		asking, cancel := context.WithTimeout(ctx, queryTimeout)
 		for a := range progressService.Each(asking, r.via, nodes, r.group) {
 			end, err := logEnd{}, a.Err
 			if err == nil {
@@ -132,7 +132,7 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 			}
 		}
 		cancel()
-		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*askTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
+		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*queryTimeout || syncutil.Sleep(ctx, exportRetryDelay) != nil {
 			return
 		}
 	}
@@ -140,13 +140,13 @@ func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 
 // exportAt has node make an export. It refuses one that is older than the progress that the node reported, as that of a replica which is
 // being rebuilt.
-func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (madeExport, error) {
-	made, err := remainsService.Call(ctx, r.via, node, r.group)
-	if err != nil || made.Revision >= r.progress[node].Revision {
-		return made, err
+func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (exportHandle, error) {
+	handle, err := staleExportService.Call(ctx, r.via, node, r.group)
+	if err != nil || handle.Revision >= r.progress[node].Revision {
+		return handle, err
 	}
-	_, _ = readService.Call(ctx, r.via, node, pieceRequest{made.Ticket, made.Size}) // frees the file, as the holder would later
-	return madeExport{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
+	_, _ = exportChunkService.Call(ctx, r.via, node, chunkRequest{handle.Ticket, handle.Size}) // frees the file, as the holder would later
+	return exportHandle{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
 }
 
 // best returns the nodes with the newest log, sorted. A node that has not reported the end of its log, as one before 0.4, exports only
@@ -158,20 +158,20 @@ func (r *survivorSearch) best() []flotilla.NodeID {
 			newest = r.ends[node]
 		}
 	}
-	offers := map[flotilla.NodeID]replicaProgress{}
+	candidates := map[flotilla.NodeID]replicaProgress{}
 	for node, s := range r.progress {
-		if end, told := r.ends[node]; !told || end == newest {
-			offers[node] = replicaProgress{Index: max(s.Index, end.Index)}
+		if end, reported := r.ends[node]; !reported || end == newest {
+			candidates[node] = replicaProgress{Index: max(s.Index, end.Index)}
 		}
 	}
-	return furthest(offers)
+	return furthest(candidates)
 }
 
 // furthest returns the nodes whose replicas have applied most, sorted.
 func furthest(progress map[flotilla.NodeID]replicaProgress) []flotilla.NodeID {
-	var most flotilla.Index
+	var maxIndex flotilla.Index
 	for _, s := range progress {
-		most = max(most, s.Index)
+		maxIndex = max(maxIndex, s.Index)
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(progress)), func(node flotilla.NodeID) bool { return progress[node].Index < most })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(progress)), func(node flotilla.NodeID) bool { return progress[node].Index < maxIndex })
 }

@@ -11,14 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scriptedReplica has its answers to progressService and remainsService. Each is a revision or a wire.Code, and the last one repeats.
+// scriptedReplica has its answers to progressService and staleExportService. Each is a revision or a wire.Code, and the last one repeats.
 type scriptedReplica struct{ progress, exports []any }
 
 // scriptedNodes are nodes 1 and up.
 type scriptedNodes []scriptedReplica
 
 func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service string, _ []byte) ([]byte, error) {
-	script := map[string]*[]any{progressService.Name: &s[to-1].progress, remainsService.Name: &s[to-1].exports}[service]
+	script := map[string]*[]any{progressService.Name: &s[to-1].progress, staleExportService.Name: &s[to-1].exports}[service]
 	if script == nil {
 		return nil, nil
 	}
@@ -33,7 +33,7 @@ func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service strin
 	case service == progressService.Name:
 		return progressService.Reply.Encode(replicaProgress{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
 	}
-	return remainsService.Reply.Encode(madeExport{Holder: to, Revision: int64(revision)}), nil
+	return staleExportService.Reply.Encode(exportHandle{Holder: to, Revision: int64(revision)}), nil
 }
 
 func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {

@@ -15,8 +15,8 @@ import (
 // Clients and their requests may hold three eighths of a node's memory, and the deadlines of leases a sixteenth. The store takes up to
 // three sixteenths for its caches and recent changes. The rest is for the logs, the transport, and the garbage between two collections.
 const (
-	budgetEighths = 3
-	leasesPart    = 16
+	budgetEighths      = 3
+	leaseMemoryDivisor = 16
 )
 
 // Tenant is a keyspace's part of the node's memory and processors, and the count of what it uses. It is exported for package

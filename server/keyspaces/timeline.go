@@ -33,9 +33,9 @@ type revisionSample struct {
 
 // timeline tracks the age of one keyspace's history.
 type timeline struct {
-	// samples are in the order of time. After note there is at least one, and only the first can be older than the retention.
+	// samples are in the order of time. After record there is at least one, and only the first can be older than the retention.
 	samples []revisionSample
-	// policy is that of the last note, and since is when it was first noted.
+	// policy is that of the last call of record, and since is when it was first seen.
 	policy retention.Policy
 	since  time.Time
 	// proposed is the last compaction that this node has got into the log.
@@ -51,8 +51,8 @@ func (t *timeline) newest() revisionSample {
 	return t.samples[len(t.samples)-1]
 }
 
-// note records that the keyspace is at revision, and forgets the samples that p no longer needs.
-func (t *timeline) note(p retention.Policy, revision int64, now time.Time) {
+// record records that the keyspace is at revision, and forgets the samples that p no longer needs.
+func (t *timeline) record(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
 		t.policy, t.since, t.proposed = p, now, revisionSample{}
 	}
@@ -67,7 +67,7 @@ func (t *timeline) note(p retention.Policy, revision int64, now time.Time) {
 	}
 }
 
-// due returns the revision to compact at, or 0. Call it after note.
+// due returns the revision to compact at, or 0. Call it after record.
 func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 	p, oldest := t.policy, t.samples[0]
 	revision := min(oldest.revision, s.Revision-p.Revisions)
@@ -97,8 +97,8 @@ func (t *timeline) ages(now time.Time) []revisionAge {
 	return ages
 }
 
-// adopt adds those of ages, which are oldest first, that are older than all samples of t.
-func (t *timeline) adopt(ages []revisionAge, now time.Time) {
+// mergeOlder adds those of ages, which are oldest first, that are older than all samples of t.
+func (t *timeline) mergeOlder(ages []revisionAge, now time.Time) {
 	var older []revisionSample
 	for _, a := range ages {
 		s := revisionSample{now.Add(-time.Duration(a.Millis) * time.Millisecond), a.Revision}

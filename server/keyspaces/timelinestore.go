@@ -27,7 +27,7 @@ const (
 	agesBytesPerSecond = 64 << 10
 	// maxInheriting is the number of keyspaces whose ages one round asks for.
 	maxInheriting = 512
-	// peerTimeout bounds a question to the other nodes.
+	// peerTimeout bounds a request to the other nodes.
 	peerTimeout = time.Second
 )
 
@@ -97,15 +97,15 @@ func (c *compactor) load() {
 	}
 	for _, k := range all {
 		c.timelines[k.Group] = new(timeline)
-		c.timelines[k.Group].adopt(k.Ages, time.Now())
+		c.timelines[k.Group].mergeOlder(k.Ages, time.Now())
 	}
 }
 
 // save stores the timelines while history is waiting to reach the retention age. An outdated file may stay, because it only understates ages.
 func (c *compactor) save() {
 	waiting := false
-	for _, line := range c.timelines {
-		waiting = waiting || line.policy.Age > 0 && c.file.savedAt.Sub(line.newest().at) < line.policy.Age
+	for _, timeline := range c.timelines {
+		waiting = waiting || timeline.policy.Age > 0 && c.file.savedAt.Sub(timeline.newest().at) < timeline.policy.Age
 	}
 	if !waiting || c.node.host.View().Level() < level.Numbered {
 		return
@@ -121,8 +121,8 @@ func (c *compactor) agesOf(groups []flotilla.GroupID) (all []keyspaceAges) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, g := range groups {
-		if line := c.timelines[g]; line != nil {
-			all = append(all, keyspaceAges{g, line.ages(time.Now())})
+		if timeline := c.timelines[g]; timeline != nil {
+			all = append(all, keyspaceAges{g, timeline.ages(time.Now())})
 		}
 	}
 	return all
@@ -137,8 +137,8 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
 	var q agesRequest
-	for g, line := range c.timelines {
-		if !line.inherited && line.policy.Age > 0 && len(q.Groups) < maxInheriting {
+	for g, timeline := range c.timelines {
+		if !timeline.inherited && timeline.policy.Age > 0 && len(q.Groups) < maxInheriting {
 			q.Groups = append(q.Groups, g)
 			for _, id := range n.votersOf(g) {
 				peers[id] = true
@@ -159,8 +159,8 @@ func (c *compactor) inheritAges() {
 	}
 	for _, reply := range replies {
 		for _, k := range reply {
-			if line := c.timelines[k.Group]; line != nil {
-				line.adopt(k.Ages, time.Now())
+			if timeline := c.timelines[k.Group]; timeline != nil {
+				timeline.mergeOlder(k.Ages, time.Now())
 			}
 		}
 	}

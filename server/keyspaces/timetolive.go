@@ -32,7 +32,7 @@ func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, 
 
 func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q leaseRequest) (*uint64, error) {
 	g, lease := q.Group, q.Lease
-	if leader, _ := l.noteLeader(g); leader != l.node.host.NodeID() {
+	if leader, _ := l.updateLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
 	if l.node.follows(g) { // the time runs at the source

@@ -30,8 +30,8 @@ type Collector struct {
 // New returns the collector of host.
 func New(host *flotilla.Host) *Collector { return &Collector{host: host} }
 
-// reading is what one scrape learns from the host.
-type reading struct {
+// scrape is what one scrape learns from the host.
+type scrape struct {
 	flotilla.Stats
 	expires   time.Time // of the node's certificate
 	expiry    pki.Expiry
@@ -46,7 +46,7 @@ type reading struct {
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
 // scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	example := reading{expiry: pki.Expiry{Authority: true}} // has every metric
+	example := scrape{expiry: pki.Expiry{Authority: true}} // has every metric
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
@@ -55,7 +55,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	view, reached, credentials := c.host.View(), c.host.Reached(), c.host.TLS().Current()
 	awake := c.host.AwakeReplicas()
-	r := reading{
+	r := scrape{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
 		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
 		health: c.host.Health(), level: view.Level(), behind: countBehind(c.host.NodeID(), awake),
@@ -80,7 +80,7 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("flotilla_"+name, help, labels, nil)
 }
 
-func (r *reading) collect(ch chan<- prometheus.Metric) {
+func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	gauge, count := sender(ch, prometheus.GaugeValue), sender(ch, prometheus.CounterValue)
 	gauge("epoch", "The applied epoch.", float64(r.Epoch.Applied))
 	gauge("epoch_observed", "The highest epoch heard of.", float64(r.Epoch.Observed))
@@ -125,7 +125,7 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 	transport(&r.Transport, gauge, count)
 }
 
-func (r *reading) checks(gauge, count sendFunc) {
+func (r *scrape) checks(gauge, count sendFunc) {
 	s := &r.Checks
 	for outcome, n := range map[string]uint64{"agreed": s.Agreed, "outvoted": s.Outvoted, "disputed": s.Disputed, "inconclusive": s.Inconclusive} {
 		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome: agreed, outvoted, disputed, inconclusive.", float64(n), "outcome", outcome)

@@ -95,7 +95,7 @@ func (m *merger) evaluate() {
 	m.view.Findings, m.view.Verdict = all[:min(len(all), protocol.MaxFindings)], Verdict(all)
 }
 
-// Verdict returns the verdict that the worst of the findings calls for.
+// Verdict returns the overall health that the worst of the findings calls for.
 func Verdict(found []protocol.Finding) string {
 	verdict := protocol.Healthy
 	for _, f := range found {
@@ -109,7 +109,7 @@ func Verdict(found []protocol.Finding) string {
 	return verdict
 }
 
-func (m *merger) find(kind *findings.Kind, text, next string) {
+func (m *merger) addFinding(kind *findings.Kind, text, next string) {
 	m.add(emit.Finding(kind, text, next))
 }
 
@@ -189,7 +189,7 @@ func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.find(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
+			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
 				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS`")
 		}
 	}
@@ -217,7 +217,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 		for _, id := range byNext[next] {
 			names = append(names, nameOf(id))
 		}
-		m.find(findings.MajorityRemoved, "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
+		m.addFinding(findings.MajorityRemoved, "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
 	}
 }
 
@@ -250,13 +250,13 @@ func (m *merger) checkNodes() {
 			listed = append(listed, n.ID)
 		case !n.Reached:
 			down = append(down, n.ID)
-		case errors.As(m.silent[n.ID], &refused): // its old connections outlive its certificate
-			m.find(findings.CertificateRefused, fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
+		case errors.As(m.failures[n.ID], &refused): // its old connections outlive its certificate
+			m.addFinding(findings.CertificateRefused, fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
 				"check its certificate and its clock; after a renewal, send SIGHUP there")
-		case errors.Is(m.silent[n.ID], ErrNoAnswer):
-			m.find(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
-		case m.silent[n.ID] != nil:
-			m.find(findings.NoReport, fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "ask that node itself, or see its log")
+		case errors.Is(m.failures[n.ID], ErrNoAnswer):
+			m.addFinding(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
+		case m.failures[n.ID] != nil:
+			m.addFinding(findings.NoReport, fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.failures[n.ID]), "ask that node itself, or see its log")
 		case m.reports[n.ID] != nil:
 			m.checkLinks(m.reports[n.ID])
 		}
@@ -269,17 +269,17 @@ func (m *merger) checkNodes() {
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
 			next = "start what has stopped; if all nodes run, this one is cut off, so ask another"
 		}
-		m.find(findings.NodeDown, "no contact with "+Names("node", down), next)
+		m.addFinding(findings.NodeDown, "no contact with "+Names("node", down), next)
 	}
 	if len(listed) > 0 {
-		m.find(findings.NodeListed, "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
+		m.addFinding(findings.NodeListed, "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
 	}
 	if len(versions) > 1 {
 		var parts []string
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, v+" on "+Names("node", versions[v]))
 		}
-		m.find(findings.Versions, "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
+		m.addFinding(findings.Versions, "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
 	}
 }
 
@@ -330,7 +330,7 @@ func (m *merger) checkReplicas() {
 		if reasons[k] != "" {
 			text += ": " + reasons[k]
 		}
-		m.find(f.kind.FaultIf(votes[k]), text, f.next)
+		m.addFinding(f.kind.FaultIf(votes[k]), text, f.next)
 	}
 }
 
@@ -341,20 +341,20 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	var replaced []string
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
-		out, unaided := m.votersOutOfService(&g)
+		out, notFetching := m.votersOutOfService(&g)
 		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
 			continue
 		}
 		if name := nameOf(g.ID); isReplaced(name, g.ID) {
 			replaced = append(replaced, name)
-		} else if quorumWithout(&g, unaided) {
+		} else if quorumWithout(&g, notFetching) {
 			repairing = append(repairing, g.ID)
 			continue
 		}
 		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 	}
 	if len(repairing) > 0 {
-		m.find(findings.MajorityOutOfService, "a majority is out of service and is being mended in "+Names("group", repairing),
+		m.addFinding(findings.MajorityOutOfService, "a majority is out of service and is being mended in "+Names("group", repairing),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
 	const remedy = "stop all nodes and use `flotilla offline save`"
@@ -371,7 +371,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	default:
 		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + remedy
 	}
-	m.find(findings.MajorityOutOfService, "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
+	m.addFinding(findings.MajorityOutOfService, "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
 
 // quorumWithout reports whether g would have a quorum if only the voters in out did not work.
@@ -379,17 +379,17 @@ func quorumWithout(g *protocol.GroupStatus, out []wire.NodeID) bool {
 	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return voters.Facts{OutOfService: slices.Contains(out, id)} }).HasQuorum()
 }
 
-// votersOutOfService returns the voters of g that are out of service on a node that works. unaided are those of them that are not getting
+// votersOutOfService returns the voters of g that are out of service on a node that works. notFetching are those of them that are not getting
 // the state of a peer.
-func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, unaided []wire.NodeID) {
+func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, notFetching []wire.NodeID) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
 			if out = append(out, r.Node); r.Reason != protocol.ReasonBorrowing {
-				unaided = append(unaided, r.Node)
+				notFetching = append(notFetching, r.Node)
 			}
 		}
 	}
-	return out, unaided
+	return out, notFetching
 }
 
 // maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.

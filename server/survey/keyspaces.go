@@ -59,7 +59,7 @@ func (m *merger) mergeKeyspaces() {
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0) // those that did not fit the report
 }
 
-// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not hold up a rolling restart.
+// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not delay a rolling restart.
 func (m *merger) checkKeyspaces() {
 	var full, filling []string
 	for _, k := range m.view.Keyspaces {
@@ -71,10 +71,10 @@ func (m *merger) checkKeyspaces() {
 	}
 	const next = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota NAME SIZE`"
 	if len(full) > 0 {
-		m.find(findings.KeyspaceFull, "no space for puts in "+Names("keyspace", full), withName(next, full))
+		m.addFinding(findings.KeyspaceFull, "no space for puts in "+Names("keyspace", full), withName(next, full))
 	}
 	if len(filling) > 0 {
-		m.find(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
+		m.addFinding(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
 	}
 }
 

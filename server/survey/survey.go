@@ -20,16 +20,16 @@ type merger struct {
 	own       *protocol.Status
 	reports   map[wire.NodeID]*protocol.Status
 	reporters []wire.NodeID // sorted
-	silent    map[wire.NodeID]error
+	failures  map[wire.NodeID]error
 	up        map[wire.NodeID]bool
 	view      *protocol.Status
 }
 
-// Merge returns the view of the cluster. own is the report of the answering node, and silent says why nodes that were asked gave
+// Merge returns the view of the cluster. own is the report of the answering node, and failures says why nodes that were asked gave
 // none. Groups in reports must be sorted by id. The reports are not changed.
-func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.NodeID]error) *protocol.Status {
+func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	m := merger{
-		own: own, reports: map[wire.NodeID]*protocol.Status{own.Node: own}, silent: silent, up: map[wire.NodeID]bool{},
+		own: own, reports: map[wire.NodeID]*protocol.Status{own.Node: own}, failures: failures, up: map[wire.NodeID]bool{},
 		view: &protocol.Status{Cluster: own.Cluster, ClusterID: own.ClusterID, Epoch: own.Epoch, Node: own.Node, Transfers: own.Transfers},
 	}
 	newest := own // the report with the newest catalog
@@ -41,7 +41,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.Node
 	}
 	m.reporters = slices.Sorted(maps.Keys(m.reports))
 	for _, id := range m.reporters {
-		m.take(m.reports[id])
+		m.addReport(m.reports[id])
 	}
 	for _, n := range newest.Nodes {
 		if n.State == "removed" { // it may still run, but its votes are refused
@@ -63,8 +63,8 @@ func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.Node
 	return m.view
 }
 
-// take adds the connections, transfers and traffic of one report.
-func (m *merger) take(r *protocol.Status) {
+// addReport adds the connections, transfers and traffic of one report.
+func (m *merger) addReport(r *protocol.Status) {
 	m.up[r.Node] = true
 	for _, n := range r.Nodes {
 		m.up[n.ID] = m.up[n.ID] || n.Reached || n.State == "up"

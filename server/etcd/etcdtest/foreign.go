@@ -122,7 +122,7 @@ func (c *Cluster) Trust(keyspace string, ca *Authority) {
 	})
 }
 
-// Distrust takes back all trust of a keyspace.
+// Distrust revokes all trust of a keyspace.
 func (c *Cluster) Distrust(keyspace string) {
 	c.t.Helper()
 	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error { return a.DistrustAuthorities(ctx, keyspace) })

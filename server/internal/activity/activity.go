@@ -1,7 +1,7 @@
 // Package activity measures how the clients of each keyspace use one node.
 //
 // A request costs a few atomic additions to its keyspace's Meter. Every two seconds, Sampler.Run turns the totals of the meters that
-// are in use into one step of their history. A meter that has counted nothing for two minutes gives up its history, and the sampler
+// are in use into one step of their history. A meter that has counted nothing for two minutes drops its history, and the sampler
 // no longer visits it. While no meter is in use, the sampler has no timer. All methods are safe for concurrent use.
 package activity
 
@@ -138,7 +138,7 @@ func (m *Meter) Total() protocol.Load {
 	}
 }
 
-// Usage returns the figures of the meter. The recent ones lack the step under way.
+// Usage returns the figures of the meter. The recent ones lack the step in progress.
 func (m *Meter) Usage() protocol.KeyspaceUsage {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -200,7 +200,7 @@ func (m *Meter) sample() bool {
 type Sampler struct {
 	woken chan struct{}
 	mu    sync.Mutex
-	// inUse has the meters to visit at the end of the step under way.
+	// inUse has the meters to visit at the end of the step in progress.
 	inUse map[*Meter]struct{}
 }
 

@@ -52,7 +52,7 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		if d.More = i == pageKeyspaces || bytes > pageBytes; d.More {
 			break
 		}
-		k := r.keyspace(want)
+		k := r.describeKeyspace(want)
 		d.Keyspaces, bytes = append(d.Keyspaces, k), bytes+ops.EncodedSize(&k)
 	}
 	if r.creates {
@@ -76,7 +76,7 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 	return page
 }
 
-func (r *dryRun) keyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
+func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
 	k, g := ops.DescribedKeyspace{Name: want.Name}, catalog.Group{ID: wire.MaxNumber, Name: want.Name}
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)

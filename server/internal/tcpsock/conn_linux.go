@@ -21,7 +21,7 @@ type conn struct {
 	in, out transfer
 }
 
-// transfer is the Read or Write under way. It is a part of conn, so that they allocate nothing.
+// transfer is the Read or Write in progress. It is a part of conn, so that they allocate nothing.
 type transfer struct {
 	mu    sync.Mutex
 	rest  []byte

@@ -7,8 +7,8 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// showEntry says who gets into the keyspace of a name, or would get into a new one.
-func showEntry(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, error) {
+// showAccess says who gets into the keyspace of a name, or would get into a new one.
+func showAccess(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, error) {
 	view := t.host().View()
 	id, found := view.Keyspace(q.Keyspace)
 	if !found {

@@ -15,22 +15,24 @@ func TestKeyspacesDoNotEvictEachOthersBarredRequests(t *testing.T) {
 		return mvccwire.ClaimMark{Request: request, Key: []byte(key)}.Append([]byte{byte(mvccwire.OpTxn)})
 	}
 	giveUp := func(m machine, request uint64) {
-		n.claims.note(m, []flotilla.Command{{Data: command(request, "")}}, [][]byte{nil})
+		n.lockWrites.recordBatch(m, []flotilla.Command{{Data: command(request, "")}}, [][]byte{nil})
 	}
-	barred := func(m machine, request uint64) bool { return errors.Is(m.Vet(command(request, "k")), errClaimGivenUp) }
+	barred := func(m machine, request uint64) bool {
+		return errors.Is(m.Vet(command(request, "k")), errLockRequestCancelled)
+	}
 	quiet, busy := replica(1), replica(2)
 	giveUp(quiet, 1)
-	for i := range uint64(maxBarred + 1) {
+	for i := range uint64(maxRejected + 1) {
 		giveUp(busy, 100+i)
 	}
 	if !barred(quiet, 1) {
 		t.Error("another keyspace has evicted the request")
 	}
-	if barred(busy, 100) || !barred(busy, 101) || !barred(busy, 100+maxBarred) {
-		t.Errorf("the busy keyspace does not keep just its last %d requests", maxBarred)
+	if barred(busy, 100) || !barred(busy, 101) || !barred(busy, 100+maxRejected) {
+		t.Errorf("the busy keyspace does not keep just its last %d requests", maxRejected)
 	}
 	counted := busy.tenant.Memory.Used()
-	n.claims.forget(2)
+	n.lockWrites.forget(2)
 	if left := busy.tenant.Memory.Used(); counted == 0 || left != 0 {
 		t.Errorf("%d bytes were counted, and %d are left", counted, left)
 	}

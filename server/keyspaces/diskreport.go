@@ -16,29 +16,29 @@ const (
 	// The second part makes sure that, among large keyspaces too, the largest is refused first.
 	neighbourHeadroom = 32 << 20
 	neighbourShare    = 8
-	// An offer has the sizes of the maxListed largest keyspaces that have minListed bytes or more. Any other counts as empty, so it
+	// A report has the sizes of the maxListed largest keyspaces that have minListed bytes or more. Any other counts as empty, so it
 	// continues until it has become one of them.
 	maxListed = 256
 	minListed = 64 << 10
-	// newKeyspace stands for a keyspace that is yet to be made. No offer lists it, because group 0 is not a keyspace.
+	// newKeyspace stands for a keyspace that is yet to be made. No report lists it, because group 0 is not a keyspace.
 	newKeyspace flotilla.GroupID = 0
 )
 
-// offer is a node's answer to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
+// diskReport is a node's answer to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
 // for headroomFor, because it also admits writes to keyspaces of which it has no replica.
-type offer struct {
+type diskReport struct {
 	headroom int64
 	sizes    map[flotilla.GroupID]int64
 }
 
 // headroomFor returns the space that keyspace g may use. It runs out for the largest keyspace first, and for an empty one last.
-func (o offer) headroomFor(g flotilla.GroupID) int64 {
+func (o diskReport) headroomFor(g flotilla.GroupID) int64 {
 	size := o.sizes[g]
 	return o.headroom - min(size, neighbourHeadroom) - size/neighbourShare
 }
 
-// short reports whether the node has no space for some keyspace.
-func (o offer) short() bool {
+// lacksSpace reports whether the node has no space for some keyspace.
+func (o diskReport) lacksSpace() bool {
 	for g := range o.sizes {
 		if o.headroomFor(g) <= 0 {
 			return true
@@ -54,19 +54,19 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 	})[:min(len(sizes), limit)]
 }
 
-// offerCodec encodes an offer as varints: the space, then the id and size of each listed keyspace.
-var offerCodec = peerrpc.Codec[offer]{
-	Encode: func(o offer) []byte { return appendOffer(nil, o.headroom, o.sizes) },
-	Decode: func(b []byte) (offer, error) {
-		if o, ok := parseOffer(b); ok {
+// diskReportCodec encodes a report as varints: the space, then the id and size of each listed keyspace.
+var diskReportCodec = peerrpc.Codec[diskReport]{
+	Encode: func(o diskReport) []byte { return appendDiskReport(nil, o.headroom, o.sizes) },
+	Decode: func(b []byte) (diskReport, error) {
+		if o, ok := parseDiskReport(b); ok {
 			return o, nil
 		}
-		return offer{}, errors.New("malformed offer")
+		return diskReport{}, errors.New("malformed offer")
 	},
 }
 
-// appendOffer appends the offer of a node that has this space and keyspaces of these sizes.
-func appendOffer(dst []byte, headroom int64, sizes map[flotilla.GroupID]int64) []byte {
+// appendDiskReport appends the report of a node that has this space and keyspaces of these sizes.
+func appendDiskReport(dst []byte, headroom int64, sizes map[flotilla.GroupID]int64) []byte {
 	listed := map[flotilla.GroupID]int64{}
 	for g, size := range sizes {
 		if size >= minListed {
@@ -80,20 +80,20 @@ func appendOffer(dst []byte, headroom int64, sizes map[flotilla.GroupID]int64) [
 	return dst
 }
 
-func parseOffer(b []byte) (o offer, ok bool) {
+func parseDiskReport(b []byte) (o diskReport, ok bool) {
 	headroom, n := binary.Varint(b)
 	if n <= 0 {
-		return offer{}, false
+		return diskReport{}, false
 	}
-	o = offer{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
+	o = diskReport{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
 	for b = b[n:]; len(b) > 0; {
 		g, idLength := binary.Uvarint(b)
 		if idLength <= 0 {
-			return offer{}, false
+			return diskReport{}, false
 		}
 		size, sizeLength := binary.Varint(b[idLength:])
 		if sizeLength <= 0 {
-			return offer{}, false
+			return diskReport{}, false
 		}
 		o.sizes[flotilla.GroupID(g)], b = size, b[idLength+sizeLength:]
 	}

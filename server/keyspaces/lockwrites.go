@@ -1,0 +1,213 @@
+package keyspaces
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"flotilla"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/budget"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
+)
+
+const (
+	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in it besides its key.
+	maxWriteLogBytes = 256 << 10
+	writeBytes       = 64
+	// maxRejected is the number of requests that a replica keeps out of its log. Each beyond unmeteredRejected takes rejectedBytes of the
+	// keyspace's memory.
+	maxRejected       = 4096
+	unmeteredRejected = 128
+	rejectedBytes     = 16
+)
+
+var errLockRequestCancelled = errors.New("the request for this claim was given up")
+
+// lockWriteTracker tracks which Lock or Campaign request wrote a lock key, so that the key of a cancelled request can be deleted safely.
+//
+// All requests with one lease write the same key in the same way. So a node that has not learned the outcome of its write cannot
+// see from the key whether that write has committed, or only the client's next try at another node, which may hold the lock by now.
+// Therefore the commands carry a tag with the request's id (mvccwire.ClaimMark), and each replica records in a write log which request
+// wrote at which revision, and which requests were cancelled since.
+//
+// The write logs are in memory and no part of the replicated state, so they change nothing that a command does. A write log may lack
+// writes, but what it has is true. A lock key counts as abandoned only if a write log accounts for all of its writes.
+type lockWriteTracker struct {
+	writeLogs sync.Map // of *writeLog, by group
+}
+
+// writeLog has the tagged writes of one replica, oldest first.
+type writeLog struct {
+	mu     sync.Mutex
+	writes []lockWrite
+	// Once bytes exceeds capacity, the log is compacted. reservation covers the capacity beyond unmeteredBytes.
+	bytes, capacity int64
+	reservation     *budget.Reservation
+	// rejected has the requests that were cancelled before their write came, oldest first.
+	rejected            []uint64
+	rejectedReservation *budget.Reservation
+}
+
+type lockWrite struct {
+	request   uint64
+	key       []byte
+	revision  int64
+	cancelled bool
+}
+
+func (w lockWrite) size() int64 { return writeBytes + int64(len(w.key)) }
+
+// recordBatch records the tags of a batch that m has applied.
+func (t *lockWriteTracker) recordBatch(m machine, batch []flotilla.Command, results [][]byte) {
+	for i, result := range results {
+		tag, tagged := mvccwire.ReadClaimMark(batch[i].Data)
+		if !tagged {
+			continue
+		}
+		known, found := t.writeLogs.Load(m.group)
+		if !found {
+			known = &writeLog{capacity: unmeteredBytes, reservation: m.tenant.Memory.ReservationFor(budget.Waiting), rejectedReservation: m.tenant.Memory.ReservationFor(budget.Waiting)}
+			t.writeLogs.Store(m.group, known)
+		}
+		l := known.(*writeLog)
+		if len(tag.Key) == 0 {
+			if !l.cancel(tag.Request) {
+				l.reject(tag.Request)
+			}
+		} else if answer, err := mvccwire.ReadAnswer(result); err == nil || err == mvccwire.ErrAnswerDropped {
+			l.add(m.Machine, lockWrite{request: tag.Request, key: bytes.Clone(tag.Key), revision: answer.Revision})
+		}
+	}
+}
+
+// forget drops the write log of a replica that has left this node.
+func (t *lockWriteTracker) forget(g flotilla.GroupID) {
+	if l, found := t.writeLogs.LoadAndDelete(g); found {
+		l.(*writeLog).reservation.Close()
+		l.(*writeLog).rejectedReservation.Close()
+	}
+}
+
+// Vet validates a command before the leader appends it. Beyond mvcc.Vet, it refuses the write of a request that was cancelled while the
+// write was on its way to the leader, and a command above the cluster's upgrade level.
+func (m machine) Vet(command []byte) error {
+	if tag, _ := mvccwire.ReadClaimMark(command); len(tag.Key) > 0 && m.node.lockWrites.isRejected(m.group, tag.Request) {
+		return errLockRequestCancelled
+	}
+	if err := mvcc.Vet(command); err != nil {
+		return err
+	}
+	if err := m.node.requireLevel(command); err != nil {
+		return multiraft.NotYet(err.Error()) // the proposer may know of a rise before this node does
+	}
+	return nil
+}
+
+func (t *lockWriteTracker) isRejected(g flotilla.GroupID, request uint64) bool {
+	known, found := t.writeLogs.Load(g)
+	if !found {
+		return false
+	}
+	l := known.(*writeLog)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Contains(l.rejected, request)
+}
+
+// reject keeps the write of request out of the log. If there is no memory for it, the keyspace's oldest rejected request is evicted.
+func (l *writeLog) reject(request uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if slices.Contains(l.rejected, request) {
+		return
+	}
+	if n := len(l.rejected); n == maxRejected || n >= unmeteredRejected && l.rejectedReservation.TryTake(rejectedBytes) != nil {
+		l.rejected = slices.Delete(l.rejected, 0, 1)
+	}
+	l.rejected = append(l.rejected, request)
+}
+
+// cancel flags the write of request as cancelled, and reports whether the write log has it.
+func (l *writeLog) cancel(request uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := slices.IndexFunc(l.writes, func(w lockWrite) bool { return w.request == request })
+	if i >= 0 {
+		l.writes[i].cancelled = true
+	}
+	return i >= 0
+}
+
+// add is called only by the replica's Apply, so it reads the keyspace's file without the lock.
+func (l *writeLog) add(m *mvcc.Machine, w lockWrite) {
+	l.mu.Lock()
+	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
+	l.mu.Unlock()
+	if l.bytes <= l.capacity {
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w lockWrite) bool { return !keyExists(m, w) })
+	l.bytes = 0
+	for _, w := range kept {
+		l.bytes += w.size()
+	}
+	l.reservation.Shrink(0)
+	if l.capacity = min(2*l.bytes, maxWriteLogBytes); l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
+		l.capacity = unmeteredBytes
+	}
+	for ; l.bytes > l.capacity/2; kept = kept[1:] {
+		l.bytes -= kept[0].size()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.writes = slices.Clone(kept)
+}
+
+// keyExists reports whether the key that w wrote has not been deleted since.
+func keyExists(m *mvcc.Machine, w lockWrite) bool {
+	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, w.key)
+	query = mvccwire.AppendBool(query, etcdfield.RangeRequestKeysOnly, true)
+	b, err := m.Query(mvccwire.AppendInt(query, etcdfield.RangeRequestMaxCreateRevision, w.revision))
+	if err != nil {
+		return true
+	}
+	var fields [etcdfield.RangeResponseKvs + 1][]byte
+	answer, err := mvccwire.ReadAnswer(b)
+	return err != nil || mvccwire.Decode(answer.Message, nil, fields[:]) != nil || fields[etcdfield.RangeResponseKvs] != nil
+}
+
+// abandoned reports whether all writes that have made kv were cancelled.
+func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	revisions := map[int64]bool{} // a replica that is rebuilt applies commands again
+	for _, w := range l.writes {
+		if w.cancelled && w.revision >= kv.CreateRevision && w.revision <= kv.ModRevision && bytes.Equal(w.key, kv.Key) {
+			revisions[w.revision] = true
+		}
+	}
+	return kv.Version > 0 && int64(len(revisions)) == kv.Version
+}
+
+func (t *lockWriteTracker) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
+	l, found := t.writeLogs.Load(flotilla.GroupID(kv.Lease))
+	return found && l.(*writeLog).abandoned(kv), nil
+}
+
+// ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the lock key kv were cancelled. It asks all
+// voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to other programs.
+func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
+	kv.Value, kv.Lease = nil, int64(g)
+	entry, _ := n.host.View().FindGroup(g)
+	for a := range lockAbandonedService.Each(ctx, n.host, entry.Members.Voters, kv) {
+		if a.Reply {
+			return true
+		}
+	}
+	return false
+}

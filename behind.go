@@ -15,7 +15,7 @@ const lastingElections = 10
 // have changed or whose state is uncertain.
 type lagTracker struct {
 	self            NodeID
-	founding        bool // this is the cluster's first start, so a group without a term has no history
+	firstStart      bool // this is the cluster's first start, so a group without a term has no history
 	election        time.Duration
 	leaderlessTicks int                   // leaderlessElections in ticks
 	since           map[GroupID]time.Time // when each was first seen behind; zero for one that has yet to hear from its leader
@@ -40,7 +40,7 @@ func (c *lagTracker) update(changed []GroupID, local func(GroupID) (GroupStatus,
 			if uncertain[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.founding):
+		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.firstStart):
 			uncertain[id], noLeader = since, true
 		}
 	}

@@ -22,7 +22,7 @@ func (h *Host) Handle(service string, handler func(ctx context.Context, from Nod
 }
 
 // Call has a service of a node, which may be this one, answer a request of up to 1 MiB. The fence checks it like a forwarded write.
-// Up to 4,096 calls to one node may be under way. They leave room for forwarded writes, however long they take.
+// Up to 4,096 calls to one node may be under way. They leave capacity for forwarded writes, however long they take.
 //
 // Errors are *Error: CodeUnreachable if the node is not connected or lacks the service, the handler's own if it is an *Error, and
 // CodeUnknownOutcome if the handler failed otherwise or no reply came.
@@ -57,10 +57,10 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	id := multiraft.ForwardedTo(request)
-	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.placed(id).Name != "" {
-		built := memory(id).Reservation()
-		defer built.Close() // by then a parked reply counts by itself
-		ctx = budget.WithCopy(ctx, built)
+	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
+		reservation := memory(id).Reservation()
+		defer reservation.Close() // by then a parked reply counts by itself
+		ctx = budget.WithCopy(ctx, reservation)
 	}
 	reply, err := in.Engine.HandleForward(ctx, from, request)
 	return in.parkLarge(from, id, reply, err)
@@ -74,10 +74,10 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 	return in.Engine.StartForward(from, request, func(reply []byte, err error) { done(in.parkLarge(from, id, reply, err)) })
 }
 
-// parkLarge replaces a keyspace's large reply by a ticket.
+// parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller fetches it.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
-	if len(reply) <= peerrpc.MaxWhole || in.host.placed(id).Name == "" {
+	if len(reply) <= peerrpc.MaxWhole || in.host.catalogGroup(id).Name == "" {
 		return reply, err
 	}
 	if in.host.cfg.KeyspaceMemory == nil {
@@ -88,7 +88,7 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 	return in.host.calls.ParkCounted(from, reply, reservation.Close), nil
 }
 
-// outbound is the transport as the engine sees it. It fetches parked answers.
+// outbound is the transport as the engine sees it. It fetches parked replies.
 type outbound struct {
 	*quictransport.Transport
 	calls *peerrpc.Exchange

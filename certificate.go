@@ -19,14 +19,14 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// openCertificate returns the node's certificate from wherever the Config says. founding says that this start makes a new cluster.
-func (h *Host) openCertificate(ctx context.Context, founding bool) (*pki.Source, error) {
+// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says that this start makes a new cluster.
+func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.Source, error) {
 	c := &h.cfg
 	switch {
 	case c.TLS != nil:
 		return c.TLS, nil
 	case c.CADir != "":
-		if founding { // any other node could reach nobody with a CA of its own
+		if bootstrapping { // any other node could reach nobody with a CA of its own
 			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
 				return nil, err
 			}

@@ -37,9 +37,9 @@ func (g *Group) Condition() Condition {
 // isJoining reports whether the replica here is no member, or has yet to apply the change that made it one.
 func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
-	placed, _ := peek.Group(g.host.catalog.View(), g.id)
+	entry, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, _ := g.host.engine.GroupStatus(g.id)
-	return !s.Members.Contains(self) || s.Applied < placed.ReplicaSince(self)
+	return !s.Members.Contains(self) || s.Applied < entry.ReplicaSince(self)
 }
 
 // QuerySerializable answers request from a state that may be old, and needs no majority. Unlike QueryStale, it avoids a replica
@@ -58,17 +58,17 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 		return g.queryAnywhere(ctx, request)
 	}
 	floor := g.seen.floor()
-	reached := g.reached(ctx, floor)
+	caughtUp := g.hasApplied(ctx, floor)
 	// A replica that serves and knows of the commits is only slow. One that does not know may be cut off from the leader.
-	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !reached && s.Commit >= floor {
+	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
-			if answer, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
-				return answer, err
+			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {
+				return response, err
 			}
 		}
 	}
 	switch {
-	case reached:
+	case caughtUp:
 		return g.QueryStale(ctx, request)
 	case c.Serves():
 		return g.queryAnywhere(ctx, request)
@@ -79,22 +79,22 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 
 // queryAnywhere is Query for a caller that accepts an old state. If that fails for lack of a majority, any voter answers.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
-	answer, err := g.Query(ctx, request)
+	response, err := g.Query(ctx, request)
 	if !retryableElsewhere(err) || ctx.Err() != nil {
-		return answer, err
+		return response, err
 	}
 	return g.queryVoters(ctx, request, err)
 }
 
 // queryVoters returns the first answer of another voter, however old its state is. If none answers, it returns failure.
 func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) ([]byte, error) {
-	placed, _ := g.host.catalog.View().FindGroup(g.id)
-	for _, voter := range placed.Members.Voters { // a learner may still be empty
+	entry, _ := g.host.catalog.View().FindGroup(g.id)
+	for _, voter := range entry.Members.Voters { // a learner may still be empty
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if answer, err := g.queryAt(ctx, voter, request, true); !retryableElsewhere(err) {
-			return answer, err
+		if response, err := g.queryAt(ctx, voter, request, true); !retryableElsewhere(err) {
+			return response, err
 		}
 	}
 	return nil, failure

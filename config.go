@@ -108,10 +108,10 @@ type Config struct {
 	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
 	// started as they are needed. While fewer machines block, they delay no other group. Default 256.
 	MachineWorkers int
-	// NoGoexit promises that no machine and no Vet calls runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call
+	// NoGoexit promises that no machine and no Vet (the command validator below) calls runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call
 	// of Vet. Panics are still contained. If the promise is broken, groups may hang.
 	NoGoexit bool
-	// Vet, if set, checks each command of a data group before it is proposed; an error or a panic refuses the command. Set it if
+	// Vet, if set, validates each command of a data group before it is proposed; an error or a panic refuses the command. Set it if
 	// Apply fails on malformed commands: once in the log, such a command takes the group out of service on every node. Any
 	// goroutine may call it. It must neither block nor change the command.
 	Vet func(command []byte) error
@@ -178,45 +178,45 @@ const (
 	maxElection          = time.Hour
 )
 
-// Validate returns all faults of c, joined. It does not read the data directory; Open reports contradictions with that.
+// Validate returns all errors of c, joined. It does not read the data directory; Open reports contradictions with that.
 func (c Config) Validate() error {
-	var faults birth.Faults
+	var errs birth.Faults
 	d := c.withDefaults()
-	faults.If(c.Dir == "", "no data directory: set Dir")
-	faults.If(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
+	errs.If(c.Dir == "", "no data directory: set Dir")
+	errs.If(c.NodeID > wire.MaxNodeID, "node id %d: 1 to 2^63-1", c.NodeID)
 	err := pki.ValidateCluster(d.Cluster)
-	faults.If(err != nil, "%v", err)
-	faults.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
-	faults.If(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
+	errs.If(err != nil, "%v", err)
+	errs.If(!catalog.ValidVersion(c.Version), "version %q: up to 64 visible ASCII characters", c.Version)
+	errs.If(len(c.EtcdAddr) > framing.MaxEtcdAddr || !catalog.Visible(c.EtcdAddr), "etcd address %q: up to %d visible ASCII characters", c.EtcdAddr, framing.MaxEtcdAddr)
 	err = catalog.CheckZone(c.Zone)
-	faults.If(c.Zone != "" && err != nil, "%v", err)
-	faults.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
-	faults.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
-	faults.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
-	faults.If(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
-	faults.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
-	faults.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""), "with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken")
+	errs.If(c.Zone != "" && err != nil, "%v", err)
+	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
+	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
+	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
+	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "a cluster is born by bootstrap or by an initial cluster, not both")
+	errs.If(len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0), "a node joins a cluster or is born with one, not both")
+	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != "" || c.JoinToken != ""), "with CADir the node issues its own certificate: leave out TLS, TLSDir and JoinToken")
 	for name, k := range c.Kinds {
-		faults.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
+		errs.If(name == "" || k.New == nil && c.OpenKind == nil, "kind %q of state machines: it needs a name and New", name)
 	}
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
-	faults.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
+	errs.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
 	for _, name := range c.LeaveClosed {
 		err = catalog.CheckKeyspaceName(name)
-		faults.If(err != nil, "keyspace to leave closed: %v", err)
+		errs.If(err != nil, "keyspace to leave closed: %v", err)
 	}
-	faults = append(faults, birth.CheckNodes(c.InitialCluster)...)
-	faults.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
-	faults.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
-	faults.If(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)
-	faults.If(d.ElectionTimeout < minElectionHeartbeats*d.Heartbeat || d.ElectionTimeout > maxElection,
+	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
+	errs.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
+	errs.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
+	errs.If(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)
+	errs.If(d.ElectionTimeout < minElectionHeartbeats*d.Heartbeat || d.ElectionTimeout > maxElection,
 		"election timeout %v: at least %d heartbeats (%v), at most %v", d.ElectionTimeout, minElectionHeartbeats,
 		minElectionHeartbeats*d.Heartbeat, maxElection)
-	faults.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
-	faults.If(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
+	errs.If(d.SnapshotThreshold < minThreshold, "snapshot threshold of %d bytes: %d at least", d.SnapshotThreshold, minThreshold)
+	errs.If(d.SnapshotChunk < snapshotstream.MinChunk || d.SnapshotChunk > snapshotstream.MaxChunk,
 		"snapshot chunk of %d bytes: %d to %d", d.SnapshotChunk, snapshotstream.MinChunk, snapshotstream.MaxChunk)
-	faults.If(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
-	return errors.Join(faults...)
+	errs.If(d.SnapshotRate < minRate, "snapshot rate of %d bytes per second: %d at least", d.SnapshotRate, minRate)
+	return errors.Join(errs...)
 }
 
 // logFile returns the size in bytes at which a file of the log is followed by the next one.

@@ -55,8 +55,8 @@ func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := h.Close(t.Context()); err != nil || h.yields != (rate == 0) {
-			t.Errorf("rate %d: transfers adapt to the load: %v; Close: %v", rate, h.yields, err)
+		if err := h.Close(t.Context()); err != nil || h.yieldToClients != (rate == 0) {
+			t.Errorf("rate %d: transfers adapt to the load: %v; Close: %v", rate, h.yieldToClients, err)
 		}
 	}
 }

@@ -42,14 +42,14 @@ func (h *Host) loadEtcdPeers() {
 	if b, err := os.ReadFile(path); err != nil || json.Unmarshal(b, &h.etcdPeers) != nil {
 		h.etcdPeers = nil
 	}
-	h.peerMet = make(chan struct{}, 1)
+	h.peerConnected = make(chan struct{}, 1)
 }
 
 // keepEtcdPeers rewrites etcdPeersFile when a peer has sent a new address, until the node closes.
 func (h *Host) keepEtcdPeers() {
 	for stored := h.etcdPeers; ; {
 		select {
-		case <-h.peerMet:
+		case <-h.peerConnected:
 		case <-h.ctx.Done():
 			return
 		}

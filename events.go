@@ -94,14 +94,14 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	h.handleRefusal(e)
 	if e.Kind == quictransport.EventConnected {
-		syncutil.Notify(h.peerMet)
-		h.names.PeerConnected()
+		syncutil.Notify(h.peerConnected)
+		h.addrCache.PeerConnected()
 	}
 }
 
 // keyspaceName returns the name of a group for a line of the log. It is "" if the group is no keyspace, or the catalog is not open yet.
 func (h *Host) keyspaceName(id GroupID) string {
-	if c := h.naming.Load(); c != nil {
+	if c := h.catalogForLog.Load(); c != nil {
 		return c.View().NameOf(id)
 	}
 	return ""

@@ -54,8 +54,8 @@ func (v *visits) QueryConcurrent([]byte) ([]byte, error) { return fmt.Append(nil
 
 func ExampleConcurrentQuerier() {
 	var machine flotilla.ConcurrentQuerier = &visits{}
-	answer, err := machine.QueryConcurrent(nil)
-	fmt.Println(string(answer), err)
+	response, err := machine.QueryConcurrent(nil)
+	fmt.Println(string(response), err)
 	// Output: 0 <nil>
 }
 

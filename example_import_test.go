@@ -69,9 +69,9 @@ func Example_import() {
 	id, err := host.Admin().ImportGroup(ctx, "", &saved)
 	must(err)
 	for _, g := range []flotilla.GroupID{1, id} {
-		answer, err := host.Group(g).Query(ctx, nil)
+		response, err := host.Group(g).Query(ctx, nil)
 		must(err)
-		fmt.Printf("group %d: %s\n", g, answer)
+		fmt.Printf("group %d: %s\n", g, response)
 	}
 	must(host.Close(ctx))
 	// Output:

@@ -44,9 +44,9 @@ func Example() {
 	must(host.WaitReady(ctx))
 	result, err := host.Group(1).ProposeWait(ctx, []byte("one more"))
 	must(err)
-	answer, err := host.Group(1).Query(ctx, nil)
+	response, err := host.Group(1).Query(ctx, nil)
 	must(err)
-	fmt.Printf("the command made it %s, a read says %s\n", result.Value, answer)
+	fmt.Printf("the command made it %s, a read says %s\n", result.Value, response)
 	must(host.Close(ctx))
 	// Output: the command made it 1, a read says 1
 }

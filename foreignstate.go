@@ -19,7 +19,7 @@ import (
 // error if the machine is a StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
-// errMayBeOwn accompanies ErrForeignState at a founder that may turn out to be a member that has lost its data directory. Only its
+// errMayBeOwn accompanies ErrForeignState at a bootstrap node that may turn out to be a member that has lost its data directory. Only its
 // peers can tell it so, and therefore Open must not fail.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
@@ -36,17 +36,17 @@ type StateReporter interface {
 // takeOwnership decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
 // shared says that another group has the same machine.
 func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
-	owned := machinestate.OwnershipIn(h.cfg.Dir)
-	log, held := h.store.State(id)
-	taken := owned.Has(id)
-	unwritten := !held && !taken || held && h.neverApplied(&log)
-	snapshot, _, _ := h.shelf.Newest(id)
-	ahead := held && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	restored := !taken && h.start == 1 // at the first start, only a directory made by Restore has used logs
+	ownership := machinestate.OwnershipIn(h.cfg.Dir)
+	log, hasLog := h.store.State(id)
+	isOwner := ownership.Has(id)
+	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
+	snapshot, _, _ := h.snapshotStore.Newest(id)
+	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
+	restored := !isOwner && h.incarnation == 1 // at the first start, only a directory made by Restore has used logs
 	reporter, reports := m.(StateReporter)
 	switch {
-	case shared && applied > 0 && (!held || unwritten || ahead):
-		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s", ErrSharedMachine, m, id, unshare)
+	case shared && applied > 0 && (!hasLog || unwritten || ahead):
+		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s", ErrSharedMachine, m, id, sharedMachineAdvice)
 	case shared: // its state was checked for the first group
 	case applied == 0 && reports:
 		var has bool
@@ -57,7 +57,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		}
 	case applied > 0 && unwritten:
 		// An earlier replica on this node, whose log is lost, has ended before the group added this one.
-		if applied > h.placed(id).SinceOf(h.NodeID()) || reports && !taken {
+		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || reports && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, true)
@@ -66,8 +66,8 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// of the log may be so because the disk has lost writes.
 		return h.copyState(id, m, applied, false)
 	}
-	if !taken { // a full disk must not stop the replica: without the record, less is erased and never more
-		if err := owned.Take(id, machinestate.UnknownSize); err != nil {
+	if !isOwner { // a full disk must not stop the replica: without the record, less is erased and never more
+		if err := ownership.Take(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
@@ -86,7 +86,7 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command or a snapshot.
 func (h *Host) neverApplied(log *wire.GroupState) bool {
-	if _, has := h.snapshots.Newest(log.Group); has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
+	if _, has := h.snapshotFiles.Newest(log.Group); has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
 		return false
 	}
 	for next := Index(1); next <= log.Last; {
@@ -101,7 +101,7 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 
 // copyState keeps a copy of m's state, and takes ownership of the machine. If a required copy fails, the machine is refused.
 func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
-	owned := machinestate.OwnershipIn(h.cfg.Dir)
+	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string
 	var size int64
 	err := h.callMachine(id, "Freeze", func() error {
@@ -109,7 +109,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 		if err != nil {
 			return err
 		}
-		path, size, err = owned.Copy(id, frozen)
+		path, size, err = ownership.Copy(id, frozen)
 		return errors.Join(err, frozen.Close())
 	})
 	switch {
@@ -127,7 +127,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	case size > 0:
 		h.initialStates.Store(id, initialState{path, size})
 	}
-	return owned.Take(id, size)
+	return ownership.Take(id, size)
 }
 
 // initialState is the copy of what a machine held at index 0.
@@ -166,7 +166,7 @@ func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
 	done = true
-	for _, peer := range h.placed(id).Members.Voters {
+	for _, peer := range h.catalogGroup(id).Members.Voters {
 		if peer == h.NodeID() {
 			continue
 		}

@@ -18,7 +18,7 @@ import (
 type Group struct {
 	host *Host
 	id   GroupID
-	seen *seen // nil unless the handle is monotonic
+	seen *watermark // nil unless the handle is monotonic
 }
 
 // Group returns a handle on group id. It does not check that the group exists.
@@ -83,7 +83,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	if placed, found := peek.Group(g.host.catalog.View(), g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
+	if entry, found := peek.Group(g.host.catalog.View(), g.id); found && !entry.Deleted && len(data) > g.host.cfg.maxCommand(entry.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
@@ -111,7 +111,7 @@ func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, 
 func (g *Group) proposed(ctx context.Context, began time.Time, result Result, err error) error {
 	switch {
 	case err == nil:
-		g.seen.note(result.Index, result.Term)
+		g.seen.raise(result.Index, result.Term)
 		g.host.applied.Add(1)
 		g.host.commitTimes.Observe(time.Since(began))
 	case CodeOf(err) == CodeUnknownOutcome:
@@ -125,14 +125,14 @@ func (g *Group) proposed(ctx context.Context, began time.Time, result Result, er
 // Query answers request linearizably: it sees everything acknowledged anywhere before the call. If the replica here is missing,
 // out of service, or new and still catching up, another member answers. request is copied, and the answer is the caller's.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
-	answer, err := g.query(ctx, request)
-	return answer, g.confirmUnknown(ctx, err)
+	response, err := g.query(ctx, request)
+	return response, g.confirmUnknown(ctx, err)
 }
 
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
-	placed, _ := peek.Group(g.host.catalog.View(), g.id)
-	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
-		defer g.noteAnswered()
+	entry, _ := peek.Group(g.host.catalog.View(), g.id)
+	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= entry.SinceOf(g.host.identity.NodeID) {
+		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
 	return tryOtherMembers(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
@@ -142,9 +142,9 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 // if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is unhealthy or still replays.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.inService() {
-		defer g.noteAnswered()
-		answer, err := g.host.engine.QueryStale(ctx, g.id, request)
-		return answer, g.confirmUnknown(ctx, err)
+		defer g.recordLocalRead()
+		response, err := g.host.engine.QueryStale(ctx, g.id, request)
+		return response, g.confirmUnknown(ctx, err)
 	}
 	return g.queryAnywhere(ctx, request)
 }
@@ -196,7 +196,7 @@ func tryOtherMembers[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	}
 }
 
-// askMembers is one round of elsewhere, in which each member is asked once at most. moving says that all refused, and that one
+// askMembers is one round of tryOtherMembers, in which each member is asked once at most. moving says that all refused, and that one
 // named a leader that had named another or is stopping.
 func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving bool, err error) {
 	err = &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
@@ -204,9 +204,9 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, moving boo
 		err = s.Err
 	}
 	view := g.host.catalog.View()
-	placed, _ := view.FindGroup(g.id)
+	entry, _ := view.FindGroup(g.id)
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
-	for _, id := range append(g.host.nearFirst(view, slices.Concat(placed.Members.Voters, placed.Members.Learners)), placed.Voters...) {
+	for _, id := range append(g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners)), entry.Voters...) {
 		for id != wire.NoNode && refusals[id] == 0 {
 			if out, err = ask(id); !retryableElsewhere(err) {
 				return out, false, err
@@ -277,7 +277,7 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 		if err := g.catchUpIfUnknown(ctx); err != nil {
 			return err
 		}
-		if placed, _ := g.host.catalog.View().FindGroup(g.id); !placed.Hosted(g.host.identity.NodeID) {
+		if entry, _ := g.host.catalog.View().FindGroup(g.id); !entry.Hosted(g.host.identity.NodeID) {
 			break
 		}
 		if err := g.sleep(ctx, delay, errors.New("the replica here is not made yet")); err != nil {
@@ -326,6 +326,6 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 }
 
 func (g *Group) inCatalog() bool {
-	placed, found := peek.Group(g.host.catalog.View(), g.id)
-	return found && !placed.Deleted
+	entry, found := peek.Group(g.host.catalog.View(), g.id)
+	return found && !entry.Deleted
 }

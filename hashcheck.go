@@ -63,7 +63,7 @@ func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 
 func (h checkedHost) Deleted(id GroupID) bool {
 	_, here := h.engine.GroupStatus(id)
-	return !here && h.placed(id).Deleted
+	return !here && h.catalogGroup(id).Deleted
 }
 
 func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (hashcheck.Sample, error) {
@@ -77,18 +77,18 @@ func (h checkedHost) Barrier(ctx context.Context, id GroupID) error {
 
 // Alarm raises etcd's alarm CORRUPT in a keyspace. Other machines know no alarms.
 func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
-	if !h.cfg.isKeyspace(h.placed(id).Kind) {
+	if !h.cfg.isKeyspace(h.catalogGroup(id).Kind) {
 		return nil
 	}
 	return hooks.RaiseCorrupt(ctx, h.Group(id))
 }
 
 func (h checkedHost) Since(id GroupID) wire.Index {
-	return h.placed(id).ReplicaSince(h.identity.NodeID)
+	return h.catalogGroup(id).ReplicaSince(h.identity.NodeID)
 }
 
 func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
-	return h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, func(n NodeID) bool {
+	return h.catalog.View().DecidesWithout(h.catalogGroup(id), h.identity.NodeID, func(n NodeID) bool {
 		return slices.Contains(others, n) && h.isConnected(n)
 	})
 }

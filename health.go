@@ -8,7 +8,7 @@ import (
 )
 
 // leaderlessElections is after how many election timeouts without a leader a group is no longer taken to be electing one.
-// It leaves room for several split votes.
+// It leaves time for several split votes.
 const leaderlessElections = 10
 
 // Health is what is wrong with a node at present. In the zero value nothing is.
@@ -27,7 +27,7 @@ type Health struct {
 	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind), since its start or for ten election timeouts.
 	// Do not stop another node while there are any.
 	Behind []GroupID
-	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching that of a peer. That includes
+	// Borrowing lists state transfers: the keyspaces whose replica on this node has lost its state and is fetching that of a peer. That includes
 	// the time in which the peer reads its state, the rebuilding after the transfer, and the backoff after one that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
@@ -61,10 +61,10 @@ func (h *Host) Health() Health {
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
-	health.Isolated, health.Frozen = !h.relay.ReachesLeader(), h.catalogLeaderless()
+	health.Isolated, health.Frozen = !h.catalogSync.ReachesLeader(), h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Fetching()
-	if h.founding.Load() {
+	if h.bootstrapping.Load() {
 		health.Awaited = h.neverConnected()
 	}
 	if missing := h.missingVotes.Load(); missing != nil {

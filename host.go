@@ -47,44 +47,44 @@ var errClosed = errors.New("node closed")
 
 // Host is one running node. All methods are safe for concurrent use.
 type Host struct {
-	cfg      Config
-	yields   bool // no SnapshotRate was given, so transfers take what clients leave free
-	log      *slog.Logger
-	identity catalog.Identity
-	start    wire.Incarnation
-	began    time.Time // when the engine started
-	tls      *pki.Source
-	move     *birth.Move // nil unless this start has a new list of addresses
+	cfg            Config
+	yieldToClients bool // no SnapshotRate was given, so transfers take what clients leave free
+	log            *slog.Logger
+	identity       catalog.Identity
+	incarnation    wire.Incarnation
+	began          time.Time // when the engine started
+	tls            *pki.Source
+	addrChange     *birth.Move // nil unless this start has a new list of addresses
 
-	guard     *guard.Guard
-	keyspaces hooks.Storage // what Config.EtcdFiles offers; never nil
-	catalog   *catalog.Catalog
-	naming    atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
-	starts    *starts.File
-	meta      *metadata
-	fence     *epoch.Holder
-	store     *logstore.Store
-	snapshots *snapshotstream.Store
-	courier   *courier.Courier
-	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
-	transport *quictransport.Transport
-	calls     *peerrpc.Exchange
-	names     *peeraddr.Keeper
-	etcdPeers []etcdPeer    // as stored at the start
-	peerMet   chan struct{} // wakes keepEtcdPeers
-	removed   birth.Verdict // peers say that this node was removed
-	engine    *multiraft.Engine
-	steward   *steward.Steward
-	changed   *multiraft.Feed // the replicas that the steward must check again
-	scrub     *scrub.Scrubber
-	checker   *hashcheck.Checker
-	restores  *machinestate.RestoreNotes
-	repairer  *repair.Repairer
-	relay     *catalogsync.Syncer
-	directory *repair.Directory
-	bursts    eventlog.Bursts
-	events    syncutil.Topic[Event]
-	views     syncutil.Topic[*catalog.View]
+	guard          *guard.Guard
+	keyspaces      hooks.Storage // what Config.EtcdFiles offers; never nil
+	catalog        *catalog.Catalog
+	catalogForLog  atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
+	starts         *starts.File
+	meta           *metadata
+	fence          *epoch.Holder
+	store          *logstore.Store
+	snapshotFiles  *snapshotstream.Store
+	courier        *courier.Courier
+	snapshotStore  *snapshotstream.Shelf // the snapshot store as the engine and exports use it
+	transport      *quictransport.Transport
+	calls          *peerrpc.Exchange
+	addrCache      *peeraddr.Keeper
+	etcdPeers      []etcdPeer    // as stored at the start
+	peerConnected  chan struct{} // wakes keepEtcdPeers
+	removalReports birth.Verdict // counts the peers that say that this node was removed
+	engine         *multiraft.Engine
+	steward        *steward.Steward
+	changed        *multiraft.Feed // the replicas that the steward must check again
+	scrub          *scrub.Scrubber
+	checker        *hashcheck.Checker
+	restores       *machinestate.RestoreNotes
+	repairer       *repair.Repairer
+	catalogSync    *catalogsync.Syncer
+	directory      *repair.Directory
+	bursts         eventlog.Bursts
+	events         syncutil.Topic[Event]
+	views          syncutil.Topic[*catalog.View]
 
 	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	ctx, health  context.Context
@@ -102,16 +102,16 @@ type Host struct {
 	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
 	alertLog *slog.Logger
 
-	givenUp sync.Once
-	// successor is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
-	successor wire.Generation
-	ready     chan struct{}
-	closing   atomic.Bool
-	// founding is set while a newly bootstrapped node waits for the other listed nodes.
-	founding atomic.Bool
-	// founder is set if this start has founded the cluster. split carries the evidence of an earlier one.
-	founder bool
-	split   chan quictransport.Event
+	abandonOnce sync.Once
+	// nextGeneration is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
+	nextGeneration wire.Generation
+	ready          chan struct{}
+	closing        atomic.Bool
+	// bootstrapping is set while a newly bootstrapped node waits for the other listed nodes.
+	bootstrapping atomic.Bool
+	// bootstrapped is set if this start has bootstrapped the cluster. splitBrain carries the evidence of an earlier one.
+	bootstrapped bool
+	splitBrain   chan quictransport.Event
 	// missingVotes are the groups that lack this node's vote. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
 	behind       atomic.Pointer[[]GroupID] // Health.Behind
@@ -199,7 +199,7 @@ func (h *Host) registerAndServe() {
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
 	h.tasks.Go(func() {
-		for h.relay.AwaitLeaderless(starting) == nil {
+		for h.catalogSync.AwaitLeaderless(starting) == nil {
 			if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
 				h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
 					"next", "start the nodes that are down; 'flotilla status' names them")
@@ -219,7 +219,7 @@ func (h *Host) registerAndServe() {
 	}
 	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
 	if err == nil {
-		err = h.move.Announce(h.ctx, h.meta)
+		err = h.addrChange.Announce(h.ctx, h.meta)
 	}
 	if err != nil {
 		if h.ctx.Err() == nil {
@@ -227,7 +227,7 @@ func (h *Host) registerAndServe() {
 		}
 		return
 	}
-	if err := h.move.Remember(); err != nil {
+	if err := h.addrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
 	select {
@@ -254,8 +254,8 @@ func steps() []step {
 	type ctx = context.Context
 	return []step{
 		{
-			name: "names", open: func(h *Host, c ctx) error { h.names = peeraddr.Load(c, h.cfg.Dir); return nil },
-			close: func(h *Host, _ ctx) error { h.names.Close(); return nil },
+			name: "names", open: func(h *Host, c ctx) error { h.addrCache = peeraddr.Load(c, h.cfg.Dir); return nil },
+			close: func(h *Host, _ ctx) error { h.addrCache.Close(); return nil },
 		},
 		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
@@ -305,8 +305,8 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
-	h := &Host{cfg: cfg, log: cfg.withDefaults().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
-	h.yields = cfg.SnapshotRate == 0
+	h := &Host{cfg: cfg, log: cfg.withDefaults().Logger, ready: make(chan struct{}), splitBrain: make(chan quictransport.Event, 1)}
+	h.yieldToClients = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	if h.alertLog = h.log; cfg.Logger == nil {
 		h.alertLog = slog.Default()
@@ -315,7 +315,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) { return reclaim.Headroom(h.logPath()) })
-	h.successor = birth.NewGeneration()
+	h.nextGeneration = birth.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)
 		if err == nil {
@@ -346,7 +346,7 @@ func closeConn(c net.PacketConn) error {
 
 func (h *Host) openCatalog(ctx context.Context) (err error) {
 	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: probe.From(ctx).CatalogSpace})
-	if h.naming.Store(h.catalog); err == nil {
+	if h.catalogForLog.Store(h.catalog); err == nil {
 		h.leaveClosed()
 	}
 	return err
@@ -365,7 +365,7 @@ func (h *Host) openLog(ctx context.Context) (err error) {
 
 func (h *Host) nextIncarnation(context.Context) (err error) {
 	h.fence = epoch.NewHolder(h.catalog.View().Epoch)
-	h.start, err = h.catalog.NextIncarnation()
+	h.incarnation, err = h.catalog.NextIncarnation()
 	return err
 }
 
@@ -377,10 +377,10 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 	}
 	h.transport, err = quictransport.New(quictransport.Config{
 		Cluster: h.identity.ClusterID, ClusterName: h.identity.ClusterName, Self: h.identity.NodeID,
-		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
+		Incarnation: h.incarnation, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.names.Cache,
+		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.addrCache.Cache,
 		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
@@ -388,7 +388,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
 		},
-		// A silent peer is given up when an election would be due, and dialled again well before the next.
+		// A silent peer is disconnected when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{
 			Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10,
 			Forwards: 2 * peerrpc.PerPeer, // calls take half at most
@@ -403,7 +403,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 // openSocket comes before bootstrap, which may need to know the port. Open closes it until the transport owns it.
 func (h *Host) openSocket(ctx context.Context) (err error) {
 	if h.cfg.Conn == nil {
-		if h.cfg.Conn, err = h.names.ListenUDP(ctx, h.cfg.Listen); err != nil {
+		if h.cfg.Conn, err = h.addrCache.ListenUDP(ctx, h.cfg.Listen); err != nil {
 			return err
 		}
 	}
@@ -420,25 +420,25 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
-		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
+		Seed: uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
-		Promote: h.meta.wantsVoter, Events: h.engineEvent, YieldInstalls: h.yields,
-		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.Store, NeededAfter: h.keyspaces.LogNeededAfter,
+		Promote: h.meta.wantsVoter, Events: h.engineEvent, YieldInstalls: h.yieldToClients,
+		Snapshots: h.snapshotStore, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
+		NoGoexit: h.cfg.NoGoexit, Stamp: h.addTimestamp, NoteRestore: h.restores.Store, NeededAfter: h.keyspaces.LogNeededAfter,
 		MayRefer: func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {
 		return err
 	}
 	h.repairer = h.newRepairer()
-	h.relay = catalogsync.New(catalogsync.Config{
+	h.catalogSync = catalogsync.New(catalogsync.Config{
 		Self: h.identity.NodeID, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Courier: h.courier, Calls: h.calls,
 		Peers: h.connected, Log: h.log,
 	}, h.calls)
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
-		c := h.groupConfig(h.placed(g.Group))
-		if misused(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
+		c := h.groupConfig(h.catalogGroup(g.Group))
+		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {
 			return errors.Join(c.Fault, h.engine.Close(ctx))
 		}
 		if err := h.engine.AddGroup(c); err != nil {
@@ -449,7 +449,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 }
 
 func (h *Host) startUp(context.Context) error {
-	h.founding.Store(h.neverParticipated())
+	h.bootstrapping.Store(h.neverParticipated())
 	h.loadEtcdPeers()
 	h.meta.dialPeers()
 	stewardCtx, stopSteward := context.WithCancel(h.ctx)
@@ -466,22 +466,22 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardCtx) })
 	h.tasks.Go(func() { h.repairer.Run(stewardCtx) })
-	h.tasks.Go(func() { h.relay.Run(stewardCtx) })
+	h.tasks.Go(func() { h.catalogSync.Run(stewardCtx) })
 	h.tasks.Go(func() { h.starts.Run(h.ctx) })
 	h.tasks.Go(func() { h.directory.Run(h.ctx) })
-	if h.founding.Load() {
-		h.tasks.Go(h.awaitFounders)
+	if h.bootstrapping.Load() {
+		h.tasks.Go(h.awaitInitialMembers)
 	}
 	h.tasks.Go(func() { h.guard.Keep(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
 	h.tasks.Go(func() { h.checker.Run(stewardCtx) })
 	reclaimer := &reclaim.Reclaimer{
-		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshots, Shelf: h.shelf, Engine: h.engine,
+		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshotFiles, Shelf: h.snapshotStore, Engine: h.engine,
 		ShortOfRoom: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
 	}
 	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
-	h.tasks.Go(h.watchSplit)
+	h.tasks.Go(h.watchSplitBrain)
 	h.tasks.Go(h.watchInitialStates)
-	h.tasks.Go(func() { h.names.Run(h.ctx, h.calls, h.transport.Peers) })
+	h.tasks.Go(func() { h.addrCache.Run(h.ctx, h.calls, h.transport.Peers) })
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)
 	}
@@ -523,4 +523,4 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 }
 
 // Names is for packages backup and etcd. It returns the names and addresses that the node remembers over a restart.
-func (h *Host) Names() *peeraddr.Keeper { return h.names }
+func (h *Host) Names() *peeraddr.Keeper { return h.addrCache }

@@ -37,7 +37,7 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := h.openSocket(ctx); err != nil || len(h.cfg.Join) > 0 {
 		return err
 	}
-	return h.given().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
+	return h.bootstrapConfig().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
 }
 
 // identify settles the node's id and cluster. At a restart they come from the catalog, and the Config must not contradict it. At a
@@ -46,7 +46,7 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.identity = view.Identity
 	switch {
 	case view.Born:
-		if err := h.given().Check(view); err != nil {
+		if err := h.bootstrapConfig().Check(view); err != nil {
 			return err
 		}
 		h.cfg.NodeID, h.cfg.Cluster = h.identity.NodeID, h.identity.ClusterName
@@ -66,8 +66,8 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	return nil
 }
 
-// given is what the Config says of a cluster.
-func (h *Host) given() *birth.Given {
+// bootstrapConfig returns the Config's bootstrap settings, which package birth checks and bootstraps from.
+func (h *Host) bootstrapConfig() *birth.Given {
 	c := &h.cfg
 	return &birth.Given{
 		Node: c.NodeID, Cluster: c.Cluster, Advertise: c.Advertise, Groups: c.Groups, Replication: c.Replication,
@@ -75,15 +75,15 @@ func (h *Host) given() *birth.Given {
 	}
 }
 
-// bootstrapOrJoin checks the directory at a restart, and joins or founds a cluster at a first start. A founder writes its logs, then the
+// bootstrapOrJoin checks the directory at a restart, and joins or founds a cluster at a first start. A bootstrap node writes its logs, then the
 // catalog. A crash in between leaves untouched logs, which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
-	given, ca := h.given(), birth.AuthorityOf(h.tls.Current())
+	bootstrapConfig, ca := h.bootstrapConfig(), birth.AuthorityOf(h.tls.Current())
 	if h.identity.NodeID != wire.NoNode {
 		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
 		}
-		return h.checkList()
+		return h.checkInitialCluster()
 	}
 	if err := h.checkNoKeyspaces(); err != nil {
 		return err
@@ -93,7 +93,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		h.identity = id
 		return err
 	}
-	plan := given.Plan(ca, h.cfg.Listen)
+	plan := bootstrapConfig.Plan(ca, h.cfg.Listen)
 	if err := plan.CheckSelf(h.cfg.NodeID, h.cfg.Advertise); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	if err := birth.CreateLogs(h.store, h.cfg.NodeID, b.Groups); err != nil {
 		return err
 	}
-	h.identity, h.founder = b.Identity, true
+	h.identity, h.bootstrapped = b.Identity, true
 	return h.catalog.Bootstrap(b)
 }
 
@@ -109,15 +109,15 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 // be a majority, and found a second cluster over the first. So a newly bootstrapped node takes no part in elections until every
 // listed node has accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
 
-// foundingReminder is how often a newly bootstrapped node logs which nodes it waits for.
-const foundingReminder = 5 * time.Second
+// bootstrapReminder is how often a newly bootstrapped node logs which nodes it waits for.
+const bootstrapReminder = 5 * time.Second
 
 // correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
 // HandleMessages keeps Raft messages from the engine while the node waits for listed nodes.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
-	if !in.host.founding.Load() {
+	if !in.host.bootstrapping.Load() {
 		in.Engine.HandleMessages(from, msgs)
 	}
 }
@@ -138,9 +138,9 @@ func (h *Host) neverConnected() (ids []NodeID) {
 	return ids
 }
 
-// awaitFounders lets Raft messages in once the generation of every listed node is on this disk.
-func (h *Host) awaitFounders() {
-	poll, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(foundingReminder)
+// awaitInitialMembers lets Raft messages in once the generation of every listed node is on this disk.
+func (h *Host) awaitInitialMembers() {
+	poll, remind := time.NewTicker(h.cfg.Heartbeat/4), time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
 	defer remind.Stop()
 	for len(h.neverConnected()) > 0 || h.starts.Save() != nil {
@@ -153,14 +153,14 @@ func (h *Host) awaitFounders() {
 			return
 		}
 	}
-	h.founding.Store(false)
+	h.bootstrapping.Store(false)
 }
 
 // expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a listed node has registered, it is
 // the one that the cluster was founded with: that one may have voted.
 func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	n, _ := h.catalog.View().Topology.Find(id)
-	if n.State == catalog.NodeListed && !h.founding.Load() {
+	if n.State == catalog.NodeListed && !h.bootstrapping.Load() {
 		return h.starts.Seen(id).Generation
 	}
 	return n.Generation
@@ -176,7 +176,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	if len(h.cfg.Join) == 0 || !h.catalog.View().Born || !h.neverParticipated() {
 		return nil
 	}
-	if !birth.Untouched(h.store) { // a group with a single voter needs no other founder
+	if !birth.Untouched(h.store) { // a group with a single voter needs no other initial member
 		h.log.Warn("join is ignored: this directory was born from a list and may hold writes", "next", "to join, use an empty directory")
 		return nil
 	}
@@ -197,7 +197,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 // one, it is marked, and the next Open empties it and joins. The steward ends, because no update reaches the catalog here any more:
 // it would never see a task done, and repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
-	h.givenUp.Do(func() {
+	h.abandonOnce.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node
 			h.stopSteward()
 		}
@@ -240,8 +240,8 @@ func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, reques
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)
 }
 
-// base returns the position at which a joiner's log of group 0 begins, if its catalog starts as view.
-func (h *Host) base(view *catalog.View) (steward.Base, error) {
+// joinerLogBase returns the position at which a joiner's log of group 0 begins, if its catalog starts as view.
+func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup) // after view was taken: changes take effect before the machine goes on
 	if s.Members.Index > view.Applied || s.Members.Joint() {
 		return steward.Base{}, errors.New("the members of group 0 are changing")
@@ -250,12 +250,12 @@ func (h *Host) base(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: s.Members}, err
 }
 
-// checkList checks the InitialCluster of a restart, and takes new addresses from it.
-func (h *Host) checkList() (err error) {
+// checkInitialCluster checks the InitialCluster of a restart, and takes new addresses from it.
+func (h *Host) checkInitialCluster() (err error) {
 	view := h.catalog.View()
-	h.move, err = h.given().Move(view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen)
+	h.addrChange, err = h.bootstrapConfig().Move(view, birth.AuthorityOf(h.tls.Current()), h.store, h.cfg.Dir, h.cfg.Listen)
 	for _, n := range view.Topology.Nodes {
-		if addr := h.move.Addr(n); addr != n.Addr {
+		if addr := h.addrChange.Addr(n); addr != n.Addr {
 			h.log.Warn("the list gives a node a new address", "member", n.ID, "registered", n.Addr, "listed", addr)
 		}
 	}
@@ -269,14 +269,14 @@ const catchUpElections = 5
 // was down, so it first tries to bring the catalog up to date.
 func (h *Host) checkAddress() {
 	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
+	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
 	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.move.Addr(self)) {
+	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		h.log.Warn("others dial this node where it does not listen", "listen", h.cfg.Listen, "registered", self.Addr,
 			"next", "listen there; if the network leads from there to here, advertise the registered address; if the nodes have moved, give each the new list as its initial cluster")
 	}

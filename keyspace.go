@@ -48,7 +48,7 @@ type KeyspaceFiles interface {
 	// Identify tells the store the cluster whose files it holds. Open calls it before the first machine is made.
 	Identify(cluster wire.ClusterID)
 	// Scrub reads all files once, and returns how many bytes it read and how many files it found damaged. It reports those
-	// itself. It calls wait with the size of each piece, and ends if that fails. One call runs at a time.
+	// itself. It calls wait with the size of each chunk, and ends if that fails. One call runs at a time.
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
 }
 
@@ -68,22 +68,22 @@ func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	return h.Group(id), nil
 }
 
-// afterSpreading wraps vet, which may be nil, so that an imported keyspace takes no command while it awaits its voters.
-func (h *Host) afterSpreading(id GroupID, vet func([]byte) error) func([]byte) error {
+// rejectUntilReplicated wraps validate, which may be nil, so that an imported keyspace takes no command while it awaits its voters.
+func (h *Host) rejectUntilReplicated(id GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		view := h.catalog.View()
 		if g, found := view.FindGroup(id); !found || view.AwaitsVoters(&g) {
 			return multiraft.NotYet("the keyspace is being imported: too few nodes have it yet")
 		}
-		if vet == nil {
+		if validate == nil {
 			return nil
 		}
-		return vet(command)
+		return validate(command)
 	}
 }
 
-// stampTime gives a keyspace's command the leader's time, if there is a continuous backup. The time is then as durable as the command.
-func (h *Host) stampTime(command []byte) []byte {
+// addTimestamp gives a keyspace's command the leader's time, if there is a continuous backup. The time is then as durable as the command.
+func (h *Host) addTimestamp(command []byte) []byte {
 	if h.catalog.View().Backup().Series == 0 {
 		return command
 	}
@@ -102,7 +102,7 @@ func (c *Config) maxCommand(kind string) int {
 
 // admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its file can be built from it.
 func (h *Host) admitSnapshot(s snapshotstream.Header) error {
-	if h.cfg.isKeyspace(h.placed(s.Group).Kind) {
+	if h.cfg.isKeyspace(h.catalogGroup(s.Group).Kind) {
 		return h.keyspaces.AdmitSnapshot(s.Group, s.Index, s.FileSize())
 	}
 	return nil
@@ -111,7 +111,7 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 // mayExceedRate reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica fetches
 // from a peer. A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
-	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
+	imported := at == snapshotstream.BareStateIndex && h.catalogGroup(id).Name != ""
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 

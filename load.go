@@ -6,23 +6,23 @@ import (
 	"flotilla/catalog/placement"
 )
 
-// loadService is answered by steward.Steward.ServeWeighing.
+// loadService reports a node's load to the leader of group 0. Its handler is steward.Steward.ServeWeighing.
 const loadService = "flotilla.weigh"
 
-// hostGauge implements steward.Gauge.
+// hostGauge implements steward.Gauge: it measures this node's load, for rebalancing.
 type hostGauge struct{ *Host }
 
 func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
-// Room takes the size of a keyspace from its machine, and that of any other group from its newest snapshot.
+// Room returns the free space and the replicas' sizes: a keyspace's from its machine, and any other's from its newest snapshot.
 func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) {
 	freeBytes, sizes, err = h.keyspaces.Room()
 	if err != nil {
 		return 0, nil, err
 	}
-	for _, id := range h.snapshots.Groups() {
+	for _, id := range h.snapshotFiles.Groups() {
 		if _, known := sizes[id]; !known && id != 0 {
-			_, sizes[id], _ = h.shelf.Newest(id)
+			_, sizes[id], _ = h.snapshotStore.Newest(id)
 		}
 	}
 	return freeBytes, sizes, nil

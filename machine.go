@@ -124,7 +124,7 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		h.machineUsers.remove(c.ID)
-		if misused(err) && h.alertLog != h.log { // a program with a Logger gets this from the engine
+		if risksDataLoss(err) && h.alertLog != h.log { // a program with a Logger gets this from the engine
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
 		return err
@@ -136,8 +136,8 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	return nil
 }
 
-// misused reports whether a machine was refused because using it would lose data.
-func misused(err error) bool {
+// risksDataLoss reports whether a machine was refused because using it would lose data.
+func risksDataLoss(err error) bool {
 	return errors.Is(err, ErrForeignState) || errors.Is(err, ErrSharedMachine)
 }
 
@@ -148,7 +148,7 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	if keyspace {
 		c.Machine = m
 	}
-	shared := !keyspace && h.noteShared(c.ID, m)
+	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
 		err = h.callMachine(c.ID, "Applied", func() error { applied = d.Applied(); return nil })
@@ -204,7 +204,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.Of(g.ID)}
 	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
-		c.Machine, c.Vet, c.Applied = h.meta, h.vetMetadata, h.meta.Applied()
+		c.Machine, c.Vet, c.Applied = h.meta, h.validateMetadata, h.meta.Applied()
 		return c
 	}
 	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
@@ -224,13 +224,13 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // it is no group yet
 	}
 	if h.cfg.isKeyspace(g.Kind) && (g.Spreading || len(g.Members.Voters) == 0) {
-		c.Vet = h.afterSpreading(g.ID, c.Vet)
+		c.Vet = h.rejectUntilReplicated(g.ID, c.Vet)
 	}
 	return c
 }
 
-// placed returns the catalog's entry of group id. For a group that is being imported, only ID and Kind are set.
-func (h *Host) placed(id GroupID) *catalog.Group {
+// catalogGroup returns the catalog's entry of group id. For a group that is being imported, only ID and Kind are set.
+func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 	g, found := h.catalog.View().FindGroup(id)
 	if i, importing := h.catalog.View().FindImport(id); !found && importing {
 		g.Kind = i.Kind

@@ -98,7 +98,7 @@ func (m *metadata) dialPeers() {
 		case n.State == catalog.NodeRemoved:
 			m.host.transport.RemovePeer(n.ID)
 		default:
-			m.host.transport.SetPeer(n.ID, m.host.move.Addr(n))
+			m.host.transport.SetPeer(n.ID, m.host.addrChange.Addr(n))
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
 // CatchUp implements steward.Meta. It needs a leader of group 0, unless ctx comes from catalogsync.BestEffort.
 func (m *metadata) CatchUp(ctx context.Context) error {
 	_, err := m.host.engine.Query(ctx, wire.MetadataGroup, nil)
-	return m.host.relay.TolerateNoLeader(ctx, err)
+	return m.host.catalogSync.TolerateNoLeader(ctx, err)
 }
 
 // SubmitHere implements steward.Meta.

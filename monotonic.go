@@ -14,10 +14,10 @@ import (
 // A monotonic handle remembers the highest index and term behind its results. Commands pay nothing for that. Only a query that
 // would fall below the index waits for the replica, or goes to another.
 
-// seen is what a monotonic handle has observed. Other handles have a nil one, which remembers nothing.
-type seen struct{ index, term atomic.Uint64 }
+// watermark is the highest index and term that a monotonic handle has observed. Other handles have a nil one, which remembers nothing.
+type watermark struct{ index, term atomic.Uint64 }
 
-func (s *seen) note(index Index, term Term) {
+func (s *watermark) raise(index Index, term Term) {
 	if s != nil {
 		syncutil.StoreMax(&s.index, uint64(index))
 		syncutil.StoreMax(&s.term, uint64(term))
@@ -25,7 +25,7 @@ func (s *seen) note(index Index, term Term) {
 }
 
 // floor is the index that a replica must have applied to answer.
-func (s *seen) floor() Index {
+func (s *watermark) floor() Index {
 	if s == nil {
 		return 0
 	}
@@ -35,7 +35,7 @@ func (s *seen) floor() Index {
 // Monotonic returns a new handle on the group, whose QuerySerializable sees every command that was applied through it. That
 // query also avoids replicas that are behind one that has answered the handle before. If it reaches no replica that has come
 // so far, it fails as Query does.
-func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(seen)} }
+func (g *Group) Monotonic() *Group { return &Group{host: g.host, id: g.id, seen: new(watermark)} }
 
 // Term returns the term of this node's replica, or 0 without one. A monotonic handle also knows the terms of the other replicas
 // that have answered it, and returns the highest. Term asks no other node and does not wake the group.
@@ -44,16 +44,16 @@ func (g *Group) Term() Term {
 	if g.seen == nil {
 		return s.Term
 	}
-	g.seen.note(0, s.Term)
+	g.seen.raise(0, s.Term)
 	return Term(g.seen.term.Load())
 }
 
-// reached reports whether the replica here has applied floor. It waits a moment for one that serves, since the notice
+// hasApplied reports whether the replica here has applied floor. It waits a moment for one that serves, since the notice
 // of a commit is usually under way.
-func (g *Group) reached(ctx context.Context, floor Index) bool {
+func (g *Group) hasApplied(ctx context.Context, floor Index) bool {
 	s, _ := g.host.engine.GroupStatus(g.id)
 	if s.Applied >= floor {
-		g.seen.note(s.Applied, s.Term)
+		g.seen.raise(s.Applied, s.Term)
 		return true
 	}
 	if !s.Condition.Serves() || s.Leader == wire.NoNode && s.Commit < floor {
@@ -64,26 +64,26 @@ func (g *Group) reached(ctx context.Context, floor Index) bool {
 	return g.Wait(ctx, floor) == nil
 }
 
-// noteAnswered is called after the replica here has answered, because it may have applied more since the query began.
-func (g *Group) noteAnswered() {
+// recordLocalRead is called after the replica here has answered, because it may have applied more since the query began.
+func (g *Group) recordLocalRead() {
 	if g.seen != nil {
 		s, _ := g.host.engine.GroupStatus(g.id)
-		g.seen.note(s.Applied, s.Term)
+		g.seen.raise(s.Applied, s.Term)
 	}
 }
 
-// noteOutage is called before another replica answers. If the one here is out of service, it may have shown all that it knew to be
-// committed, even before the node was started and the handle was made.
-func (g *Group) noteOutage() {
+// recordOutage raises the watermark. It is called before another replica answers. If the one here is out of service, it may have
+// shown all that it knew to be committed, even before the node was started and the handle was made.
+func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)
-		g.seen.note(max(s.Commit, stored.HardState.Commit), 0)
+		g.seen.raise(max(s.Commit, stored.HardState.Commit), 0)
 	}
 }
 
 // queryAt has the replica of another node answer. If stale is set, it refuses a state below the handle's floor.
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
-	g.noteOutage()
+	g.recordOutage()
 	floor := g.seen.floor()
 	result, err := g.host.engine.ReadAt(ctx, at, g.id, request, stale)
 	if err != nil || g.seen == nil {
@@ -99,12 +99,12 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	if stale && result.Index < floor {
 		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has shown"}
 	}
-	if g.seen.note(result.Index, result.Term); stale { // that index is from before the answer, which may show more
+	if g.seen.raise(result.Index, result.Term); stale { // that index is from before the answer, which may show more
 		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}
 		}
-		g.seen.note(p.Applied, p.Term)
+		g.seen.raise(p.Applied, p.Term)
 	}
 	return result.Value, nil
 }

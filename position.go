@@ -30,14 +30,14 @@ func (g *Group) Position(ctx context.Context) (Position, error) {
 		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
 	}
 	p, err := positionService.CallMember(ctx, g, g.id)
-	g.seen.note(0, p.Term)
+	g.seen.raise(0, p.Term)
 	return Position(p), err
 }
 
 // positionAt returns the position of the replica at node.
 func (g *Group) positionAt(ctx context.Context, node NodeID) (Position, error) {
 	p, err := positionService.Call(ctx, g.host, node, g.id)
-	g.seen.note(0, p.Term)
+	g.seen.raise(0, p.Term)
 	return Position(p), err
 }
 

@@ -24,17 +24,17 @@ const (
 
 // watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
 //
-// A node serves once it has caught up (see settle). It is ready once its lost replicas vote again and none is behind, because
+// A node serves once it has caught up (see registerAndServe). It is ready once its lost replicas vote again and none is behind, because
 // operators take "ready" as permission to stop the next node. Nothing of it is stored.
 // The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	pollInterval := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
-		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), noStateSource: h.repairer.FetchFailed,
+		view: &catalog.View{}, voting: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), noStateSource: h.repairer.FetchFailed,
 	}
-	catching := lagTracker{
-		self: h.identity.NodeID, founding: h.founder, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
+	lagging := lagTracker{
+		self: h.identity.NodeID, firstStart: h.bootstrapped, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
 	servedTicks := 0
@@ -42,7 +42,7 @@ func (h *Host) watchReadiness() {
 		changed := feed.Take()
 		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)
-		behind, unheard := catching.update(changed, h.engine.GroupStatus, ready)
+		behind, noLeader := lagging.update(changed, h.engine.GroupStatus, ready)
 		h.behind.Store(&behind)
 		if !ready && h.Serving() {
 			servedTicks++
@@ -52,7 +52,7 @@ func (h *Host) watchReadiness() {
 			awaited = slices.Concat(missing, behind)
 		}
 		switch {
-		case unheard && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
+		case noLeader && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
 		case len(awaited) == 0:
 			reminded = time.Now()
 			if !ready && h.Serving() {
@@ -79,9 +79,9 @@ func (h *Host) catalogLeaderless() bool {
 
 // voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.
 type voteCount struct {
-	view  *catalog.View
-	held  map[GroupID]bool // the node votes, or is expected to
-	again []GroupID
+	view    *catalog.View
+	voting  map[GroupID]bool // the node votes, or is expected to
+	recheck []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
 	// noStateSource reports whether no peer could serve a group's state when all were last asked.
@@ -91,23 +91,23 @@ type voteCount struct {
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node counts as
 // missing only the votes that it held: when a dead node is removed, all others get new replicas at once, and they must not all turn unready.
 func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (missing []GroupID) {
-	ids := slices.Concat(changed, c.again)
+	ids := slices.Concat(changed, c.recheck)
 	for g := range view.ChangedSince(c.view) {
 		ids = append(ids, g.ID)
 	}
 	slices.Sort(ids)
-	c.view, c.again = view, nil
+	c.view, c.recheck = view, nil
 	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
 		lacks := lacksVote(view, g, &replica) && !c.stopped(g, &replica)
 		if lacks || replica.Err != nil { // it may turn out to be damaged later
-			c.again = append(c.again, g.ID)
+			c.recheck = append(c.recheck, g.ID)
 		}
 		switch {
 		case !lacks:
-			c.held[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
-		case !ready || c.held[g.ID]:
-			missing, c.held[g.ID] = append(missing, g.ID), true
+			c.voting[g.ID] = g.Members.IsVoter(view.Identity.NodeID)
+		case !ready || c.voting[g.ID]:
+			missing, c.voting[g.ID] = append(missing, g.ID), true
 		}
 	}
 	return missing

@@ -43,7 +43,7 @@ func TestMissingVotes(t *testing.T) {
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		held := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
+		count := voteCount{view: &catalog.View{}, voting: held, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, held)
@@ -56,7 +56,7 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 	for id := range GroupID(100) {
 		view.Groups = append(view.Groups, catalog.Group{ID: id, Voters: []NodeID{1, 2, 3}}.Founded())
 	}
-	count := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
+	count := voteCount{view: &catalog.View{}, voting: map[GroupID]bool{}}
 	for i, c := range []struct {
 		changed         []GroupID
 		fault           error

@@ -24,7 +24,7 @@ const replaceWait = time.Minute
 // Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	j := h.joiner()
-	j.Generation = h.successor
+	j.Generation = h.nextGeneration
 	if h.transport != nil {
 		j.Ask = h.transport.AskJoin
 	}
@@ -54,10 +54,10 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 // seen it store. It comes with an *UnsafeError if the node cannot rejoin by itself.
 var ErrReverted = starts.ErrReverted
 
-// openStarts adds this start to the directory's record, before any peer can hear of it.
+// openStarts adds this start to the directory's history of process starts, before any peer can hear of it.
 func (h *Host) openStarts(context.Context) (err error) {
 	h.starts, err = starts.Open(starts.Config{
-		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.logStartsError,
+		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.incarnation, Commits: h.store.Commits, Trouble: h.logStartsError,
 	})
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func (h *Host) quarantineAll(why error) {
 
 // handleRefusal handles refusals that concern this node's identity: it was removed, replaced or cloned.
 func (h *Host) handleRefusal(e quictransport.Event) {
-	if h.noteSplit(e) {
+	if h.detectSplitBrain(e) {
 		return
 	}
 	switch self := h.identity.NodeID; { // one peer's report is not enough: it may lie
@@ -109,8 +109,8 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 			h.fail(fmt.Errorf("node %d says that group 0 was recovered without node %d: %w", e.Peer, self, ErrRemoved))
 		}
 	case e.Said() == quictransport.ReasonRemoved:
-		h.removed.Note(e.Peer)
-		if h.removed.Reached(self, h.meta.View()) {
+		h.removalReports.Note(e.Peer)
+		if h.removalReports.Reached(self, h.meta.View()) {
 			h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
 		}
 	default:

@@ -40,7 +40,7 @@ func (h *Host) quarantine(id GroupID, cause error) {
 
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
-		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Keyspaces: h.keyspaces.Scrub, Busy: h.engine.Busy,
+		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshotFiles, Keyspaces: h.keyspaces.Scrub, Busy: h.engine.Busy,
 		Catalog: h.catalog.Scrub, Damaged: h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeAnySnapshot(ctx, g)
@@ -54,16 +54,16 @@ func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
 	return repair.New(h.ctx, repair.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
-		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.shelf, Catalog: node, Peers: node, Node: node,
-		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,
+		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.snapshotStore, Catalog: node, Peers: node, Node: node,
+		LogBounds: h.store.Bounds, Staged: h.snapshotFiles.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,
 	})
 }
 
 // repairHost implements repair.Catalog, repair.Peers and repair.Node.
 type repairHost struct{ *Host }
 
-func (h repairHost) Placed(id GroupID) *catalog.Group { return h.placed(id) }
-func (h repairHost) IsKeyspace(id GroupID) bool       { return h.cfg.isKeyspace(h.placed(id).Kind) }
+func (h repairHost) Placed(id GroupID) *catalog.Group { return h.catalogGroup(id) }
+func (h repairHost) IsKeyspace(id GroupID) bool       { return h.cfg.isKeyspace(h.catalogGroup(id).Kind) }
 func (h repairHost) Connected(peer NodeID) bool       { return h.isConnected(peer) }
 func (h repairHost) WakeSteward()                     { h.steward.Wake() }
 
@@ -76,7 +76,9 @@ func (h repairHost) LeadsAt(ctx context.Context, peer NodeID, id GroupID) error 
 	return h.engine.LeadsAt(ctx, peer, id)
 }
 
-func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig { return h.groupConfig(h.placed(id)) }
+func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig {
+	return h.groupConfig(h.catalogGroup(id))
+}
 
 func (h repairHost) Differs(id GroupID) bool {
 	return slices.Contains(h.checker.Spared(), id) || slices.Contains(h.checker.Disputed(), id)

@@ -19,7 +19,7 @@ type Shared interface {
 // that of the second. That group is out of service on this node, because repairing it would erase the state of both.
 var ErrSharedMachine = errors.New("one state machine was returned for several groups")
 
-const unshare = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
+const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
 
 // machineUsers knows which groups use which object as their machine.
 type machineUsers struct {
@@ -56,9 +56,9 @@ func (u *machineUsers) remove(id GroupID) {
 	}
 }
 
-// noteShared reports whether another group has m already, and logs that unless m is Shared. It refuses nothing, because a program
+// registerMachine reports whether another group has m already, and logs that unless m is Shared. It refuses nothing, because a program
 // that predates Shared may share a machine on purpose.
-func (h *Host) noteShared(id GroupID, m StateMachine) bool {
+func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 	h.machineUsers.remove(id)
 	object := objectOf(reflect.ValueOf(m), maxWrappers)
 	if object == nil {
@@ -67,7 +67,7 @@ func (h *Host) noteShared(id GroupID, m StateMachine) bool {
 	other, others := h.machineUsers.add(id, object)
 	if _, meant := m.(Shared); others == 1 && !meant {
 		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
-			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", unshare+"; if it is made to be shared, implement flotilla.Shared")
+			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", sharedMachineAdvice+"; if it is made to be shared, implement flotilla.Shared")
 	}
 	return others > 0
 }

@@ -14,18 +14,18 @@ import (
 
 // openSnapshots opens the snapshot store, which finishes or removes what the previous process left half done.
 func (h *Host) openSnapshots(context.Context) (err error) {
-	h.snapshots, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk), Admit: h.admitSnapshot})
+	h.snapshotFiles, err = snapshotstream.Open(snapshotstream.Config{Dir: h.cfg.Dir, ChunkSize: uint32(h.cfg.SnapshotChunk), Admit: h.admitSnapshot})
 	if err != nil {
 		return err
 	}
-	for _, s := range h.snapshots.Recovered() {
+	for _, s := range h.snapshotFiles.Recovered() {
 		level := slog.LevelInfo
 		if s.Err != nil {
 			level = slog.LevelWarn
 		}
 		h.log.Log(context.Background(), level, "snapshots: "+s.String())
 	}
-	h.shelf = snapshotstream.NewShelf(h.snapshots, snapshotstream.ShelfConfig{
+	h.snapshotStore = snapshotstream.NewShelf(h.snapshotFiles, snapshotstream.ShelfConfig{
 		Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Epoch: func() snapshotstream.Epoch { return h.fence.Applied() },
 	})
@@ -35,11 +35,11 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 // openCourier makes the courier, which sends and receives snapshots. It is idle until the transport starts.
 func (h *Host) openCourier(context.Context) error {
 	var yield func() bool
-	if h.yields {
+	if h.yieldToClients {
 		yield = func() bool { return h.engine.Yielding() }
 	}
 	h.courier = courier.New(courier.Config{
-		Store: h.snapshots, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
+		Store: h.snapshotFiles, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
 		Offer: func(ctx context.Context, m wire.Message) error { return h.repairer.OfferSnapshot(ctx, m) },
 		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
@@ -84,7 +84,7 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		if failed != nil {
 			return snapshotstream.Header{}, failed
 		}
-		h, err = g.host.shelf.Export(ctx, g.id, s.Index, w)
+		h, err = g.host.snapshotStore.Export(ctx, g.id, s.Index, w)
 	}
 	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
 		err = &Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "its snapshot cannot be read here"}
@@ -95,10 +95,10 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 // likelyLeader returns a connected voter of the group, the preferred leader if possible, or NoNode. A voter that does not lead can
 // name the leader.
 func (g *Group) likelyLeader() NodeID {
-	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	entry, _ := g.host.catalog.View().FindGroup(g.id)
 	connected, likely := g.host.connected(), wire.NoNode
-	for _, id := range placed.Members.Voters {
-		if _, up := connected[id]; up && (likely == wire.NoNode || id == placed.Leader) {
+	for _, id := range entry.Members.Voters {
+		if _, up := connected[id]; up && (likely == wire.NoNode || id == entry.Leader) {
 			likely = id
 		}
 	}

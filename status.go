@@ -49,10 +49,10 @@ type NodeStatus struct {
 
 // Status returns what this node knows. It waits for nothing.
 func (h *Host) Status() Status {
-	view, stamp := h.catalog.View(), h.fence.Stamp()
+	view, epochs := h.catalog.View(), h.fence.Stamp()
 	s := Status{
 		Cluster: h.identity.ClusterName, ClusterID: h.identity.ClusterID.String(), Node: h.identity.NodeID,
-		Epoch: stamp.Applied, Observed: stamp.Observed, Serving: h.Serving(),
+		Epoch: epochs.Applied, Observed: epochs.Observed, Serving: h.Serving(),
 		Transfers: h.Transfers(),
 	}
 	up := h.Reached()

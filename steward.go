@@ -26,7 +26,7 @@ func (h *Host) newSteward() *steward.Steward {
 	closer.Serve(h.calls)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
-		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.loadCA, Imports: stewardHost{h}, Events: h.stepEvent,
+		Base: h.joinerLogBase, TLS: h.tls, Replace: h.replaceDisk, Authority: h.loadCA, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
 		Close: h.afterBackup(closer.Close), AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
 		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
@@ -57,7 +57,7 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 type stewardHost struct{ *Host }
 
 func (h stewardHost) Held() []GroupID {
-	ids := h.snapshots.Groups()
+	ids := h.snapshotFiles.Groups()
 	for _, s := range h.engine.Status() {
 		ids = append(ids, s.ID)
 	}
@@ -67,7 +67,7 @@ func (h stewardHost) Held() []GroupID {
 func (h stewardHost) Changed() []GroupID { return h.changed.Take() }
 
 func (h stewardHost) HasSnapshot(id GroupID) bool {
-	_, has := h.snapshots.Newest(id)
+	_, has := h.snapshotFiles.Newest(id)
 	return has
 }
 
@@ -104,24 +104,24 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 	if has, err := h.engine.HasGroup(g.ID); has || err != nil {
 		return err
 	}
-	c, err := h.fresh(g)
+	c, err := h.newReplicaConfig(g)
 	if err != nil {
 		return err
 	}
 	return h.engine.CreateGroup(ctx, c, g.Origin)
 }
 
-// fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
+// newReplicaConfig returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
 // and made again, because that state is useless without its log. A machine with any other state is refused by takeOwnership.
-func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
-	_, held := h.store.State(g.ID)
-	if !held {
+func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
+	_, hasLog := h.store.State(g.ID)
+	if !hasLog {
 		if err := h.checker.Renew(g.ID); err != nil {
 			return multiraft.GroupConfig{}, fmt.Errorf("make a replica of group %d: %w", g.ID, err)
 		}
 	}
 	c := h.groupConfig(g)
-	if !held && c.Applied > 0 {
+	if !hasLog && c.Applied > 0 {
 		if m, ok := c.Machine.(io.Closer); ok {
 			if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
 				return c, fmt.Errorf("make a replica of group %d: take away what its machine has kept of an earlier one: %w", g.ID, err)
@@ -179,11 +179,11 @@ func (h stewardHost) Knows(kind string) error {
 }
 
 func (h stewardHost) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
-	return h.shelf.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+	return h.snapshotStore.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
 }
 
 func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
-	c, err := h.fresh(&catalog.Group{ID: i.ID, Kind: i.Kind})
+	c, err := h.newReplicaConfig(&catalog.Group{ID: i.ID, Kind: i.Kind})
 	if err != nil {
 		return err
 	}
@@ -234,7 +234,7 @@ func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 }
 
 func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
-	return h.shelf.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+	return h.snapshotStore.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
 }
 
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {

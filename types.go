@@ -82,7 +82,8 @@ const (
 func CodeOf(err error) Code { return wire.CodeOf(err) }
 
 var (
-	// ErrNotBorn says that the data directory is empty and the Config has none of InitialCluster, Bootstrap and Join.
+	// ErrNotBorn says that the node is not bootstrapped: the data directory is empty and the Config has none of
+	// InitialCluster, Bootstrap and Join.
 	ErrNotBorn = birth.ErrNotBorn
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
 	ErrRemoved = birth.ErrRemoved

@@ -26,8 +26,8 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 	return framing.Profile{}
 }
 
-// vetMetadata is the Vet of group 0. It hands the engine a refusal that is transient in the form that the engine knows.
-func (h *Host) vetMetadata(command []byte) error {
+// validateMetadata is the command validator of group 0. It hands the engine a refusal that is transient in the form that the engine knows.
+func (h *Host) validateMetadata(command []byte) error {
 	err := h.steward.Vet(command)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {
 		return multiraft.NotYet(e.Detail)

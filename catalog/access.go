@@ -57,7 +57,7 @@ type Trust struct {
 	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
-// Distrust takes the CAs with these fingerprints from a keyspace. Without a fingerprint it takes all.
+// Distrust removes the CAs with these fingerprints from a keyspace. Without a fingerprint it removes all.
 type Distrust struct {
 	ID           wire.GroupID
 	Fingerprints [][32]byte `max:"authorities"`

@@ -41,7 +41,7 @@ func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
-	s.putGroup(g.breakAt(c.Node))
+	s.putGroup(g.withBrokenReplica(c.Node))
 	return Result{Done, uint64(c.Since)}
 }
 
@@ -63,10 +63,10 @@ func (c ReplaceNode) apply(s *draft, term wire.Term) Result {
 	return c.AdmitNode.apply(s, term)
 }
 
-// breakAt returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
-func (g Group) breakAt(n wire.NodeID) Group {
-	g = g.lose(n)
-	if g.LeftAt(n) == 0 { // the index is unique: a node that returns is reported at a higher one
+// withBrokenReplica returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
+func (g Group) withBrokenReplica(n wire.NodeID) Group {
+	g = g.withLost(n)
+	if g.LeftAt(n) == 0 { // the index is unique: a node that is added again is reported at a higher one
 		g.Left = insertSince(g.Left, Since{n, max(g.Members.Index, 1)})
 	}
 	return g

@@ -62,11 +62,11 @@ func Open(path string, opts Options) (*Catalog, error) {
 	}
 	db, file, err := openFile(path, opts.LockTimeout, forWriting)
 	if err != nil {
-		return nil, fmt.Errorf("open catalog: %w", named(err, path))
+		return nil, fmt.Errorf("open catalog: %w", withPath(err, path))
 	}
 	onDisk, s, err := readFile(db)
 	if err := errors.Join(err, removeLeftovers(path)); err != nil {
-		return nil, errors.Join(fmt.Errorf("open catalog: %w", named(err, path)), db.Close())
+		return nil, errors.Join(fmt.Errorf("open catalog: %w", withPath(err, path)), db.Close())
 	}
 	c := &Catalog{path: path, opts: opts}
 	c.mu.db, c.mu.file, c.mu.stored = db, file, onDisk
@@ -78,17 +78,17 @@ func Open(path string, opts Options) (*Catalog, error) {
 func Inspect(path string, lockTimeout time.Duration) (*View, error) {
 	db, _, err := openFile(path, lockTimeout, forReading)
 	if err != nil {
-		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
+		return nil, fmt.Errorf("inspect catalog: %w", withPath(err, path))
 	}
 	_, s, err := readFile(db)
 	if err := errors.Join(err, db.Close()); err != nil {
-		return nil, fmt.Errorf("inspect catalog: %w", named(err, path))
+		return nil, fmt.Errorf("inspect catalog: %w", withPath(err, path))
 	}
 	return s, nil
 }
 
-// named fills the file's path into the errors that carry one.
-func named(err error, path string) error {
+// withPath fills the file's path into the errors that carry one.
+func withPath(err error, path string) error {
 	if corrupt, ok := errors.AsType[*CorruptionError](err); ok {
 		corrupt.File = path
 	}
@@ -258,7 +258,7 @@ func (c *Catalog) write(u update) error {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {
-		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, named(err, c.path))
+		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, withPath(err, c.path))
 		return c.mu.halted
 	}
 	c.mu.stored = u.stored

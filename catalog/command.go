@@ -102,7 +102,7 @@ func Encode(c Change) ([]byte, error) {
 	return b, nil
 }
 
-// VetChange rejects bytes that are not a command of group 0. Most likely an application meant them for a data group.
+// VetChange validates that the bytes are a command of group 0. If not, an application most likely meant them for a data group.
 func VetChange(command []byte) error {
 	if _, err := ParseChange(command); err != nil {
 		return fmt.Errorf("group 0 is the cluster's own, data groups begin at 1: %w", err)

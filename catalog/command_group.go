@@ -76,7 +76,7 @@ func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
 	case c.Index == 0 || s.Groups[i].LeftAt(c.Node) != c.Index:
 		return Result{Unchanged, uint64(c.Index)}
 	}
-	s.putGroup(s.Groups[i].ended(c.Node))
+	s.putGroup(s.Groups[i].withReplicaEnded(c.Node))
 	return Result{Done, uint64(c.Index)}
 }
 
@@ -86,10 +86,10 @@ func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 	}
 	id := c.ID
 	if id == wire.MetadataGroup {
-		id = s.freeGroup()
+		id = s.nextGroupID()
 	}
 	g := Group{ID: id, Kind: c.Kind, Name: c.Name, Voters: c.Voters, Learners: c.Learners, Leader: c.Leader}.Founded()
-	if r, fine := s.placeable(&g); !fine {
+	if r, ok := s.placeable(&g); !ok {
 		return r
 	}
 	if i, found := s.searchGroup(id); found {
@@ -144,7 +144,7 @@ func (c PlaceGroup) apply(s *draft, _ wire.Term) Result {
 	g := s.Groups[i]
 	same := slices.Equal(g.Voters, c.Voters) && slices.Equal(g.Learners, c.Learners) && g.Leader == c.Leader
 	g.Voters, g.Learners, g.Leader = c.Voters, c.Learners, c.Leader
-	if r, fine := s.placeable(&g); !fine {
+	if r, ok := s.placeable(&g); !ok {
 		return r
 	}
 	if same {
@@ -159,17 +159,17 @@ func (c ReportMembers) apply(s *draft, _ wire.Term) Result {
 	switch {
 	case !found:
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case !settled(&c.Members):
+	case !isStableMembership(&c.Members):
 		return Result{RefusedInvalid, uint64(c.Members.Index)}
 	}
 	g := s.Groups[i]
 	if g.Deleted || c.Members.Index <= g.Members.Index {
 		return Result{Unchanged, uint64(g.Members.Index)}
 	}
-	g = g.report(c.Members)
+	g = g.withMembers(c.Members)
 	for _, left := range g.Left { // a removed node reports nothing any more, and is never added again
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
-			g = g.ended(left.Node)
+			g = g.withReplicaEnded(left.Node)
 		}
 	}
 	s.putGroup(g)
@@ -189,7 +189,7 @@ func (s *View) placeable(g *Group) (Result, bool) {
 	return Result{}, true
 }
 
-// Claim gives the shards [From, To) to Group.
+// Claim is an assignment: it gives the shards [From, To) to Group.
 type Claim struct {
 	From, To wire.Shard `max:"shards"`
 	Group    wire.GroupID
@@ -210,18 +210,18 @@ func (c AssignShards) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedVersion, s.Routing.Version}
 	}
 	next := s.Routing // an array: a copy
-	for _, claim := range c.Claims {
-		if i, found := s.searchGroup(claim.Group); !found || claim.Group == wire.MetadataGroup || s.Groups[i].Deleted {
-			return Result{RefusedUnknown, uint64(claim.Group)}
+	for _, assignment := range c.Claims {
+		if i, found := s.searchGroup(assignment.Group); !found || assignment.Group == wire.MetadataGroup || s.Groups[i].Deleted {
+			return Result{RefusedUnknown, uint64(assignment.Group)}
 		}
-		if g, _ := s.FindGroup(claim.Group); g.Name != "" {
-			return Result{RefusedInvalid, uint64(claim.Group)}
+		if g, _ := s.FindGroup(assignment.Group); g.Name != "" {
+			return Result{RefusedInvalid, uint64(assignment.Group)}
 		}
-		if claim.From >= claim.To || claim.To > wire.Shards {
-			return Result{RefusedInvalid, uint64(claim.From)}
+		if assignment.From >= assignment.To || assignment.To > wire.Shards {
+			return Result{RefusedInvalid, uint64(assignment.From)}
 		}
-		for shard := claim.From; shard < claim.To; shard++ {
-			next.Shards[shard] = claim.Group
+		for shard := assignment.From; shard < assignment.To; shard++ {
+			next.Shards[shard] = assignment.Group
 		}
 	}
 	if next == s.Routing {

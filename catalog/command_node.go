@@ -32,7 +32,7 @@ func (c ListNode) apply(s *draft, _ wire.Term) Result {
 }
 
 // RegisterNode records a listed node's data directory (Generation), addresses and program version. Version must pass ValidVersion,
-// and View.Bars must not hold of it. The first generation to register wins; others are refused. Result.Value is the registered
+// and not be too old (View.Bars). The first generation to register wins; others are refused. Result.Value is the registered
 // generation.
 type RegisterNode struct {
 	ID         wire.NodeID
@@ -60,7 +60,7 @@ func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
 	}
 	was := n
 	n.Generation, n.Addr, n.HTTP = c.Generation, c.Addr, c.HTTP
-	n.register(c.Version)
+	n.parseVersion(c.Version)
 	if n.State == NodeListed { // a restart does not end a drain
 		n.State = NodeActive
 	}
@@ -136,13 +136,13 @@ func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 		n.State = NodeActive
 	}
 	n.ID, n.Generation, n.Addr, n.HTTP = c.ID, c.Generation, c.Addr, c.HTTP
-	n.register(c.Version)
+	n.parseVersion(c.Version)
 	s.Topology.put(n)
 	s.endReplicas(c.ID)
 	s.endImports(c.ID)
 	for i, g := range s.Groups {
 		if g.Members.Contains(c.ID) {
-			s.Groups[i] = g.lose(c.ID)
+			s.Groups[i] = g.withLost(c.ID)
 		}
 	}
 	return Result{Done, uint64(n.Generation)}
@@ -179,7 +179,7 @@ func (s *draft) endReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {
 		if g.LeftAt(n) != 0 {
-			s.Groups[i] = g.ended(n)
+			s.Groups[i] = g.withReplicaEnded(n)
 		}
 	}
 }

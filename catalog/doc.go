@@ -23,7 +23,7 @@
 // The state:
 //
 //	view.go, group.go     View: the nodes, groups and routing at one moment
-//	birth.go              the initial state, and the validation of every state
+//	bootstrap.go          the initial state, and the validation of every state
 //	quorum.go             whether a group keeps its quorum without a node
 //	version.go            the program version that a node registers; registration.go: what it sends to its peers
 //	limits.go, errors.go  bounds and errors
@@ -36,7 +36,7 @@
 //	broken.go              damaged replicas and disks; recovery.go: a lost majority of group 0
 //	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
-//	wishes.go, backup.go   the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
+//	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
 //
 // Storage:
 //

@@ -47,7 +47,7 @@ func (s *draft) putGroup(g Group) {
 }
 
 // ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table that the views share.
-// Then it yields a tombstone for each group that lives in was and is swept in s.
+// Then it yields a tombstone for each group that lives in was and was garbage-collected in s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups

@@ -12,9 +12,9 @@ var (
 	ErrInUse = errors.New("catalog in use")
 	// ErrNewerFormat says that a newer version wrote the file; the error is a *FormatError.
 	ErrNewerFormat = errors.New("catalog format is newer than this version")
-	// ErrBorn says that the catalog has an identity already: the flags of a first start do not apply.
+	// ErrBorn says that the catalog is bootstrapped already: the flags of a first start do not apply.
 	ErrBorn = errors.New("data directory already belongs to a cluster: restart without the flags of a first start")
-	// ErrUnborn says that the catalog has no identity yet.
+	// ErrUnborn says that the catalog is not bootstrapped: it has no identity yet.
 	ErrUnborn = errors.New("data directory belongs to no cluster yet: bootstrap or join first")
 	// ErrNotAdmitted says that a joiner was sent a state that does not know it by this data directory. It asks again.
 	ErrNotAdmitted = errors.New("the cluster's state does not know this data directory: join again")

@@ -93,8 +93,8 @@ func FuzzParseChange(f *testing.F) {
 func busy() View {
 	s := testBirth().viewForTest()
 	s.Topology.Nodes[2].Generation, s.Topology.Nodes[2].State = 4, NodeActive
-	s.Groups[1] = s.Groups[1].report(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).lose(2)
-	s.Groups[2] = s.Groups[2].report(wire.Membership{Index: 6, Voters: nodes(1, 2)})
+	s.Groups[1] = s.Groups[1].withMembers(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).withLost(2)
+	s.Groups[2] = s.Groups[2].withMembers(wire.Membership{Index: 6, Voters: nodes(1, 2)})
 	s.Groups = append(s.Groups, Group{ID: 3, Kind: "queue", Voters: nodes(1, 2)}.Founded(), Group{ID: 9, Deleted: true})
 	s.Tokens = []Token{{[32]byte{1}, 20}, {[32]byte{2}, 70000}}
 	s.Imports = []Import{{ID: 6, Kind: "queue", Node: 3, Token: 70000}, {ID: 8, Node: 1, Token: 1}}

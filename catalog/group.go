@@ -34,7 +34,7 @@ type Group struct {
 	Deleted bool
 	// Name is that of a keyspace, and empty for other groups. It stands here because the fields are stored in this order.
 	Name string `max:"name" record:",optional"`
-	// Spreading marks an imported keyspace until it first has a majority of its voters. See View.AwaitsVoters.
+	// Spreading is set while an imported keyspace is copied, until it first has a majority of its voters. See View.AwaitsVoters.
 	Spreading bool `record:",optional"`
 	// Access is who else may access a keyspace or, in group 0, whose certificates are revoked.
 	Access Access `record:",optional"`
@@ -50,7 +50,7 @@ type Group struct {
 	Recovery Recovery `record:",optional"`
 }
 
-// Since says that Node became a member not after Index.
+// Since pairs a node with a log index: Node became a member (or, in Group.Left, was removed) not after Index.
 type Since struct {
 	Node  wire.NodeID
 	Index wire.Index
@@ -100,9 +100,9 @@ func (g *Group) Settled() bool {
 	return g.Deleted || len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
 }
 
-// report returns g after members were reported.
-func (g Group) report(members wire.Membership) Group {
-	g = g.leave(members)
+// withMembers returns g after members were reported.
+func (g Group) withMembers(members wire.Membership) Group {
+	g = g.withLeft(members)
 	var since []Since
 	var lost []wire.NodeID
 	for _, n := range slices.Sorted(slices.Values(members.Members())) {
@@ -122,8 +122,8 @@ func (g Group) report(members wire.Membership) Group {
 	return g
 }
 
-// leave returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
-func (g Group) leave(members wire.Membership) Group {
+// withLeft returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
+func (g Group) withLeft(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
 			g.Left = insertSince(g.Left, Since{n, members.Index})
@@ -139,8 +139,8 @@ func insertSince(list []Since, s Since) []Since {
 	return list
 }
 
-// ended returns g without n in Left.
-func (g Group) ended(n wire.NodeID) Group {
+// withReplicaEnded returns g without n in Left.
+func (g Group) withReplicaEnded(n wire.NodeID) Group {
 	g.Left = slices.DeleteFunc(slices.Clone(g.Left), func(s Since) bool { return s.Node == n })
 	if len(g.Left) == 0 {
 		g.Left = nil
@@ -148,8 +148,8 @@ func (g Group) ended(n wire.NodeID) Group {
 	return g
 }
 
-// lose returns g with the member n in Lost.
-func (g Group) lose(n wire.NodeID) Group {
+// withLost returns g with the member n in Lost.
+func (g Group) withLost(n wire.NodeID) Group {
 	if i, found := slices.BinarySearch(g.Lost, n); !found {
 		g.Lost = slices.Insert(slices.Clone(g.Lost), i, n)
 	}
@@ -180,7 +180,7 @@ func (s *View) Only(ids []wire.GroupID) *View {
 	return &v
 }
 
-// Founded returns g with Origin and Members set to the wanted placement.
+// Founded returns g as it is bootstrapped, with Origin and Members set to the wanted placement.
 func (g Group) Founded() Group {
 	g.Origin = wire.Membership{Voters: g.Voters, Learners: g.Learners}
 	g.Members = g.Origin

@@ -20,7 +20,7 @@ type Import struct {
 	Name string `max:"name" record:",optional"`
 }
 
-// BeginImport reserves a group's id for an import by an active node. Said twice, with the same Token, it is Unchanged. Result.Value is the id.
+// BeginImport reserves a group's id for an import by an active node. Repeated with the same Token, it is Unchanged. Result.Value is the id.
 type BeginImport struct {
 	Kind  string
 	Node  wire.NodeID
@@ -52,7 +52,7 @@ func (c EndImport) Append(dst []byte) []byte { return appendChange(dst, kindEndI
 
 func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
-	id := s.freeGroup()
+	id := s.nextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
 	holder, taken := s.NameHolder(c.Name)
 	same := slices.IndexFunc(s.Imports, func(i Import) bool { return i.Node == c.Node && i.Token == c.Token })

@@ -19,8 +19,8 @@ const (
 	maxKind = 64
 	// maxName bounds the name of a keyspace, which is a DNS label.
 	maxName = 63
-	// maxSpent bounds View.Spent, so that the ids after it are valid.
-	maxSpent = 1 << 62
+	// maxUsedID bounds View.Spent, so that the ids after it are valid.
+	maxUsedID = 1 << 62
 	// maxTokens bounds the join tokens that can be spent at a time: a person asks for each.
 	maxTokens = 64
 	// maxNodes bounds the topology, tombstones of removed nodes included: 64 nodes are tested, and a tombstone stays
@@ -49,15 +49,15 @@ const (
 	maxRevoked        = 64
 	// revocationMargin is the seconds for which a revocation outlives its certificate, because the nodes' clocks differ.
 	revocationMargin = 24 * 60 * 60
-	// maxFormer bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
-	maxFormer = 4096
+	// maxFormerNames bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
+	maxFormerNames = 4096
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
 	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists quantum computers has 2,000 characters.
 	MaxRecipients = 8
 	maxRecipient  = 4 << 10
-	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
-	maxClaims = 1024
+	// maxAssignments bounds the runs of one AssignShards: each shard could be its own run.
+	maxAssignments = 1024
 
 	// A recovery moves the counters by these amounts, which must exceed what the lost nodes did without any survivor hearing of
 	// it. That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing
@@ -82,9 +82,9 @@ const (
 
 // codec encodes the commands and the state. Their structs are the format: fields keep their order, and tags name these limits.
 var codec = record.Codec{Limits: record.Limits{
-	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxSpent, "nodes": maxNodes,
-	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
+	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxUsedID, "nodes": maxNodes,
+	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxAssignments, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
-	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormer,
+	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames,
 	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

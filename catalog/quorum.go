@@ -30,7 +30,7 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 	if !g.Members.IsVoter(n) {
 		return true
 	}
-	about := func(x wire.NodeID) voters.Facts {
+	factsOf := func(x wire.NodeID) voters.Facts {
 		if x == n && how == Wiped {
 			return voters.Facts{Lost: true}
 		}
@@ -41,7 +41,7 @@ func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wi
 	if how != Wiped {
 		members.Voters, members.Outgoing = afterDeparture(members.Voters, n), afterDeparture(members.Outgoing, n)
 	}
-	return voters.CountMembers(&members, about).HasQuorum()
+	return voters.CountMembers(&members, factsOf).HasQuorum()
 }
 
 // afterDeparture returns the voters that need a quorum for n to depart. A sole voter stays until it has added its successor.

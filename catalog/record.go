@@ -81,7 +81,7 @@ func (r records) store(tx *bbolt.Tx, old records) error {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(r)) {
-		if was, held := old[key]; held && slices.Equal(was, r[key]) {
+		if was, found := old[key]; found && slices.Equal(was, r[key]) {
 			continue
 		}
 		if err := b.Put([]byte(key), frame(key, r[key])); err != nil {

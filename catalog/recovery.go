@@ -85,18 +85,18 @@ func (c Recover) apply(s *draft, term wire.Term) Result {
 	s.Tokens = nil // one may have been spent
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
-	r, free := &meta.Recovery, s.freeGroup()
+	r, free := &meta.Recovery, s.nextGroupID()
 	if !repeated { // after an interruption, the histories have still parted at the first command
 		r.Index, r.Epoch = s.index, s.Epoch
 	}
 	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
-		if _, importing := s.FindImport(id); !found && !importing && id < maxSpent/2 {
+		if _, importing := s.FindImport(id); !found && !importing && id < maxUsedID/2 {
 			highest = max(highest, id)
 		}
 	}
-	r.FirstFree = min(highest+recoveryGroupJump, maxSpent)
+	r.FirstFree = min(highest+recoveryGroupJump, maxUsedID)
 	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
 	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
 	s.putGroup(meta)

@@ -60,8 +60,8 @@ func TestRecover(t *testing.T) {
 	if r := v.Recovery(); r.Index != v.Applied || r.Forks[0] != (Fork{50_001, 8, 2, 7 + recoveryGroupJump}) || !slices.Equal(r.Gone, nodes(2, 3, 4)) {
 		t.Errorf("after a second recovery: %+v", r)
 	}
-	v.Spent = v.freeGroup()
-	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return v.sweepable(&g) })
+	v.Spent = v.nextGroupID()
+	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return v.collectable(&g) })
 	for id, deleted := range map[wire.GroupID]bool{2: false, 7: false, 500: true, between - 1: false, between: true, between + 1: false} {
 		if g, _ := v.FindGroup(id); g.Deleted != deleted {
 			t.Errorf("after a sweep, group %d counts as deleted: %t", id, g.Deleted)

@@ -90,7 +90,7 @@ func (s *View) accessOf(id wire.GroupID) Access {
 // RefusedInvalid and Result.Value is that limit.
 type Revoke struct{ Revocation Revocation }
 
-// Unrevoke takes a revocation back.
+// Unrevoke removes a revocation.
 type Unrevoke struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
@@ -151,7 +151,7 @@ func (s *draft) rememberTenant(name string) {
 	}
 	a := s.accessOf(wire.MetadataGroup)
 	a.Former = append(without(a.Former, func(old string) bool { return old == name }), name)
-	a.Former = a.Former[max(len(a.Former)-maxFormer, 0):]
+	a.Former = a.Former[max(len(a.Former)-maxFormerNames, 0):]
 	s.putClusterAccess(a)
 }
 

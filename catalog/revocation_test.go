@@ -56,7 +56,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	for i := range MaxRevocations {
 		a.Revoked = append(a.Revoked, Revocation{RevokedForeign, fmt.Sprintf("%064x", i), 1 << 33, 1 << 33, 0, strings.Repeat("x", MaxRevocationNote)})
 	}
-	for i := range maxFormer {
+	for i := range maxFormerNames {
 		a.Former = append(a.Former, fmt.Sprintf("%063d", i))
 	}
 	d := &draft{View: &v}

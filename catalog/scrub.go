@@ -11,7 +11,7 @@ import (
 )
 
 // Scrub makes sure that the next start can read the file, and reports whether it had to repair it for that. A running node reads
-// the catalog only from memory, so nothing else would notice damage. wait is called with the size of each piece that was read from
+// the catalog only from memory, so nothing else would notice damage. wait is called with the size of each chunk that was read from
 // the disk, and may sleep without delaying changes.
 func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 	if repaired, err = c.replaceIfDamaged(); err == nil && !repaired {
@@ -21,7 +21,7 @@ func (c *Catalog) Scrub(wait func(bytes int) error) (repaired bool, err error) {
 		}, wait)
 	}
 	if err != nil {
-		err = fmt.Errorf("scrub catalog: %w", named(err, c.path))
+		err = fmt.Errorf("scrub catalog: %w", withPath(err, c.path))
 	}
 	return repaired, err
 }

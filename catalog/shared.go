@@ -64,7 +64,7 @@ func (c *Catalog) Join(id Identity, shared *View) error {
 	return c.begin("join catalog", s)
 }
 
-// Refound stores the identity and group 0's state of a node of a restored cluster, in one transaction. If there is an identity, it
+// Refound bootstraps a node of a restored cluster with its identity and group 0's state, in one transaction. If there is an identity, it
 // returns ErrBorn. It refuses a state with a registered node or without an epoch, which was not prepared for a new cluster.
 func (c *Catalog) Refound(id Identity, shared *View) error {
 	s := *shared

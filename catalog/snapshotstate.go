@@ -66,13 +66,13 @@ func ReadState(at wire.Index, state io.Reader) (*View, error) {
 	if err != nil {
 		return nil, err
 	}
-	nobody := View{Born: true}
-	s, err := decodeRecords(nobody.withOwnRecords(all))
+	noNode := View{Born: true}
+	s, err := decodeRecords(noNode.withOwnRecords(all))
 	if err != nil {
-		return nil, named(err, stateName)
+		return nil, withPath(err, stateName)
 	}
 	if err := s.validateShared(); err != nil {
-		return nil, named(&CorruptionError{Reason: "it makes no sense", Cause: err}, stateName)
+		return nil, withPath(&CorruptionError{Reason: "it makes no sense", Cause: err}, stateName)
 	}
 	s.Born, s.Identity, s.Incarnation, s.Applied = false, Identity{}, 0, at
 	return s, nil
@@ -126,17 +126,17 @@ func (s *View) withOwnRecords(shared records) records {
 func (s *View) restored(at wire.Index, shared records) (View, error) {
 	next, err := parseState(s.withOwnRecords(shared))
 	if err != nil {
-		return *s, named(err, stateName)
+		return *s, withPath(err, stateName)
 	}
 	next.Format, next.Applied = s.Format, at
-	if err := next.ahead(s); err != nil {
+	if err := next.checkNewerThan(s); err != nil {
 		return *s, err
 	}
 	return *next, nil
 }
 
-// ahead returns nil if s may take was's place.
-func (s *View) ahead(was *View) error {
+// checkNewerThan returns nil if s may take was's place.
+func (s *View) checkNewerThan(was *View) error {
 	if s.Settings != was.Settings {
 		return fmt.Errorf("it is another cluster's: %d groups of %d replicas instead of %d of %d",
 			s.Settings.Groups, s.Settings.Replication, was.Settings.Groups, was.Settings.Replication)

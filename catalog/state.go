@@ -124,7 +124,7 @@ func (s *View) part(key string) any {
 	return &s.Format
 }
 
-// appendRecord appends the record of key. A node's Version and its marks are stored in one text, which all versions read.
+// appendRecord appends the record of key. A node's Version and its suffixes are stored in one text, which all versions read.
 func (s *View) appendRecord(dst []byte, key string) []byte {
 	if key != keyTopology {
 		return codec.Append(dst, s.part(key))
@@ -140,7 +140,7 @@ func (s *View) appendRecord(dst []byte, key string) []byte {
 func (s *View) readRecord(r *wire.Reader, key string) {
 	if codec.Read(r, s.part(key)); key == keyTopology {
 		for i, n := range s.Topology.Nodes {
-			s.Topology.Nodes[i].register(n.Version)
+			s.Topology.Nodes[i].parseVersion(n.Version)
 		}
 	}
 }

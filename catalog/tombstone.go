@@ -8,10 +8,10 @@ import (
 )
 
 // The id of a deleted group never comes back. At first a tombstone in the table records that. If the table of a cluster with
-// keyspaces is full, the tombstones are swept out and View.Spent stands in for them. Other clusters may have nodes that do not know
+// keyspaces is full, they are garbage-collected and View.Spent stands in for them. Other clusters may have nodes that do not know
 // View.Spent, so they keep their tombstones.
 
-// Swept reports whether id is of a deleted group whose tombstone has left the table.
+// Swept reports whether id is of a deleted group whose tombstone was garbage-collected. View.Spent bounds such ids.
 func (s *View) Swept(id wire.GroupID) bool {
 	if id >= s.Spent {
 		return false
@@ -21,17 +21,17 @@ func (s *View) Swept(id wire.GroupID) bool {
 	return !listed && !importing && !s.skipped(id)
 }
 
-// sweepable reports whether g is a tombstone for which View.Spent can stand in. Among skipped ids, only the tombstone tells a deleted
+// collectable reports whether g is a tombstone for which View.Spent can stand in. Among skipped ids, only the tombstone tells a deleted
 // group from an unknown one.
-func (s *View) sweepable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
+func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
-// RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their places.
+// RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their rows.
 func (s *View) RoomForGroups() int {
 	capacity := s.freeRows()
 	if s.UsesKeyspaces {
-		below, _ := s.searchGroup(s.freeGroup())
+		below, _ := s.searchGroup(s.nextGroupID())
 		for i := range below {
-			if s.sweepable(&s.Groups[i]) {
+			if s.collectable(&s.Groups[i]) {
 				capacity++
 			}
 		}
@@ -41,18 +41,18 @@ func (s *View) RoomForGroups() int {
 
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
 
-// ensureCapacity reports whether the table has capacity for one more group. It sweeps the table if that helps.
+// ensureCapacity reports whether the table has capacity for one more group. It garbage-collects tombstones if that helps.
 func (s *draft) ensureCapacity() bool {
 	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
-		s.Spent = s.freeGroup()
+		s.Spent = s.nextGroupID()
 		s.ownGroups()
-		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return s.sweepable(&g) && g.ID < s.Spent }))
+		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return s.collectable(&g) && g.ID < s.Spent }))
 	}
 	return s.freeRows() > 0
 }
 
-// freeGroup returns the lowest id that no group or import can ever have had.
-func (s *View) freeGroup() wire.GroupID {
+// nextGroupID returns the lowest id that no group or import can ever have had.
+func (s *View) nextGroupID() wire.GroupID {
 	rowsBelow := func(id wire.GroupID) int {
 		groups, _ := s.searchGroup(id)
 		imports, _ := s.searchImport(id)

@@ -8,47 +8,47 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// A node registers and joins with marks at the end of its program version, as in "0.4+l4+born+c5". Older versions store and pass on
-// the text as it is, so the marks are safe among them. One that starts on the node's directory registers its own version, which takes
-// the marks away. Their order is fixed, because version 0.3 looks for its two at the very end.
+// A node registers and joins with suffixes at the end of its program version, as in "0.4+l4+born+c5". Older versions store and pass on
+// the text as it is, so the suffixes are safe among them. One that starts on the node's directory registers its own version, which takes
+// the suffixes away. Their order is fixed, because version 0.3 looks for its two at the very end.
 const (
-	// levelMark is followed by the highest level that the program knows, if that is above 3.
-	levelMark = "+l"
-	// bornMark says that the cluster was founded after version 0.2. That is how a cluster at level 2 remembers its age.
-	bornMark = "+born"
-	// upgradedMark says that the program knows level 3.
-	upgradedMark = "+c5"
+	// levelSuffix is followed by the highest level that the program knows, if that is above 3.
+	levelSuffix = "+l"
+	// foundedSuffix says that the cluster was founded after version 0.2. That is how a cluster at level 2 remembers its age.
+	foundedSuffix = "+born"
+	// upgradedSuffix says that the program knows level 3.
+	upgradedSuffix = "+c5"
 )
 
-// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make space for the marks.
+// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make space for the suffixes.
 func MarkVersion(version string) string {
 	return Node{Version: version, Upgraded: true, TopLevel: level.Top}.Registered()
 }
 
-// Registered returns n's version as the node has registered it: with the marks that it had.
+// Registered returns n's version as the node has registered it: with the suffixes that it had.
 func (n Node) Registered() string {
 	if !n.Upgraded && !n.BornUpgraded {
 		return n.Version
 	}
-	marks := upgradedMark
+	suffixes := upgradedSuffix
 	if n.BornUpgraded {
-		marks = bornMark + marks
+		suffixes = foundedSuffix + suffixes
 	}
 	if n.TopLevel != 0 {
-		marks = levelMark + strconv.Itoa(int(n.TopLevel)) + marks
+		suffixes = levelSuffix + strconv.Itoa(int(n.TopLevel)) + suffixes
 	}
-	return n.Version[:min(len(n.Version), maxVersion-len(marks))] + marks
+	return n.Version[:min(len(n.Version), maxVersion-len(suffixes))] + suffixes
 }
 
-// register is the inverse of Registered. It takes off only marks that Registered puts back exactly, so all versions store the same bytes.
-func (n *Node) register(version string) {
+// parseVersion is the inverse of Registered. It takes off only suffixes that Registered puts back exactly, so all versions store the same bytes.
+func (n *Node) parseVersion(version string) {
 	n.BornUpgraded, n.TopLevel = false, 0
-	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark); !n.Upgraded {
+	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix); !n.Upgraded {
 		return
 	}
-	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bornMark)
-	if at := strings.LastIndex(n.Version, levelMark); at >= 0 {
-		digits := n.Version[at+len(levelMark):]
+	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, foundedSuffix)
+	if at := strings.LastIndex(n.Version, levelSuffix); at >= 0 {
+		digits := n.Version[at+len(levelSuffix):]
 		if top, err := strconv.ParseUint(digits, 10, 8); err == nil && digits[0] != '0' && Level(top) > level.Tenants {
 			n.Version, n.TopLevel = n.Version[:at], Level(top)
 		}
@@ -72,20 +72,20 @@ func (s *View) AnyRegistered() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
 }
 
-// VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first founder to register
-// adds the mark of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
-func (s *View) VersionToRegister(marked string) string {
+// VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first node to register
+// adds the suffix of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
+func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
-	if n.register(marked); !n.Upgraded || s.AnyRegistered() && !s.bornUpgraded() {
-		return marked
+	if n.parseVersion(suffixed); !n.Upgraded || s.AnyRegistered() && !s.bornUpgraded() {
+		return suffixed
 	}
 	n.BornUpgraded = true
 	return n.Registered()
 }
 
-// Bars reports whether a node that joins or registers with version is too old for the cluster.
+// Bars reports whether the cluster rejects a node that joins or registers with version, because that is too old.
 func (s *View) Bars(version string) bool {
 	var n Node
-	n.register(version)
+	n.parseVersion(version)
 	return n.Level() < s.Level()
 }

@@ -103,7 +103,7 @@ func (r *Routing) Of(key []byte) wire.GroupID { return r.Shards[wire.ShardOf(key
 // View is everything the catalog holds at one moment. It is immutable: nobody writes to it or to what
 // it reaches, so it may be shared and kept.
 type View struct {
-	// Format is the version of the file's format; Born whether there is an identity. What follows is zero before.
+	// Format is the version of the file's format; Born whether the node is bootstrapped. What follows is zero before.
 	Format   uint64
 	Born     bool
 	Identity Identity
@@ -114,7 +114,7 @@ type View struct {
 
 	Settings Settings
 	Topology Topology
-	// Groups is sorted by id and holds group 0 too, and those that were deleted unless they are Swept.
+	// Groups is sorted by id and holds group 0 too, and those that were deleted until they are garbage-collected (Swept).
 	Groups  []Group
 	Routing Routing
 	// Tokens are the join tokens that can be spent, by hash.
@@ -127,7 +127,7 @@ type View struct {
 	Upgraded bool
 	// Finalized is the upgrade level if that is above 3, and otherwise 0. Level covers all clusters.
 	Finalized Level
-	// Spent says that all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
+	// Spent is a watermark: all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
 	Spent wire.GroupID
 	// Names is derived from Groups, and sorted by name.
 	Names []Keyspace

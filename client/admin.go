@@ -50,20 +50,20 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
 // CA's key can make a token and certify the joiner, so after a refusal the other nodes are asked.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
-	ask := protocol.Admin{Op: protocol.OpJoinToken}
-	r, err := c.Administer(ctx, ask)
+	request := protocol.Admin{Op: protocol.OpJoinToken}
+	r, err := c.Administer(ctx, request)
 	if !errors.Is(err, ErrUsage) {
 		return r.Text, err
 	}
-	for _, addr := range c.routes.Load().interval {
+	for _, addr := range c.routes.Load().allAddrs {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
-		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
+		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: request})
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
 			return r.Text, nil
 		}
 		if uncertain {
-			err = uncertainChange(ask.Op.Action(), refused)
+			err = uncertainChange(request.Op.Action(), refused)
 		}
 	}
 	return "", err
@@ -107,7 +107,7 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
-// operationOf returns the row of an administrative request, and nil for any other request.
+// operationOf returns the entry of an administrative request in the table of operations, and nil for any other request.
 func operationOf(q *protocol.Request) *ops.Op {
 	switch q.Kind {
 	case protocol.KindAdmin:
@@ -122,8 +122,8 @@ func operationOf(q *protocol.Request) *ops.Op {
 
 // change sends q by the rules of Administer, and expects a reply of the kind want.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
-	row, p := operationOf(q), newBackoff()
-	op, reads := row.Action, q.Kind == protocol.KindCommand && row.Retry == ops.Read
+	operation, p := operationOf(q), newBackoff()
+	op, reads := operation.Action, q.Kind == protocol.KindCommand && operation.Retry == ops.Read
 	var uncertain error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&q.Admin)
@@ -141,12 +141,12 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			return protocol.Reply{}, noEffectError(op, nil, errUnexpected)
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
-		case unknown && !row.Repeatable():
+		case unknown && !operation.Repeatable():
 			return protocol.Reply{}, uncertainChange(op, err)
 		case unknown && !reads && uncertain == nil:
 			uncertain = err
 		}
-		end := c.again(ctx, wire.MetadataGroup, &p, err)
+		end := c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
 		if deadline, ok := ctx.Deadline(); ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
 			end = wrapEnd(ctx, context.Cause(ctx), err)

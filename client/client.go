@@ -65,8 +65,8 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 		_ = c.Close() // what failed first is what matters
 		return nil, noEffectError("dial", nil, err)
 	}
-	c.adopt(newRoutes(r.Routes, c.endpoints))
-	c.spawn(c.keepRoutes)
+	c.setRoutes(newRoutes(r.Routes, c.endpoints))
+	c.spawn(c.refreshRoutesLoop)
 	c.spawn(c.watch)
 	c.spawn(c.followRestores)
 	return c, nil

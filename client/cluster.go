@@ -26,8 +26,8 @@ func (c *Client) clusterID() string {
 	return id
 }
 
-// admit refuses the node at addr if it has named another cluster than the client's.
-func (c *Client) admit(addr, cluster string) error {
+// checkCluster refuses the node at addr if it has named another cluster than the client's.
+func (c *Client) checkCluster(addr, cluster string) error {
 	if c.anyCluster || cluster == "" || cluster == c.clusterID() {
 		return nil
 	}
@@ -51,7 +51,7 @@ func (c *Client) withConflict(err error) error {
 	if err == nil || errors.Is(err, ErrOtherCluster) {
 		return err
 	}
-	for _, addr := range c.routes.Load().interval {
+	for _, addr := range c.routes.Load().allAddrs {
 		if why := c.failureAt(addr); errors.Is(why, ErrOtherCluster) {
 			return fmt.Errorf("%w; %w", err, why)
 		}
@@ -69,7 +69,7 @@ func (c *Client) followRestores() {
 		}
 		if next := c.successor(); next.routes != nil {
 			c.cluster.Store(next.cluster)
-			c.adopt(newRoutes(next.routes, c.endpoints))
+			c.setRoutes(newRoutes(next.routes, c.endpoints))
 		}
 		_ = syncutil.Sleep(c.ctx, maxBackoff) // c.ctx is checked above
 	}
@@ -85,12 +85,12 @@ type probeResult struct {
 // So a client never goes back to nodes that have outlived a restore.
 func (c *Client) successor() (next probeResult) {
 	known := c.routes.Load()
-	if slices.ContainsFunc(known.interval, func(addr string) bool { return c.peer(addr).connected() != nil }) {
+	if slices.ContainsFunc(known.allAddrs, func(addr string) bool { return c.peer(addr).connected() != nil }) {
 		return probeResult{}
 	}
-	seen := make([]probeResult, len(known.interval))
+	seen := make([]probeResult, len(known.allAddrs))
 	var asking sync.WaitGroup
-	for i, addr := range known.interval {
+	for i, addr := range known.allAddrs {
 		asking.Go(func() { seen[i] = c.probe(addr) })
 	}
 	asking.Wait()
@@ -110,29 +110,29 @@ func (c *Client) successor() (next probeResult) {
 func (c *Client) probe(addr string) probeResult {
 	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
 	defer cancel()
-	l, err := c.race(ctx, addr, c.connectTo)
+	l, err := c.dialAny(ctx, addr, c.connectTo)
 	if err != nil {
 		return probeResult{}
 	}
 	defer l.close()
-	r, _ := l.ask(ctx, protocol.KindRoutes) // a node that gives no routes still shows that its cluster runs
+	r, _ := l.roundTrip(ctx, protocol.KindRoutes) // a node that gives no routes still shows that its cluster runs
 	return probeResult{l.cluster, r.Routes}
 }
 
-// identify learns the cluster of a node whose welcome does not name it. If the node refuses its status, the cluster stays unknown.
+// identify learns the cluster of a node whose handshake reply does not name it. If the node refuses its status, the cluster stays unknown.
 func (l *link) identify(ctx context.Context) error {
 	if l.version >= protocol.VersionSurvey {
 		return nil
 	}
-	r, err := l.ask(ctx, protocol.KindStatus)
+	r, err := l.roundTrip(ctx, protocol.KindStatus)
 	if r.Status != nil {
 		l.cluster = r.Status.ClusterID
 	}
 	return err
 }
 
-// ask makes one request on a link that nobody else reads. If ctx ends first, the link is closed.
-func (l *link) ask(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
+// roundTrip makes one request on a link that nobody else reads. If ctx ends first, the link is closed.
+func (l *link) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	defer context.AfterFunc(ctx, l.close)()
 	if err := l.send(ctx, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}); err != nil {
 		return protocol.Reply{}, err

@@ -46,9 +46,9 @@ func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Reque
 	defer dials.Wait()
 	dialling, stop := context.WithCancel(ctx)
 	defer stop()
-	interval, pending := c.routes.Load().interval, 0
-	dialled := make(chan *peer, len(interval))
-	for _, addr := range interval {
+	allAddrs, pending := c.routes.Load().allAddrs, 0
+	dialled := make(chan *peer, len(allAddrs))
+	for _, addr := range allAddrs {
 		if p := c.peer(addr); p != nil && p != old {
 			pending++
 			dials.Go(func() {

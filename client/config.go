@@ -35,22 +35,22 @@ type Config struct {
 	Conn net.PacketConn
 }
 
-// Validate reports every fault of c, joined.
+// Validate reports every error of c, joined.
 func (c Config) Validate() error {
-	var faults []error
+	var errs []error
 	if len(c.Endpoints) == 0 {
-		faults = append(faults, errors.New("no endpoints"))
+		errs = append(errs, errors.New("no endpoints"))
 	}
 	if len(c.Endpoints) > maxPeers {
-		faults = append(faults, fmt.Errorf("%d endpoints, %d at most", len(c.Endpoints), maxPeers))
+		errs = append(errs, fmt.Errorf("%d endpoints, %d at most", len(c.Endpoints), maxPeers))
 	}
 	for _, e := range c.Endpoints {
 		if _, _, err := net.SplitHostPort(e); err != nil {
-			faults = append(faults, fmt.Errorf("endpoint %q: %w", e, err))
+			errs = append(errs, fmt.Errorf("endpoint %q: %w", e, err))
 		}
 	}
 	if c.TLS == nil {
-		faults = append(faults, errors.New("no TLS configuration: flotilla speaks only mutual TLS"))
+		errs = append(errs, errors.New("no TLS configuration: flotilla speaks only mutual TLS"))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }

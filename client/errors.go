@@ -57,7 +57,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown, on single tries.
+// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown, those of single tries.
 func (e *Error) Unwrap() error {
 	if e.Ambiguous() || ofOtherCall(e.Err) {
 		return wire.WithoutVerdicts(e.Err)

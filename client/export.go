@@ -16,16 +16,16 @@ import (
 
 // Export fetches a snapshot of group g that contains every write acknowledged before the call.
 //
-// take must read the stream to its end and check it with a snapshotstream.Decoder, because it may be truncated or corrupt. If
-// it is, or if the connection breaks or the leader changes, take is called again with a new snapshot. Any other error from take
+// consume must read the stream to its end and check it with a snapshotstream.Decoder, because it may be truncated or corrupt. If
+// it is, or if the connection breaks or the leader changes, consume is called again with a new snapshot. Any other error from consume
 // ends the export.
 //
-// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It holds one piece in memory at
-// a time. If take does not read for ten seconds, the node cuts it off.
-func (c *Client) Export(ctx context.Context, g wire.GroupID, take func(io.Reader) error) error {
+// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It holds one chunk in memory at
+// a time. If consume does not read for ten seconds, the node cuts it off.
+func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Reader) error) error {
 	links := exportLinks{}
 	defer links.close()
-	return c.export(ctx, links, g, wire.NoNode, take)
+	return c.export(ctx, links, g, wire.NoNode, consume)
 }
 
 // exportLinks holds the connections of one goroutine's exports while they are idle.
@@ -38,7 +38,7 @@ func (links exportLinks) close() {
 }
 
 // export is Export over links. likely is a guess at the leader, or NoNode.
-func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, take func(io.Reader) error) error {
+func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, consume func(io.Reader) error) error {
 	op := "export group " + g.String()
 	if g == ops.CatalogInReach {
 		op = "export the catalog"
@@ -50,22 +50,22 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 	defer end()
 	p := newBackoff()
 	for begun := 0; ; {
-		moved, at := false, c.exporter(g, likely, err)
+		gotData, at := false, c.exporter(g, likely, err)
 		var final bool
-		if final, err = c.exportOnce(ctx, links, at, g, func() { moved = true; onData() }, take); err == nil || final {
+		if final, err = c.exportOnce(ctx, links, at, g, func() { gotData = true; onData() }, consume); err == nil || final {
 			return err
 		}
 		if at != nil {
 			at.avoid()
 		}
-		if moved {
+		if gotData {
 			begun++
 			p = newBackoff()
 		}
 		if begun >= exportTries {
 			return noEffectError(op, nil, fmt.Errorf("%d snapshots broke off, the last one: %w", begun, err))
 		}
-		if err := c.again(ctx, g, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
 			return noEffectError(op, nil, err)
 		}
 	}
@@ -74,7 +74,7 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 // exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
 // even if no connection to that node is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
-	if refused, ok := errors.AsType[*wire.Error](last); ok && refused.Code == wire.CodeNotLeader && c.reaches(refused.Leader) {
+	if refused, ok := errors.AsType[*wire.Error](last); ok && refused.Code == wire.CodeNotLeader && c.knowsAddr(refused.Leader) {
 		return c.peerOf(refused.Leader)
 	}
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
@@ -94,9 +94,9 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	detach := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
-	quiet := time.AfterFunc(exportTimeout, func() { cancel(protocol.NoAnswer(exportTimeout)) })
-	return ctx, func() { quiet.Reset(exportTimeout) }, func() {
-		quiet.Stop()
+	idleTimer := time.AfterFunc(exportTimeout, func() { cancel(protocol.NoAnswer(exportTimeout)) })
+	return ctx, func() { idleTimer.Reset(exportTimeout) }, func() {
+		idleTimer.Stop()
 		detach()
 		cancel(nil)
 		close(ended)
@@ -104,17 +104,17 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, 
 }
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
-// onData for each piece. final says that err is take's own, which ends the export.
-func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, onData func(), take func(io.Reader) error) (final bool, err error) {
+// onData for each chunk. final says that err is consume's own, which ends the export.
+func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, onData func(), consume func(io.Reader) error) (final bool, err error) {
 	l := links[p]
 	if delete(links, p); l == nil {
 		if l, err = c.connectExport(ctx, p); err != nil {
 			return false, err
 		}
 	}
-	pieces, detach := &pieces{ctx: ctx, link: l, onData: onData}, context.AfterFunc(ctx, l.close)
+	chunks, detach := &chunkReader{ctx: ctx, link: l, onData: onData}, context.AfterFunc(ctx, l.close)
 	defer func() {
-		if detach() && pieces.last {
+		if detach() && chunks.last {
 			links[p] = l
 		} else {
 			l.close()
@@ -123,13 +123,13 @@ func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g w
 	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindExport, ID: 1, Group: g}); err != nil {
 		return false, err
 	}
-	err = take(pieces)
+	err = consume(chunks)
 	if err == nil {
-		_, err = io.Copy(io.Discard, pieces) // take may have stopped before the end
-	} else if pieces.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
+		_, err = io.Copy(io.Discard, chunks) // consume may have stopped before the end
+	} else if chunks.err == nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
 		return true, err
 	}
-	return false, cmp.Or(pieces.err, err) // if the stream failed, take's error is only a consequence
+	return false, cmp.Or(chunks.err, err) // if the stream failed, consume's error is only a consequence
 }
 
 // connectExport makes a new connection to p.
@@ -148,7 +148,7 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	return l, nil
 }
 
-// hintFromEndpoints notes the address of each connected endpoint under the name of the node that answers there. So with endpoints that
+// hintFromEndpoints caches the address of each connected endpoint under the name of the node that answers there. So with endpoints that
 // are IP addresses, an export reaches the leaders while their names cannot be looked up.
 func (c *Client) hintFromEndpoints() {
 	for _, addr := range c.endpoints {
@@ -158,18 +158,18 @@ func (c *Client) hintFromEndpoints() {
 	}
 }
 
-// pieces reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
-type pieces struct {
+// chunkReader reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
+type chunkReader struct {
 	ctx    context.Context // of the one attempt
 	link   *link
 	onData func()
-	rest   []byte // of the present piece; aliases the frame
+	rest   []byte // of the present chunk; aliases the frame
 	last   bool   // the node has sent its last reply
 	err    error  // why the stream failed
 }
 
 // Read implements io.Reader.
-func (p *pieces) Read(b []byte) (int, error) {
+func (p *chunkReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 && p.err == nil && !p.last {
 		p.err = p.next()
 	}
@@ -181,8 +181,8 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// next waits for the next piece.
-func (p *pieces) next() error {
+// next waits for the next chunk.
+func (p *chunkReader) next() error {
 	reply, err := p.link.receive(p.ctx)
 	switch {
 	case err != nil:

@@ -30,11 +30,11 @@ const (
 // fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it
 // prefetches them from several leaders at once. Others are streamed when the archive reaches them.
 type fetcher struct {
-	c       *Client
-	workers [prefetchWorkers]exportLinks
-	ahead   sync.Map     // wire.GroupID -> []byte, verified
-	through wire.GroupID // the last group that prefetch has covered
-	skipped wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
+	c          *Client
+	workers    [prefetchWorkers]exportLinks
+	prefetched sync.Map     // wire.GroupID -> []byte, verified
+	through    wire.GroupID // the last group that prefetch has covered
+	skipped    wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
 }
 
 func newFetcher(c *Client) *fetcher {
@@ -52,32 +52,32 @@ func (f *fetcher) close() {
 }
 
 // export is Client.Export. v is the catalog that is being saved, nil for group 0.
-func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, take func(io.Reader) error) error {
+func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, consume func(io.Reader) error) error {
 	if v == nil {
-		return f.c.export(ctx, f.workers[0], id, wire.NoNode, take)
+		return f.c.export(ctx, f.workers[0], id, wire.NoNode, consume)
 	}
 	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
 	if len(v.Groups) > minPrefetchGroups && id > f.through {
 		f.prefetch(ctx, v.Groups[at:min(at+prefetchGroups, len(v.Groups))])
 	}
-	if b, ok := f.ahead.LoadAndDelete(id); ok {
-		return take(bytes.NewReader(b.([]byte)))
+	if b, ok := f.prefetched.LoadAndDelete(id); ok {
+		return consume(bytes.NewReader(b.([]byte)))
 	}
-	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, take)
+	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, consume)
 }
 
 // prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has to be made a second time. It
 // also stops at an error, which the other workers may have caused by keeping a node busy. The group is then streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
-	taken := make([]atomic.Bool, len(groups))
+	started := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
 	for worker := range f.workers {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !taken[i].Swap(true) {
-					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
+				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !started[i].Swap(true) {
+					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error { return f.cache(g.ID, r) })
 				}
 			}
 		})
@@ -85,7 +85,7 @@ func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	running.Wait()
 }
 
-func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {
+func (f *fetcher) cache(id wire.GroupID, r io.Reader) error {
 	b, err := io.ReadAll(io.LimitReader(r, prefetchBytes+1))
 	if err != nil {
 		return err
@@ -96,6 +96,6 @@ func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {
 	if _, err := snapshotstream.Verify(bytes.NewReader(b)); err != nil {
 		return err
 	}
-	f.ahead.Store(id, b)
+	f.prefetched.Store(id, b)
 	return nil
 }

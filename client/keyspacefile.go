@@ -27,7 +27,7 @@ type Imported struct {
 // After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
-	m := &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
+	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
 	return c.makeKeyspace(ctx, m)
 }
 
@@ -44,14 +44,14 @@ func (c *Client) makeKeyspace(ctx context.Context, m *longOp) (Imported, error) 
 //
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	m := &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
+	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
 	err = c.runLongOp(ctx, m)
 	return int64(m.reply.Revision), err
 }
 
 // longOp is an import or an export of a keyspace, or another operation that may take long.
 type longOp struct {
-	ask protocol.Keyspace
+	keyspaceOp protocol.Keyspace
 	// command names an ops.Untimed command, which is sent in place of ask.
 	command  string
 	value    []byte // of the request
@@ -67,10 +67,10 @@ func (m *longOp) request() *protocol.Request {
 	if m.command != "" {
 		return &protocol.Request{Kind: protocol.KindCommand, ID: 1, Command: m.command, Value: m.value}
 	}
-	return &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}
+	return &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.keyspaceOp, Value: m.value}
 }
 
-func (m *longOp) row() *ops.Op { return operationOf(m.request()) }
+func (m *longOp) operation() *ops.Op { return operationOf(m.request()) }
 
 // isFinal reports whether a command was refused for a reason other than the state of the node that was asked. Such a command has
 // waited and retried at the node already, so another try would only delay the message.
@@ -81,7 +81,7 @@ func (m *longOp) isFinal(refusal *wire.Error) bool {
 
 // runLongOp tries nodes until one begins m.
 func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
-	op := m.row().Action
+	op := m.operation().Action
 	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {
 		return noEffectError(op, nil, err)
@@ -97,9 +97,9 @@ func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 		case m.localErr != nil:
 			return m.localErr
 		case err == nil:
-			return keyspaceOutcome(op, m.ask.Name, &m.reply)
+			return keyspaceOutcome(op, m.keyspaceOp.Name, &m.reply)
 		case m.sent && (refusal == nil || refusal.Ambiguous()):
-			return aboutKeyspace(m.ask.Name, uncertainChange(op, err))
+			return aboutKeyspace(m.keyspaceOp.Name, uncertainChange(op, err))
 		case at != nil:
 			at.avoid()
 		}
@@ -107,10 +107,10 @@ func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 			diskFaults[at]++
 		}
 		if !m.begun && !m.isFinal(refusal) && diskFaults[at] < maxDiskFaults && time.Since(began) < exportTimeout {
-			err = c.again(ctx, wire.MetadataGroup, &p, err)
+			err = c.awaitRetry(ctx, wire.MetadataGroup, &p, err)
 		}
 		if err != nil {
-			return aboutKeyspace(m.ask.Name, noEffectError(op, nil, err))
+			return aboutKeyspace(m.keyspaceOp.Name, noEffectError(op, nil, err))
 		}
 	}
 }
@@ -125,10 +125,10 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func(
 	defer sending.Wait()
 	defer l.close()
 	defer context.AfterFunc(ctx, l.close)()
-	if !m.row().AllowedIn(uint16(l.version)) {
+	if !m.operation().AllowedIn(uint16(l.version)) {
 		return tooOld(p, 0)
 	}
-	m.sent = m.row().Retry == ops.Once // the request alone makes the change
+	m.sent = m.operation().Retry == ops.Once // the request alone makes the change
 	if err := l.send(ctx, m.request()); err != nil {
 		return err
 	}
@@ -161,12 +161,12 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func(
 
 // upload sends the file. If the connection fails, its reader reports that.
 func (m *longOp) upload(ctx context.Context, l *link) {
-	send := func(piece []byte) error {
-		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: piece})
+	send := func(chunk []byte) error {
+		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: chunk})
 	}
-	for piece := make([]byte, protocol.MaxPieceBytes); ; {
-		switch n, err := m.from.Read(piece); {
-		case n > 0 && send(piece[:n]) != nil:
+	for chunk := make([]byte, protocol.MaxPieceBytes); ; {
+		switch n, err := m.from.Read(chunk); {
+		case n > 0 && send(chunk[:n]) != nil:
 			return
 		case err == io.EOF:
 			m.sent = true

@@ -98,7 +98,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	for {
 		q.Group = c.groupOf(q.Key)
 		s := c.session(q.Group)
-		t, err := c.enter(ctx, s)
+		t, err := c.acquireTicket(ctx, s)
 		if err != nil {
 			return Result{}, noEffectError(op, q.Key, err) // a write not sent had no effect
 		}
@@ -115,11 +115,11 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 var errNewTicket = errors.New("the write needs a new ticket")
 
 // writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
-// applies at most once. After a try of unknown outcome, only the group's answer is conclusive; a later refusal does not.
+// applies at most once. After a try of unknown outcome, only the group's answer is conclusive; a later refusal is not.
 func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket, p *backoff, q *protocol.Request) (Result, error) {
 	unknown := false // some try may have been applied
 	for {
-		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.mark(t)
+		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.ackedBelow(t)
 		r, uncertain, err := c.try(ctx, c.target(q.Group), q.Group, q)
 		switch {
 		case err != nil:
@@ -138,12 +138,12 @@ func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket,
 			return Result{}, refused(op, q.Key, r.Outcome, r.Revision, q.Require)
 		}
 		if wire.CodeOf(err) == wire.CodeUnknownGroup {
-			c.wantRoutes()
+			c.requestRefresh()
 			if !unknown && c.groupOf(q.Key) != q.Group {
 				return Result{}, errNewTicket
 			}
 		}
-		if err := c.again(ctx, q.Group, p, err); err != nil {
+		if err := c.awaitRetry(ctx, q.Group, p, err); err != nil {
 			if unknown {
 				return Result{}, uncertainWrite(op, q.Key, err)
 			}

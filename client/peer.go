@@ -21,13 +21,13 @@ type peer struct {
 	addr string
 	mu   struct {
 		sync.Mutex
-		conn    *conn
-		dialing chan struct{} // closed when the attempt under way ends
-		failed  error         // how the last attempt ended
-		backoff time.Duration
-		again   time.Time
-		avoided time.Time // when it last could not help
-		gone    bool      // forgotten by the client; never dialled again
+		conn     *conn
+		dialing  chan struct{} // closed when the attempt under way ends
+		failed   error         // how the last attempt ended
+		backoff  time.Duration
+		nextDial time.Time
+		avoided  time.Time // when it last could not help
+		gone     bool      // forgotten by the client; never dialled again
 	}
 }
 
@@ -57,7 +57,7 @@ func (p *peer) rank(now time.Time) (s peerRank, since time.Time) {
 		s = rankConnected
 	case p.mu.dialing != nil:
 		s = rankDialing
-	case now.Before(p.mu.again):
+	case now.Before(p.mu.nextDial):
 		s = rankBackingOff
 	default:
 		s = rankIdle
@@ -65,7 +65,7 @@ func (p *peer) rank(now time.Time) (s peerRank, since time.Time) {
 	return s, since
 }
 
-// avoid notes that p could not help. It may be cut off from its cluster, so other nodes are asked first for a while.
+// avoid records that p could not help. It may be cut off from its cluster, so other nodes are asked first for a while.
 func (p *peer) avoid() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -149,7 +149,7 @@ func (c *Client) startDial(p *peer) error {
 	if p.mu.gone {
 		return fmt.Errorf("%s: no node of the cluster has this address any more", p.addr)
 	}
-	if time.Now().Before(p.mu.again) {
+	if time.Now().Before(p.mu.nextDial) {
 		return fmt.Errorf("%s: not tried again yet: %w", p.addr, p.mu.failed)
 	}
 	p.mu.dialing = make(chan struct{})
@@ -175,7 +175,7 @@ func (c *Client) dial(p *peer) {
 		p.mu.backoff = 0
 	} else {
 		p.mu.backoff = min(max(2*p.mu.backoff, firstRedial), maxRedial)
-		p.mu.again = time.Now().Add(jitter(p.mu.backoff))
+		p.mu.nextDial = time.Now().Add(jitter(p.mu.backoff))
 	}
 	close(p.mu.dialing)
 	p.mu.dialing = nil
@@ -242,12 +242,12 @@ func (l *link) explain(ctx context.Context, err error) error {
 func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, dialTimeout, protocol.NoAnswer(dialTimeout))
 	defer cancel()
-	return c.race(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
+	return c.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
 		l, err := c.connectTo(ctx, to)
 		if err != nil {
 			return nil, err
 		}
-		if err := c.admit(to.String(), l.cluster); err != nil {
+		if err := c.checkCluster(to.String(), l.cluster); err != nil {
 			l.close()
 			return nil, err
 		}
@@ -256,8 +256,8 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 	})
 }
 
-// race dials the addresses of HOST:PORT and keeps the first link.
-func (c *Client) race(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
+// dialAny dials the addresses of HOST:PORT and keeps the first link.
+func (c *Client) dialAny(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
 	return dnscache.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
 }
 

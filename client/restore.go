@@ -34,8 +34,8 @@ type RestoreOptions struct {
 // was free, the keyspace has none of its saved trust, settings, suspension and revocations: Reader.Terms returns them.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &longOp{
-		ask:   protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
-		value: protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber}.Marshal(), from: r, to: io.Discard,
+		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
+		value:      protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber}.Marshal(), from: r, to: io.Discard,
 	})
 }
 
@@ -43,8 +43,8 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 // other than 0, keys and history are as of then, and leases and users as of now. The data does not leave the cluster.
 func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
 	made, err := c.makeKeyspace(ctx, &longOp{
-		ask:   protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
-		value: protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), to: io.Discard,
+		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
+		value:      protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), to: io.Discard,
 	})
 	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
 		e.Key = from
@@ -55,7 +55,7 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 // ExportRemains is ExportKeyspace for a keyspace without a majority. It takes the most advanced replica that is reachable, which may
 // lack writes that were acknowledged.
 func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	m := &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
+	m := &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
 	err = c.runLongOp(ctx, m)
 	return int64(m.reply.Revision), err
 }
@@ -76,17 +76,17 @@ func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err erro
 // there. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
 func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	value, _ := json.Marshal(b) // it has only texts and numbers
-	return c.runLongOp(ctx, &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, to: io.Discard})
+	return c.runLongOp(ctx, &longOp{keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, to: io.Discard})
 }
 
 func (c *Client) fetchJSON(ctx context.Context, ask protocol.Keyspace, into any) error {
 	var answer bytes.Buffer
-	m := &longOp{ask: ask, to: &answer}
+	m := &longOp{keyspaceOp: ask, to: &answer}
 	if err := c.runLongOp(ctx, m); err != nil {
 		return err
 	}
 	if err := json.Unmarshal(answer.Bytes(), into); err != nil {
-		return noEffectError(m.row().Action, nil, errors.Join(errUnexpected, err))
+		return noEffectError(m.operation().Action, nil, errors.Join(errUnexpected, err))
 	}
 	return nil
 }

@@ -67,7 +67,7 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 	if err != nil {
 		return r, false, err
 	}
-	if err := c.admit(p.addr, cn.cluster); err != nil { // the client may have moved since the dial
+	if err := c.checkCluster(p.addr, cn.cluster); err != nil { // the client may have moved since the dial
 		cn.fail(err)
 		return r, false, err
 	}
@@ -111,8 +111,8 @@ func (c *Client) target(g wire.GroupID) *peer {
 	return c.anyPeer()
 }
 
-// again decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
-func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
+// awaitRetry decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
+func (c *Client) awaitRetry(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
@@ -125,7 +125,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		if !isTransient(w) {
 			return err
 		}
-		if w.Code == wire.CodeNotLeader && c.reaches(w.Leader) && p.quick > 0 {
+		if w.Code == wire.CodeNotLeader && c.knowsAddr(w.Leader) && p.quick > 0 {
 			p.quick--
 			p.refusal = nil
 			c.learnLeader(g, w.Leader)
@@ -134,7 +134,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 	}
 	if !refused || w.Code != wire.CodeOverloaded {
 		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
-		c.wantRoutes()
+		c.requestRefresh()
 	}
 	return c.withConflict(p.wait(ctx, err))
 }
@@ -175,7 +175,7 @@ func (c *Client) readObserved(ctx context.Context, key []byte, q *protocol.Reque
 		if err == nil {
 			return r, nil
 		}
-		if err := c.again(ctx, g, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, g, &p, err); err != nil {
 			return r, err
 		}
 	}

@@ -17,8 +17,8 @@ type routes struct {
 	shards  [wire.Shards]wire.GroupID
 	leaders map[wire.GroupID]wire.NodeID
 	addrs   map[wire.NodeID]string
-	// interval holds all addresses: the endpoints first, then those learned.
-	interval []string
+	// allAddrs holds all addresses: the endpoints first, then those learned.
+	allAddrs []string
 	// groups holds the groups that have shards, in order.
 	groups []wire.GroupID
 }
@@ -26,7 +26,7 @@ type routes struct {
 // newRoutes combines what a node said with the endpoints given.
 func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	r := &routes{
-		version: t.Version, shards: t.Shards, interval: slices.Clone(endpoints),
+		version: t.Version, shards: t.Shards, allAddrs: slices.Clone(endpoints),
 		leaders: make(map[wire.GroupID]wire.NodeID, len(t.Leaders)), addrs: make(map[wire.NodeID]string, len(t.Nodes)),
 	}
 	for _, l := range t.Leaders {
@@ -34,8 +34,8 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	}
 	for _, n := range t.Nodes {
 		r.addrs[n.Node] = n.Address
-		if !slices.Contains(r.interval, n.Address) && len(r.interval) < maxPeers {
-			r.interval = append(r.interval, n.Address)
+		if !slices.Contains(r.allAddrs, n.Address) && len(r.allAddrs) < maxPeers {
+			r.allAddrs = append(r.allAddrs, n.Address)
 		}
 	}
 	r.groups = slices.Compact(slices.Sorted(slices.Values(t.Shards[:])))
@@ -61,8 +61,8 @@ func (c *Client) learnLeader(g wire.GroupID, leader wire.NodeID) {
 	}
 }
 
-// reaches reports whether the routes hold the address of node n.
-func (c *Client) reaches(n wire.NodeID) bool { return c.routes.Load().addrs[n] != "" }
+// knowsAddr reports whether the routes hold the address of node n.
+func (c *Client) knowsAddr(n wire.NodeID) bool { return c.routes.Load().addrs[n] != "" }
 
 // peerOf returns the peer of node n, or nil if its address is not known.
 func (c *Client) peerOf(n wire.NodeID) *peer {
@@ -84,13 +84,13 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 // anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers are avoided, it returns the one that failed
 // longest ago and has one more dialled. That one is not waited for, because it may be dead.
 func (c *Client) anyPeer() *peer {
-	interval := c.routes.Load().interval
+	allAddrs := c.routes.Load().allAddrs
 	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, fallback *peer
 	bestRank, bestSince := rankBackingOff+1, now
-	for i := range uint64(len(interval)) {
-		p := c.peer(interval[(start+i)%uint64(len(interval))])
+	for i := range uint64(len(allAddrs)) {
+		p := c.peer(allAddrs[(start+i)%uint64(len(allAddrs))])
 		if p == nil {
 			continue
 		}
@@ -126,12 +126,12 @@ func (c *Client) peer(addr string) *peer {
 // forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived client would reach maxPeers
 // as nodes come and go.
 func (c *Client) forgetPeers() {
-	interval := c.routes.Load().interval
+	allAddrs := c.routes.Load().allAddrs
 	c.mu.Lock()
 	peers := maps.Clone(c.mu.peers)
 	c.mu.Unlock()
 	for addr, p := range peers {
-		if slices.Contains(interval, addr) || !p.evict() {
+		if slices.Contains(allAddrs, addr) || !p.evict() {
 			continue
 		}
 		c.mu.Lock()
@@ -148,20 +148,20 @@ func (p *peer) evict() bool {
 	return p.mu.gone
 }
 
-// wantRoutes asks for fresh routes soon, without waiting.
-func (c *Client) wantRoutes() { syncutil.Notify(c.stale) }
+// requestRefresh asks for fresh routes soon, without waiting.
+func (c *Client) requestRefresh() { syncutil.Notify(c.stale) }
 
-// keepRoutes refreshes the routes from time to time and when asked to.
-func (c *Client) keepRoutes() {
-	interval := time.NewTicker(refreshInterval)
-	defer interval.Stop()
+// refreshRoutesLoop refreshes the routes from time to time and when asked to.
+func (c *Client) refreshRoutesLoop() {
+	ticker := time.NewTicker(refreshInterval)
+	defer ticker.Stop()
 	var gap time.Duration
 	for {
 		idle := time.Now()
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-interval.C:
+		case <-ticker.C:
 		case <-c.stale:
 		}
 		gap = nextGap(gap, time.Since(idle))
@@ -182,19 +182,19 @@ func nextGap(last, idle time.Duration) time.Duration {
 	return min(max(2*last, refreshGap), maxRefreshGap)
 }
 
-// refresh asks one node for routes and adopts them.
+// refresh asks one node for routes and installs them.
 func (c *Client) refresh(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
 	if err == nil {
-		c.adopt(newRoutes(r.Routes, c.endpoints))
+		c.setRoutes(newRoutes(r.Routes, c.endpoints))
 	}
 	return err
 }
 
-// adopt installs fresh unless it is older than the present routes. A lagging node may name addresses that are no longer in use.
-func (c *Client) adopt(fresh *routes) {
+// setRoutes installs fresh unless it is older than the present routes. A lagging node may name addresses that are no longer in use.
+func (c *Client) setRoutes(fresh *routes) {
 	for {
 		old := c.routes.Load()
 		if fresh.version < old.version || c.routes.CompareAndSwap(old, fresh) {

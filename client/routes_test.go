@@ -42,7 +42,7 @@ func TestOlderRoutesAreNotAdopted(t *testing.T) {
 	c := &Client{}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
 	adopt := func(version uint64, leader wire.NodeID) wire.NodeID {
-		c.adopt(newRoutes(&protocol.Routes{Version: version, Leaders: []protocol.GroupLeader{{Group: 1, Node: leader}}}, nil))
+		c.setRoutes(newRoutes(&protocol.Routes{Version: version, Leaders: []protocol.GroupLeader{{Group: 1, Node: leader}}}, nil))
 		return c.routes.Load().leaders[1]
 	}
 	for _, step := range []struct {
@@ -64,7 +64,7 @@ func TestHintToUnknownNode(t *testing.T) {
 		fresh  int
 	}{1: {1, 0}, 9: {wire.NoNode, 1}} {
 		p := newBackoff()
-		if err := c.again(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}); err != nil {
+		if err := c.awaitRetry(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}); err != nil {
 			t.Error(err)
 		}
 		if got := c.routes.Load().leaders[3]; got != want.leader || len(c.stale) != want.fresh {

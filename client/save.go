@@ -39,7 +39,7 @@ func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving
 // routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
 // It fails if ids has every data group.
 func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, progress func(Saving)) ([]snapshotstream.Header, error) {
-	s := &saveRun{file: f, progress: progress, now: Saving{Of: 1}, without: ids}
+	s := &saveRun{file: f, progress: progress, current: Saving{Of: 1}, without: ids}
 	emptied := wire.MetadataGroup
 	if routed := c.routes.Load().groups; len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
 		emptied = routed[0]
@@ -50,21 +50,21 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 	fetch.skipped = emptied
 	hasData := false
 	for g, more := f.Next(); more; g, more = f.Next() {
-		s.now = Saving{Nth: len(s.groups) + 1, Of: s.now.Of, Done: s.done}
-		s.now.Header.Group = g
+		s.current = Saving{Nth: len(s.groups) + 1, Of: s.current.Of, Done: s.done}
+		s.current.Header.Group = g
 		if g != wire.MetadataGroup { // the catalog comes first
-			s.now.Keyspace = f.Catalog().NameOf(g)
+			s.current.Keyspace = f.Catalog().NameOf(g)
 		}
 		s.report()
 		var err error
 		switch {
 		case !slices.Contains(ids, g):
-			err = fetch.export(ctx, f.Catalog(), g, s.take)
+			err = fetch.export(ctx, f.Catalog(), g, s.addSnapshot)
 			hasData = hasData || g != wire.MetadataGroup
 		case g == wire.MetadataGroup:
-			err = fetch.export(ctx, nil, ops.CatalogInReach, s.take)
+			err = fetch.export(ctx, nil, ops.CatalogInReach, s.addSnapshot)
 		default:
-			err = s.takeEmpty(g)
+			err = s.addEmpty(g)
 		}
 		if err != nil {
 			return nil, err
@@ -85,36 +85,36 @@ type saveRun struct {
 	progress func(Saving)
 	groups   []snapshotstream.Header // already in the file
 	done     int64                   // their bytes
-	now      Saving
+	current  Saving
 	// without are the groups that are left out.
 	without []wire.GroupID
 }
 
-// take streams the next group's snapshot into the file. The file discards an incomplete one.
-func (s *saveRun) take(r io.Reader) (err error) {
+// addSnapshot streams the next group's snapshot into the file. The file discards an incomplete one.
+func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	if len(s.groups) == 0 && len(s.without) > 0 {
 		if r, err = archive.Without(r, s.without); err != nil {
 			return err
 		}
 	}
-	var lead bytes.Buffer
-	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &lead)) // the header gives the size
+	var headerBytes bytes.Buffer
+	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &headerBytes)) // the header gives the size
 	if err != nil {
 		return err
 	}
-	now := &s.now
-	now.Header, now.Done = d.Header(), s.done
-	size := now.Header.FileSize()
-	now.Total = (s.done + size) * int64(now.Of) / int64(now.Nth) // assumes groups of similar size
-	h, err := s.file.Add(io.TeeReader(io.MultiReader(&lead, r), s))
+	current := &s.current
+	current.Header, current.Done = d.Header(), s.done
+	size := current.Header.FileSize()
+	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth) // assumes groups of similar size
+	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
 	if err != nil {
 		return err
 	}
 	s.groups, s.done = append(s.groups, h), s.done+size
 	if h.Group == wire.MetadataGroup {
-		now.Of = len(slices.Collect(s.file.Catalog().Live()))
+		current.Of = len(slices.Collect(s.file.Catalog().Live()))
 	}
-	now.Done, now.Saved = s.done, true
+	current.Done, current.Saved = s.done, true
 	s.report()
 	return nil
 }
@@ -122,26 +122,26 @@ func (s *saveRun) take(r io.Reader) (err error) {
 // emptyKV is the state of a new machine of package kv, in version 1 of its format (docs/internals/format.md).
 const emptyKV = "\x95\x01\x00\x00\x00\x00"
 
-// takeEmpty adds g to the file as a group of kv without keys.
-func (s *saveRun) takeEmpty(g wire.GroupID) error {
+// addEmpty adds g to the file as a group of kv without keys.
+func (s *saveRun) addEmpty(g wire.GroupID) error {
 	meta := s.groups[0] // a restore replaces the members
 	at := snapshotstream.State{Group: g, Index: 1, Term: 1, Epoch: meta.Epoch, Membership: wire.Membership{Voters: meta.Membership.Voters}}
 	var snapshot bytes.Buffer
 	if err := archive.Encode(&snapshot, at, strings.NewReader(emptyKV)); err != nil {
 		return err
 	}
-	return s.take(&snapshot)
+	return s.addSnapshot(&snapshot)
 }
 
 func (s *saveRun) report() {
 	if s.progress != nil {
-		s.progress(s.now)
+		s.progress(s.current)
 	}
 }
 
 // Write counts the bytes that have arrived.
 func (s *saveRun) Write(p []byte) (int, error) {
-	s.now.Done += int64(len(p))
+	s.current.Done += int64(len(p))
 	s.report()
 	return len(p), nil
 }

@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// session is the client's session in one group. Many writes share it: each takes a sequence, and the mark below which
+// session is the client's session in one group. Many writes share it: each takes a sequence, and the watermark below which
 // all are finished rises as they finish, in whatever order.
 type session struct {
 	group wire.GroupID
@@ -29,7 +29,7 @@ type session struct {
 	}
 }
 
-// ticket is one write's place in a session; all sequences below low were finished when it was given out.
+// ticket is one write's slot in a session; all sequences below low were finished when it was given out.
 type ticket struct {
 	id       protocol.SessionID
 	seq, low protocol.Sequence
@@ -48,9 +48,9 @@ func (c *Client) session(g wire.GroupID) *session {
 	return s
 }
 
-// enter gives the caller a place in the session, opening it if need be and waiting while the window is full. A ticket
+// acquireTicket gives the caller a slot in the session, opening it if need be and waiting while the window is full. A ticket
 // must be finished.
-func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
+func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) {
 	for first := true; ; first = false {
 		s.mu.Lock()
 		if s.mu.id != protocol.NoSession && s.mu.next-s.mu.low < window {
@@ -120,8 +120,8 @@ func (c *Client) open(ctx context.Context, s *session) error {
 	return err
 }
 
-// mark returns the sequence below which everything is finished, for a try of t.
-func (s *session) mark(t ticket) protocol.Sequence {
+// ackedBelow returns the sequence below which everything is finished, for a try of t.
+func (s *session) ackedBelow(t ticket) protocol.Sequence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.id != t.id {

@@ -8,14 +8,14 @@ import (
 	"flotilla/internal/sys/dnscache"
 )
 
-// Report is what one node says of itself, or why it said nothing.
+// Report is one node's own status, or the error of asking for it.
 type Report struct {
 	Status *Status
 	Err    error
 }
 
 // Reports connects to all endpoints at once, asks each for what it knows by itself, and disconnects. It tries once and needs no
-// quorum. The reports follow the order of the endpoints. Nodes use it to survey their cluster; programs want StatusOf.
+// quorum. The reports follow the order of the endpoints. Nodes merge them into a survey of their cluster; programs want StatusOf.
 func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -37,7 +37,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	for _, addr := range c.routes.Load().interval {
+	for _, addr := range c.routes.Load().allAddrs {
 		p := c.peer(addr)
 		if cn := p.connected(); cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {

@@ -14,7 +14,7 @@ import (
 
 // StatusOf connects, asks for a survey of the cluster, and disconnects. Unlike Dial it needs no node that is ready, so it works without a
 // quorum. It prefers an endpoint that knows a leader of group 0. If that node gives no survey, the result is its plain status,
-// which has no Verdict. Errors are *Error.
+// which has no overall health (Verdict). Errors are *Error.
 func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	c, err := newClient(cfg)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 		if err == nil {
 			return *c.bestView(ctx, protocol.KindStatus, r).Status, nil
 		}
-		if err := c.again(ctx, wire.MetadataGroup, &p, err); err != nil {
+		if err := c.awaitRetry(ctx, wire.MetadataGroup, &p, err); err != nil {
 			return Status{}, noEffectError("status", nil, err)
 		}
 	}
@@ -79,7 +79,7 @@ func hasLeader(view *protocol.Reply) bool {
 
 // firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
-	pause := newBackoff()
+	delay := newBackoff()
 	for timeout := firstTimeout; ; timeout = min(2*timeout, attemptTimeout) {
 		attempt, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
 		p := c.anyPeer()
@@ -95,7 +95,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		for _, addr := range c.endpoints { // all at once: waiting for each dead one in turn would use up the caller's time
 			c.ensureDialing(c.peer(addr))
 		}
-		if w := pause.wait(ctx, err); w != nil {
+		if w := delay.wait(ctx, err); w != nil {
 			return r, c.withConflict(c.withRefusal(w))
 		}
 	}

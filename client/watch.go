@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errMoved says that a call was taken back from a node that did not answer, as another one leads its group now.
+// errMoved says that a call was withdrawn from a node that did not answer, as another one leads its group now.
 var errMoved = errors.New("no answer, and another node leads now")
 
 // watch is the goroutine that redirects unanswered calls. QUIC takes seconds to notice a dead or unreachable leader. So while
@@ -20,7 +20,7 @@ func (c *Client) watch() {
 	defer ticker.Stop()
 	var (
 		next  time.Time
-		pause time.Duration
+		delay time.Duration
 	)
 	for {
 		select {
@@ -31,14 +31,14 @@ func (c *Client) watch() {
 		now := time.Now()
 		conns := c.slowConns(now)
 		if len(conns) == 0 {
-			pause = 0
+			delay = 0
 			continue
 		}
 		if now.Before(next) {
 			continue
 		}
-		pause = min(max(2*pause, watchInterval), maxBackoff)
-		next = now.Add(pause)
+		delay = min(max(2*delay, watchInterval), maxBackoff)
+		next = now.Add(delay)
 		if c.refresh(slowAfter) != nil {
 			continue
 		}
@@ -82,7 +82,7 @@ func (c *Client) moveCalls(cn *conn) {
 	}
 }
 
-// slow reports whether calls wait for too long, and notes whether the node has been silent meanwhile.
+// slow reports whether calls wait for too long, and records whether the node has been silent meanwhile.
 func (c *conn) slow(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

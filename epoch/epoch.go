@@ -59,7 +59,7 @@ func (e *BehindError) Error() string {
 	return fmt.Sprintf("this node has applied epoch %d but observed %d: retry when it has caught up", e.Applied, e.Observed)
 }
 
-// Stamp is what a frame carries: the sender's observed epoch, and its applied one which authorizes administration.
+// Stamp is the epoch header of a frame: the sender's observed epoch, and its applied one which authorizes administration.
 type Stamp struct{ Observed, Applied Epoch }
 
 // Holder keeps a node's two epochs. All methods are safe for concurrent use and none blocks.

@@ -25,14 +25,14 @@ func buildWithNovelSetting(t *testing.T) string {
 	dir, replaced := t.TempDir(), map[string]string{}
 	for file, edits := range map[string]*strings.Replacer{
 		"../internal/format/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
-		"../catalog/wishes.go": strings.NewReplacer(
+		"../catalog/settings.go": strings.NewReplacer(
 			"AuditWrites bool", "AuditWrites, Novel bool", "w.AuditWrites == o.AuditWrites", "w.AuditWrites == o.AuditWrites && w.Novel == o.Novel"),
 		"../catalog/steward/settings.go": strings.NewReplacer(
-			`"audit-writes": `, `"novel": either("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `),
+			`"audit-writes": `, `"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `),
 	} {
 		source, err := os.ReadFile(file)
 		must(err)
-		replaced[file] = filepath.Join(dir, filepath.Base(file))
+		replaced[file] = filepath.Join(dir, filepath.Base(filepath.Dir(file))+"-"+filepath.Base(file))
 		must(os.WriteFile(replaced[file], []byte(edits.Replace(string(source))), 0o600))
 	}
 	overlay, err := json.Marshal(fields{"Replace": replaced})

@@ -28,8 +28,8 @@ type directory struct {
 	view      *catalog.View
 	log       *logstore.Reader // nil if the log is gone
 	snapshots map[wire.GroupID][]snapshot
-	// older says that the directory is known to be an older copy or a clone.
-	older bool
+	// reverted says that the directory is known to be an older copy or a clone.
+	reverted bool
 }
 
 // snapshot is a snapshot file and the directory that holds it.
@@ -59,7 +59,7 @@ func (j *job) open(ctx context.Context) error {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
 		}
-		if err := errors.Join(j.openFiles(d), j.listKept(ctx, d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
+		if err := errors.Join(j.openFiles(d), j.listDiskStates(ctx, d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
 			return err
 		}
 	}
@@ -73,11 +73,11 @@ func (j *job) dropDiverged(d *directory) error {
 		return g.ReplicaSince(d.view.Identity.NodeID)
 	})
 	for _, g := range groups {
-		j.note("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
+		j.addNote("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
 			g, d.path, hashcheck.MarkPath(d.path, g))
 		delete(d.snapshots, g)
-		if len(j.kept[g]) > 0 {
-			j.kept[g] = slices.DeleteFunc(j.kept[g], func(k kept) bool { return k.dir == d })
+		if len(j.diskStates[g]) > 0 {
+			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(k diskState) bool { return k.dir == d })
 		}
 	}
 	return err
@@ -85,12 +85,12 @@ func (j *job) dropDiverged(d *directory) error {
 
 func (j *job) openFiles(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
-		if !c.Harmless && len(c.Err.Groups) == 0 { // damage to one group is noted with that group
-			j.note("%v", c.Err)
+		if !c.Harmless && len(c.Err.Groups) == 0 { // damage to one group is reported with that group
+			j.addNote("%v", c.Err)
 		}
 	})
 	if errors.Is(err, fs.ErrNotExist) {
-		j.note("%s has no log", d.path)
+		j.addNote("%s has no log", d.path)
 	} else if err != nil {
 		return err
 	}
@@ -122,8 +122,8 @@ func (d *directory) replica(g wire.GroupID) *replica {
 	if d.log == nil {
 		return nil
 	}
-	state, held := d.log.State(g)
-	if !held {
+	state, found := d.log.State(g)
+	if !found {
 		return nil
 	}
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}

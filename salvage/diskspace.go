@@ -28,8 +28,8 @@ func (t *byteCounter) Write(b []byte) (int, error) {
 // baseBytes is the size of the state at which h begins.
 func (h *history) baseBytes() int64 {
 	switch {
-	case h.kept != nil:
-		return int64(h.kept.size)
+	case h.diskState != nil:
+		return int64(h.diskState.size)
 	case h.snapshot != nil:
 		return int64(h.snapshot.Header.BodyLength)
 	}

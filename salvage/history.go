@@ -21,13 +21,13 @@ type history struct {
 	group    wire.GroupID
 	replicas []*replica // the intact logs
 
-	// The base is view if set (group 0 only), else kept or snapshot if set, else the empty state.
-	view     *catalog.View
-	kept     *kept
-	snapshot *snapshot
-	ranges   []logRange
-	// partial is the newest state that could be rescued only in part.
-	partial *kept
+	// The base is view if set (group 0 only), else diskState or snapshot if set, else the empty state.
+	view      *catalog.View
+	diskState *diskState
+	snapshot  *snapshot
+	ranges    []logRange
+	// partial is the newest state that could be repaired only in part.
+	partial *diskState
 
 	// index and term are those of the last entry; from and written say where it was found.
 	index   wire.Index
@@ -59,7 +59,7 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		}
 		h.committed = max(h.committed, r.commit)
 		if r.Err != nil {
-			j.note("group %d: the log in %s is not used: %v", g, d.path, j.explain(r.Err))
+			j.addNote("group %d: the log in %s is not used: %v", g, d.path, j.explain(r.Err))
 			continue
 		}
 		h.replicas = append(h.replicas, r)
@@ -74,9 +74,9 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	before := len(j.report.Notes)
 	j.followCommitted(h)
 	after := len(j.report.Notes)
-	trusted, doubtful := func(h *history) bool { return j.startAtKept(ctx, h, false) }, func(h *history) bool { return j.startAtKept(ctx, h, true) }
-	rescued := func(h *history) bool { return j.startAtRescued(ctx, h) }
-	for _, start := range []func(*history) bool{trusted, doubtful, rescued, j.startAtPartial} {
+	trusted, suspect := func(h *history) bool { return j.startAtDiskState(ctx, h, false) }, func(h *history) bool { return j.startAtDiskState(ctx, h, true) }
+	repaired := func(h *history) bool { return j.startAtRepaired(ctx, h) }
+	for _, start := range []func(*history) bool{trusted, suspect, repaired, j.startAtPartial} {
 		if start(h) {
 			j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
 			before = len(j.report.Notes)
@@ -97,7 +97,7 @@ func (j *job) followCommitted(h *history) {
 		switch {
 		case r.First > h.index+1:
 			h.cut = true
-			j.note("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there", g, r.dir.path, r.First)
+			j.addNote("group %d: the log in %s is not used: it begins at %d, and no snapshot reaches there", g, r.dir.path, r.First)
 		case r.commit > h.index:
 			h.extend(r, r.commit)
 		}
@@ -108,7 +108,7 @@ func (j *job) followCommitted(h *history) {
 func (j *job) followTail(h *history) {
 	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
 		h.cut = true
-		j.note("group %d: entries %d to %d in %s are left out", h.group, h.index+1, r.Last, r.dir.path)
+		j.addNote("group %d: entries %d to %d in %s are left out", h.group, h.index+1, r.Last, r.dir.path)
 	} else if r != nil {
 		h.extend(r, r.Last)
 	}
@@ -126,7 +126,7 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 			h.committed = max(h.committed, s.Header.Index)
 		}
 		if err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) }); err != nil {
-			j.note("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
+			j.addNote("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
 			continue
 		}
 		h.snapshot, h.index, h.term, h.from, h.written = &s, s.Header.Index, s.Header.Term, s.dir.path, modified(s.Path)

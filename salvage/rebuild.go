@@ -58,7 +58,7 @@ func (j *job) rebuildCatalog(ctx context.Context, h *history) (*catalog.View, er
 	})
 	for g := range base.Live() {
 		if now, _ := view.FindGroup(g.ID); now.Deleted {
-			j.note("group %d is left out: the last entries of group 0 delete it", g.ID)
+			j.addNote("group %d is left out: the last entries of group 0 delete it", g.ID)
 		}
 	}
 	return view, err
@@ -98,9 +98,9 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err != nil {
 		return err
 	}
-	if h.kept != nil {
-		if err := h.kept.restore(machine); err != nil {
-			return fmt.Errorf("restore %s: %w", h.kept.Path, err)
+	if h.diskState != nil {
+		if err := h.diskState.restore(machine); err != nil {
+			return fmt.Errorf("restore %s: %w", h.diskState.Path, err)
 		}
 	} else if s := h.snapshot; s != nil {
 		if err := s.read(func(body io.Reader) error { return restoreWhole(machine, s.Header.Index, body) }); err != nil {

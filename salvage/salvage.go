@@ -58,7 +58,7 @@ var (
 	ErrMismatch = errors.New("the directories do not belong together")
 )
 
-// Verdict says how much of a group the directories hold.
+// Verdict is the result for a group: how much of a group the directories hold.
 type Verdict string
 
 // The values of Verdict, best first.
@@ -123,7 +123,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.checkAccepted, j.checkSpace, j.write} {
+	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups, j.checkAccepted, j.checkSpace, j.write} {
 		if err := step(ctx); err != nil {
 			return j.report, err
 		}
@@ -133,20 +133,20 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 
 // job is one run of Save.
 type job struct {
-	cfg       Config
-	dirs      []*directory
-	kept      map[wire.GroupID][]kept
-	catalog   *catalog.View // as it is saved
-	histories []*history    // in the order of report.Groups
-	report    Report
+	cfg        Config
+	dirs       []*directory
+	diskStates map[wire.GroupID][]diskState
+	catalog    *catalog.View // as it is saved
+	histories  []*history    // in the order of report.Groups
+	report     Report
 }
 
-func (j *job) note(format string, args ...any) {
+func (j *job) addNote(format string, args ...any) {
 	j.report.Notes = append(j.report.Notes, fmt.Sprintf(format, args...))
 }
 
-// survey rebuilds the catalog, then traces and classifies each group in it.
-func (j *job) survey(ctx context.Context) error {
+// traceGroups rebuilds the catalog, then traces and classifies each group in it.
+func (j *job) traceGroups(ctx context.Context) error {
 	meta, err := j.trace(ctx, wire.MetadataGroup)
 	if err == nil {
 		j.catalog, err = j.rebuildCatalog(ctx, meta)

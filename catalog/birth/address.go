@@ -14,18 +14,18 @@ import (
 const maxNodes = 64
 
 // CheckNodes reports everything that is wrong with a list of nodes by itself, each error a *ConfigError.
-func CheckNodes(nodes map[wire.NodeID]string) (faults Faults) {
-	faults.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
+func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
+	errs.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}
 	for _, id := range slices.Sorted(maps.Keys(nodes)) {
 		addr := nodes[id]
 		_, _, err := net.SplitHostPort(addr)
-		faults.If(id == wire.NoNode || id > wire.MaxNodeID, "initial cluster: node id %d: 1 to 2^63-1", id)
-		faults.If(err != nil, "initial cluster: node %d: %q is not HOST:PORT", id, addr)
-		faults.If(seen[addr] != 0, "initial cluster: nodes %d and %d share the address %s", seen[addr], id, addr)
+		errs.If(id == wire.NoNode || id > wire.MaxNodeID, "initial cluster: node id %d: 1 to 2^63-1", id)
+		errs.If(err != nil, "initial cluster: node %d: %q is not HOST:PORT", id, addr)
+		errs.If(seen[addr] != 0, "initial cluster: nodes %d and %d share the address %s", seen[addr], id, addr)
 		seen[addr] = id
 	}
-	return faults
+	return errs
 }
 
 // CheckSelf checks that self is in the list with an address that others can dial. If advertise is set, it must be that address.

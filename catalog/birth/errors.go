@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNotBorn says that the data directory is empty and the configuration neither founds nor joins a cluster.
+// ErrNotBorn says that the data directory is empty and the configuration neither bootstraps nor joins a cluster.
 var ErrNotBorn = errors.New("the data directory is empty: say how the cluster is born, by an initial cluster or by bootstrap; " +
 	"to enter a cluster that exists, also after a lost disk, join it")
 
@@ -17,7 +17,7 @@ type ConfigError struct{ Text string }
 // Error returns the message.
 func (e *ConfigError) Error() string { return e.Text }
 
-// Faults collects what is wrong with a configuration.
+// Faults collects the validation errors of a configuration.
 type Faults []error
 
 // If adds a *ConfigError if wrong is true.
@@ -56,13 +56,13 @@ type UnsafeError struct {
 // Error returns what is unsafe and the next step.
 func (e *UnsafeError) Error() string { return e.What + ": " + e.Next }
 
-// lostNode is the advice after a lost disk.
-const lostNode = "a node whose data was lost starts with an empty directory and joins anew; the others serve as long as they are a majority"
+// lostNodeAdvice is the advice after a lost disk.
+const lostNodeAdvice = "a node whose data was lost starts with an empty directory and joins anew; the others serve as long as they are a majority"
 
 // RefusedGeneration says that the cluster knows the node by another data directory.
 func RefusedGeneration(id wire.NodeID) error {
 	return &UnsafeError{
 		What: fmt.Sprintf("the cluster knows node %d by another data directory than this one", id),
-		Next: "start it from its first directory; " + lostNode,
+		Next: "start it from its first directory; " + lostNodeAdvice,
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// listFile in a data directory holds the last list of addresses that the node has acted on, as ListText spells it.
-// A list acts once. Otherwise a list left in a service file would undo later changes of address at each start.
+// listFile in a data directory holds the last list of addresses that the node has applied, as ListText spells it.
+// A list is applied once. Otherwise a list left in a service file would undo later changes of address at each start.
 const listFile = "addresses"
 
 // Move is a restart with a list that gives the cluster's nodes new addresses. The list only says where to dial. The catalog
@@ -26,7 +26,7 @@ type Move struct {
 	before *catalog.View
 }
 
-// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list has acted before.
+// Move checks the list given at a restart from dir. It returns nil if there is no list, or the list was applied before.
 // Errors: *ContradictionError, *ConfigError, the file system's.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
@@ -39,7 +39,7 @@ func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, l
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	listed := g.Nodes[self.ID]
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}
-	// The first list is often left in place. It acts again only after another list, at a node that is clearly back at its first address.
+	// The first list is often left in place. It is applied again only after another list, at a node that is clearly back at its first address.
 	back := len(last) > 0 && (listed == listen || listed == g.Advertise)
 	if string(last) == ListText(g.Nodes) || plan.ClusterID() == view.Identity.ClusterID && !back {
 		return nil, (&Given{Advertise: g.Advertise}).Check(view)
@@ -102,7 +102,7 @@ func (m *Move) Announce(ctx context.Context, meta Meta) error {
 	return err
 }
 
-// Remember records that the list has acted.
+// Remember records that the list was applied.
 func (m *Move) Remember() error {
 	if m == nil {
 		return nil

@@ -1,4 +1,4 @@
-// Package birth computes the initial state of a cluster: its id, the placement of groups and the routing. Each node writes that
+// Package birth bootstraps a cluster. It computes the initial state: the id, the placement of groups and the routing. Each node writes that
 // state on its own, so the same Plan gives the same bytes everywhere (ADR 0002). The package also checks restarts, registers a
 // node, and marks a directory that must rejoin.
 //
@@ -28,7 +28,7 @@ const metaVoters = 5
 
 // Plan says what a cluster is bootstrapped with. It is the same at each of its nodes.
 type Plan struct {
-	// Name is the cluster's, as in the certificates; Authority signed them.
+	// Name is the cluster's, as in the certificates; Authority is the CA that signed them.
 	Name      string
 	Authority *x509.Certificate
 	// Nodes are the first members and their addresses.

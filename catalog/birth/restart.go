@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Given holds the settings of a start. A zero field was not set and contradicts nothing.
+// Given holds the configuration that a node was started with. A zero field was not set and contradicts nothing.
 type Given struct {
 	Node                wire.NodeID
 	Cluster, Advertise  string

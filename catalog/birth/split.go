@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// splitFile marks a data directory that has founded a cluster in the place of a member of another one. Its text names the peer that reported it.
+// splitFile records a split brain: the directory has bootstrapped a cluster in the place of a member of another one.
+// Its text names the peer that reported it.
 const splitFile = "split"
 
 // MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster. It returns the *UnsafeError

@@ -14,17 +14,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// markFile marks a data directory that must be emptied and rejoin. It has one address per line, the node's own first, then a
+// markerFile marks a data directory that must be emptied and rejoin. It has one address per line, the node's own first, then a
 // line in the form of markedNode.
 const (
-	markFile   = "superseded"
+	markerFile = "superseded"
 	markedNode = "node=%d@%s"
 )
 
-// maxMark bounds the file: an address for each of 64 nodes, several times over.
-const maxMark = 64 << 10
+// maxMarkerBytes bounds the file: an address for each of 64 nodes, several times over.
+const maxMarkerBytes = 64 << 10
 
-// MarkSuperseded leaves the mark in dir, with the other nodes that view knows, durable when it returns.
+// MarkSuperseded leaves the marker file in dir, with the other nodes that view knows, durable when it returns.
 func MarkSuperseded(dir string, view *catalog.View) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	lines := []string{self.Addr}
@@ -34,22 +34,22 @@ func MarkSuperseded(dir string, view *catalog.View) error {
 		}
 	}
 	lines = append(lines, fmt.Sprintf(markedNode, view.Identity.NodeID, view.Identity.ClusterName))
-	if err := fileutil.WriteAtomic(filepath.Join(dir, markFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
+	if err := fileutil.WriteAtomic(filepath.Join(dir, markerFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
 		return fmt.Errorf("mark %s superseded: %w", dir, err)
 	}
 	return nil
 }
 
-// mark is the content of markFile.
-type mark struct {
+// marker is the content of markerFile.
+type marker struct {
 	addrs   []string
 	node    wire.NodeID
 	cluster string
 }
 
-func readMark(dir string) (m mark, err error) {
-	path := filepath.Join(dir, markFile)
-	if info, err := os.Stat(path); err == nil && info.Size() > maxMark {
+func readMarker(dir string) (m marker, err error) {
+	path := filepath.Join(dir, markerFile)
+	if info, err := os.Stat(path); err == nil && info.Size() > maxMarkerBytes {
 		return m, fmt.Errorf("it has %d bytes", info.Size())
 	}
 	text, err := os.ReadFile(path)
@@ -61,16 +61,16 @@ func readMark(dir string) (m mark, err error) {
 	return m, err
 }
 
-// MarkedNode returns the node and the cluster that the mark in dir names, NoNode if there is no such mark.
+// MarkedNode returns the node and the cluster that the marker file in dir names, NoNode if there is no such file.
 func MarkedNode(dir string) (wire.NodeID, string) {
-	m, _ := readMark(dir) // StartOver reports a mark that cannot be read
+	m, _ := readMarker(dir) // StartOver reports a marker file that cannot be read
 	return m.node, m.cluster
 }
 
-// StartOver empties paths if dir is marked, and returns the addresses from the mark. Otherwise it returns zero values. The mark
+// StartOver empties paths if dir is marked, and returns the addresses from the marker file. Otherwise it returns zero values. The marker file
 // stays until Unmark, so the step is repeated after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
-	m, err := readMark(dir)
+	m, err := readMarker(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil, nil
 	}
@@ -79,19 +79,19 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 	}
 	if len(m.addrs) < 2 {
 		return "", nil, fmt.Errorf("start over in %s: the file %s lists no member to join: "+
-			"put this node's address on line 1 and a member's on each further line", dir, markFile)
+			"put this node's address on line 1 and a member's on each further line", dir, markerFile)
 	}
 	for _, p := range paths {
-		if err := empty(p); err != nil {
+		if err := removeContents(p); err != nil {
 			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 		}
 	}
 	return m.addrs[0], m.addrs[1:], fileutil.SyncDir(dir)
 }
 
-// empty removes a file or a link, or a directory. If that is a volume of its own, it is emptied durably and stays, with its
+// removeContents removes a file or a link, or a directory. If that is a volume of its own, it is emptied durably and stays, with its
 // lost+found.
-func empty(path string) error {
+func removeContents(path string) error {
 	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
 		return os.RemoveAll(path)
 	}
@@ -107,9 +107,9 @@ func empty(path string) error {
 	return err
 }
 
-// Unmark takes the mark away, if there is one.
+// Unmark removes the marker file, if there is one.
 func Unmark(dir string) error {
-	err := os.Remove(filepath.Join(dir, markFile))
+	err := os.Remove(filepath.Join(dir, markerFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

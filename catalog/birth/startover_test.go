@@ -9,7 +9,7 @@ import (
 	"flotilla/catalog"
 )
 
-// A marked directory is emptied at each call until it is unmarked, and the mark names the members to ask. A directory without a mark, or
+// A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. A directory without a mark, or
 // with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()
@@ -53,7 +53,7 @@ func TestStartOver(t *testing.T) {
 	if _, members, err := StartOver(dir, catalogPath, logPath); members != nil || err != nil || !there() {
 		t.Fatalf("unmarked: %v %v", members, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, markFile), []byte("b:1\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, markerFile), []byte("b:1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := StartOver(dir, catalogPath, logPath); err == nil || !there() {
@@ -69,7 +69,7 @@ func TestVolumeIsEmptiedAndStays(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := empty(volume); err != nil {
+	if err := removeContents(volume); err != nil {
 		t.Fatal(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(volume, "*", "*")); len(left) != 1 || filepath.Base(left[0]) != "#12" {

@@ -34,8 +34,8 @@ func (c *Chooser) Conditions() Conditions { return c.conditions }
 
 // Next returns the command that creates one more group, and counts that group.
 func (c *Chooser) Next(kind string) catalog.CreateGroup {
-	g := c.p.place(&catalog.Group{})
-	g.voters = c.p.refill(&g)
+	g := c.p.newPlannedGroup(&catalog.Group{})
+	g.voters = c.p.chooseVoters(&g)
 	if s := c.p.bestLeader(&g); s != nil {
 		g.leader = s.id
 	}
@@ -43,7 +43,7 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	return catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
 }
 
-// Decides reports whether a majority of the voters ids is up.
+// Decides reports whether there is a quorum: a majority of the voters ids is up.
 func (c Conditions) Decides(ids []wire.NodeID) bool {
 	return voters.Count(ids, func(n wire.NodeID) voters.Facts { return voters.Facts{Down: slices.Contains(c.Down, n)} }).HasQuorum()
 }

@@ -8,7 +8,7 @@
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
 // members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead
-// (docs/internals/adr/0022). load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by
+// (docs/internals/adr/0022). load.go turns the readings of the nodes into weights, and Relieve (rebalance.go) moves replicas and leaders by
 // them (docs/internals/adr/0023). The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:

@@ -5,23 +5,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CalledOff returns the commands that cancel the abandoned imports of node self. works reports whether this process is running
+// CalledOff returns the commands that cancel the abandoned imports of node self. isRunning reports whether this process is running
 // the import with a token. It is false for all imports from before a restart.
-func CalledOff(v *catalog.View, self wire.NodeID, works func(token uint64) bool) []catalog.EndImport {
+func CalledOff(v *catalog.View, self wire.NodeID, isRunning func(token uint64) bool) []catalog.EndImport {
 	var out []catalog.EndImport
 	for _, i := range v.Imports {
-		if i.Node == self && !works(i.Token) {
+		if i.Node == self && !isRunning(i.Token) {
 			out = append(out, catalog.EndImport{ID: i.ID, Token: i.Token})
 		}
 	}
 	return out
 }
 
-// Leftovers returns the deleted groups among strays, which have files on this node but no replica. The files of a failed import
+// Leftovers returns the deleted groups among orphans, which have files on this node but no replica. The files of a failed import
 // stay until its tombstone arrives, because an EndImport with an unknown outcome may still have created the group.
-func Leftovers(v *catalog.View, strays []wire.GroupID) []wire.GroupID {
+func Leftovers(v *catalog.View, orphans []wire.GroupID) []wire.GroupID {
 	var out []wire.GroupID
-	for _, id := range strays {
+	for _, id := range orphans {
 		if g, _ := v.FindGroup(id); g.Deleted {
 			out = append(out, id)
 		}

@@ -19,9 +19,9 @@ func FirstLeader(v *catalog.View, g *catalog.Group) wire.NodeID {
 	return g.Voters[(g.ID-1)%wire.GroupID(len(g.Voters))]
 }
 
-// lead gives each data group that is not moving a preferred leader among its eligible voters. An eligible leader is replaced by one
+// planLeaders gives each data group that is not moving a preferred leader among its eligible voters. An eligible leader is replaced by one
 // with a lower penalty, or by one that leads fewer groups, unless that would make their work uneven.
-func (p *planner) lead() {
+func (p *planner) planLeaders() {
 	moved := 0
 	for i := range p.data {
 		g := &p.data[i]
@@ -33,7 +33,7 @@ func (p *planner) lead() {
 			continue
 		}
 		if now := p.nodeTable.find(g.leader); now != nil && now.eligible && slices.Contains(g.voters, g.leader) {
-			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) || now.leadsMore(to) && p.harmless(leaderWork, g, now, to)
+			better := p.leaderPenalty(g, now) != p.leaderPenalty(g, to) || now.leadsMore(to) && p.keepsBalance(leaderWork, g, now, to)
 			if !better || moved == p.limits.leaders {
 				continue
 			}
@@ -45,7 +45,7 @@ func (p *planner) lead() {
 }
 
 // wantsRemoved reports whether g is wanted on a node that has been removed. PlaceGroup refuses such a group.
-func (p *planner) wantsRemoved(g *placed) bool {
+func (p *planner) wantsRemoved(g *plannedGroup) bool {
 	removed := func(n wire.NodeID) bool {
 		s := p.nodeTable.find(n)
 		return s == nil || s.state == catalog.NodeRemoved
@@ -54,12 +54,12 @@ func (p *planner) wantsRemoved(g *placed) bool {
 }
 
 // leaderPenalty is 0 for a node that is well suited to lead g. A dead one is worse than one outside the leader zones.
-func (p *planner) leaderPenalty(g *placed, s *nodeLoad) int {
-	return 2*one(s.dead) + one(!p.mayLead(g, s))
+func (p *planner) leaderPenalty(g *plannedGroup, s *nodeLoad) int {
+	return 2*boolToInt(s.dead) + boolToInt(!p.mayLead(g, s))
 }
 
 // bestLeader returns g's eligible voter with the lowest penalty that leads the fewest groups, or nil. The lowest id wins a tie.
-func (p *planner) bestLeader(g *placed) (best *nodeLoad) {
+func (p *planner) bestLeader(g *plannedGroup) (best *nodeLoad) {
 	var lowest rank
 	for _, n := range g.voters {
 		s := p.nodeTable.find(n)
@@ -74,7 +74,7 @@ func (p *planner) bestLeader(g *placed) (best *nodeLoad) {
 }
 
 // setLeader makes to the preferred leader of g.
-func (p *planner) setLeader(g *placed, to *nodeLoad) {
+func (p *planner) setLeader(g *plannedGroup, to *nodeLoad) {
 	p.nodeTable.countLeader(g.leader, -1, g.Weight)
 	g.leader = to.id
 	p.nodeTable.countLeader(g.leader, 1, g.Weight)

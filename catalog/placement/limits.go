@@ -26,11 +26,11 @@ const (
 
 // Limits of measuring and rebalancing load. Work is in requests a minute.
 const (
-	// A group's work is the median of weighedRounds rounds of readings. It is busy once it has had minGroupWork, which keeps it awake,
+	// A group's work is the median of medianRounds rounds of readings. It is busy once it has had minGroupWork, which keeps it awake,
 	// in the last steadyRounds.
-	weighedRounds = 5
-	steadyRounds  = 3
-	minGroupWork  = 30
+	medianRounds = 5
+	steadyRounds = 3
+	minGroupWork = 30
 	// A node gives work to another if it has minNodeWork, and over workTolerance percent more than that one. Requests come at random,
 	// so the gap must also be noiseFactor times the root of their sum: about five standard deviations.
 	minNodeWork   = 20 * 60
@@ -53,8 +53,8 @@ const (
 	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for
 	// garbage and a rewrite.
 	footprint = 3
-	// maxReliefLeaders bounds the leaderships that one Relieve moves.
-	maxReliefLeaders = 16
+	// maxRebalanceLeaders bounds the leaderships that one Relieve moves.
+	maxRebalanceLeaders = 16
 )
 
 // limits bound one plan: the data groups in motion, the commands, and the preferred leaders that move.

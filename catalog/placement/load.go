@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is what one group costs. Neither figure depends on where the group is, so a move does not change the grounds on which it was made.
+// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change the grounds on which it was made.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64
@@ -20,7 +20,7 @@ type Weight struct {
 
 // Load is what the leader of group 0 has measured. It is immutable.
 type Load struct {
-	// Groups lacks those that weigh next to nothing.
+	// Groups lacks those whose load is negligible.
 	Groups map[wire.GroupID]Weight
 	// Disks has the nodes that have answered.
 	Disks map[wire.NodeID]Disk
@@ -30,15 +30,15 @@ type Load struct {
 type Disk struct {
 	// Room is the free space: by how many bytes its files may grow before it refuses growth. It is negative once they have grown beyond that.
 	Room int64 `max:"any"`
-	// Held is the size of all its replicas.
+	// Held is the total size of all its replicas.
 	Held int64
 }
 
 // Filling reports whether the node is to shed replicas, because its disk may soon be full.
 func (d Disk) Filling() bool { return d.headroom() < 0 }
 
-// tight reports whether the node is too close to filling to be given replicas by choice.
-func (d Disk) tight() bool { return d.headroom() < d.minFree()/2 }
+// lowOnSpace reports whether the node is too close to filling to be given replicas by choice.
+func (d Disk) lowOnSpace() bool { return d.headroom() < d.minFree()/2 }
 
 // minFree returns the free space that the node is to keep. It does not depend on the size of the disk, which other programs may share.
 func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
@@ -48,7 +48,7 @@ func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 // with returns d after replicas of that many bytes have come, or gone if that is negative.
 func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
 
-// Reading is what one node says of its load. It travels between nodes, so its fields keep their order.
+// Reading is one node's load report. It travels between nodes, so its fields keep their order.
 type Reading struct {
 	Disk
 	Groups []GroupReading
@@ -68,11 +68,11 @@ func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 		r.Held += size
 	}
 	minSize := int64(minBytes)
-	if r.tight() {
+	if r.lowOnSpace() {
 		minSize = minShedBytes
 	}
 	for id, w := range work {
-		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(one(sizes[id] >= minSize))})
+		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(boolToInt(sizes[id] >= minSize))})
 	}
 	for id, size := range sizes {
 		if _, listed := work[id]; !listed && size >= minSize {
@@ -91,12 +91,12 @@ type Scales struct {
 }
 
 // rounds has the work of one group in the latest rounds of readings, newest first.
-type rounds [weighedRounds]int64
+type rounds [medianRounds]int64
 
-func (r rounds) weight(bytes int64) Weight {
+func (r rounds) medianWeight(bytes int64) Weight {
 	busy := slices.Min(r[:steadyRounds]) >= minGroupWork
 	slices.Sort(r[:])
-	return Weight{Work: r[weighedRounds/2], Bytes: bytes, Busy: busy}
+	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}
 }
 
 // Weigh takes one round of readings. It returns the load, which is nil if there is no data, and Conditions.Tight. While little changes
@@ -104,7 +104,7 @@ func (r rounds) weight(bytes int64) Weight {
 //
 // complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look
 // idle, and it would be given more.
-func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, tight []wire.NodeID) {
+func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *Load, lowOnSpace []wire.NodeID) {
 	groups, disks, recent := map[wire.GroupID]Weight{}, map[wire.NodeID]Disk{}, map[wire.GroupID]rounds{}
 	for id, r := range s.recent {
 		var older rounds
@@ -112,8 +112,8 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		recent[id] = older
 	}
 	for _, n := range slices.Sorted(maps.Keys(readings)) {
-		if disks[n] = readings[n].Disk; disks[n].tight() {
-			tight = append(tight, n)
+		if disks[n] = readings[n].Disk; disks[n].lowOnSpace() {
+			lowOnSpace = append(lowOnSpace, n)
 		}
 		for _, g := range readings[n].Groups {
 			r := recent[g.ID]
@@ -123,7 +123,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 	}
 	maps.DeleteFunc(recent, func(_ wire.GroupID, r rounds) bool { return !complete || r == rounds{} })
 	for id, r := range recent {
-		groups[id] = r.weight(groups[id].Bytes)
+		groups[id] = r.medianWeight(groups[id].Bytes)
 	}
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
@@ -131,10 +131,10 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 		return max(a.headroom()-b.headroom(), b.headroom()-a.headroom()) <= max(a.Room, minFreeBytes)/16
 	}
 	switch {
-	case len(groups) == 0 && len(tight) == 0:
+	case len(groups) == 0 && len(lowOnSpace) == 0:
 		s.load = nil
 	case s.load == nil || !maps.Equal(groups, s.load.Groups) || !maps.EqualFunc(disks, s.load.Disks, alike):
 		s.load = &Load{groups, disks}
 	}
-	return s.load, tight
+	return s.load, lowOnSpace
 }

@@ -17,8 +17,8 @@ func (p *planner) planMeta() {
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)
 	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.nodeTable.find(n).absent })
-	if _, to := p.swap(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
-		voters = p.refill(g)
+	if _, to := p.findReplacement(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
+		voters = p.chooseVoters(g)
 	}
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
 	// Once dropped it is not added again, because its old replica of group 0 was never destroyed.
@@ -27,7 +27,7 @@ func (p *planner) planMeta() {
 		s := &p.nodeTable[i]
 		here := s.state != catalog.NodeRemoved && (s.registered || s.eligible)
 		if s.state == catalog.NodeLeaving {
-			here = p.busy(s.id) && g.Wants(s.id)
+			here = p.isInUse(s.id) && g.Wants(s.id)
 		}
 		if here && !slices.Contains(voters, s.id) && len(voters)+len(learners) < wire.MaxMembers {
 			learners = append(learners, s.id)

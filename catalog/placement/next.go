@@ -74,7 +74,7 @@ func Next(v *catalog.View, id wire.GroupID, w View) Step {
 		return d.handOver() // another data directory has replaced this one
 	}
 	for _, rule := range [...]func(*stepInput) Step{
-		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners, (*stepInput).dropVoter, (*stepInput).prefer,
+		(*stepInput).removeLost, (*stepInput).removeDeparted, (*stepInput).add, (*stepInput).dropLearners, (*stepInput).dropVoter, (*stepInput).transferToPreferred,
 	} {
 		if s := rule(&d); s.Kind != Nothing {
 			return s
@@ -154,7 +154,7 @@ func (d *stepInput) dropLearners() Step {
 // dropVoter demotes or removes an unwanted voter. It waits until all wanted voters vote, so a move never reduces redundancy. The
 // remaining voters must have a quorum. The leader goes last, and hands over first.
 func (d *stepInput) dropVoter() Step {
-	if !d.complete() {
+	if !d.allWantedVote() {
 		return Step{}
 	}
 	extra := filter(d.m.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.g.Voters, n) && d.keepsQuorumWithout(n) })
@@ -174,8 +174,8 @@ func (d *stepInput) dropVoter() Step {
 	return Step{}
 }
 
-// complete reports whether all wanted voters vote.
-func (d *stepInput) complete() bool {
+// allWantedVote reports whether all wanted voters vote.
+func (d *stepInput) allWantedVote() bool {
 	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
 }
 
@@ -183,26 +183,26 @@ func (d *stepInput) complete() bool {
 func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
-	return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)
+	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// prefer hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
+// transferToPreferred hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
 // it joined, and lacks the entries that a member needs if it has been down since before then.
-func (d *stepInput) prefer() Step {
+func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader
 	if d.g.ID == wire.MetadataGroup && d.g.SinceOf(d.w.Self) != 0 {
-		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.willing(n) })
+		whole := filter(d.m.Voters, func(n wire.NodeID) bool { return d.g.SinceOf(n) == 0 && d.willLead(n) })
 		if len(whole) > 0 {
 			to = whole[0]
 		}
 	}
-	if !d.willing(to) && d.draining(d.w.Self) { // any other node is better than one that is about to stop
-		others := filter(d.m.Voters, func(n wire.NodeID) bool { return d.willing(n) && !d.draining(n) })
+	if !d.willLead(to) && d.draining(d.w.Self) { // any other node is better than one that is about to stop
+		others := filter(d.m.Voters, func(n wire.NodeID) bool { return d.willLead(n) && !d.draining(n) })
 		if len(others) > 0 && to != wire.NoNode {
 			to = others[0]
 		}
 	}
-	if !d.w.Settled || to == d.w.Self || !d.willing(to) {
+	if !d.w.Settled || to == d.w.Self || !d.willLead(to) {
 		return Step{}
 	}
 	return Step{Kind: Transfer, To: to}
@@ -212,7 +212,7 @@ func (d *stepInput) prefer() Step {
 // and among the others, those that decline come last. They take over only from a leader that is unfit too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
-	for _, n := range slices.Concat(filter(wanted, d.willing), filter(wanted, d.fit), filter(d.m.Voters, d.willing), filter(d.m.Voters, d.fit)) {
+	for _, n := range slices.Concat(filter(wanted, d.willLead), filter(wanted, d.canLead), filter(d.m.Voters, d.willLead), filter(d.m.Voters, d.canLead)) {
 		if n != d.w.Self {
 			return Step{Kind: Transfer, To: n}
 		}
@@ -220,23 +220,25 @@ func (d *stepInput) handOver() Step {
 	return Step{}
 }
 
-// willing reports whether n can lead and does not decline to.
-func (d *stepInput) willing(n wire.NodeID) bool { return d.fit(n) && !slices.Contains(d.w.Unfit, n) }
+// willLead reports whether n can lead and does not decline to.
+func (d *stepInput) willLead(n wire.NodeID) bool {
+	return d.canLead(n) && !slices.Contains(d.w.Unfit, n)
+}
 
 func (d *stepInput) draining(n wire.NodeID) bool {
 	node, _ := d.v.Topology.Find(n)
 	return node.State == catalog.NodeDraining
 }
 
-// fit reports whether n can lead: it votes, is alive, and is neither behind, removed nor lost.
-func (d *stepInput) fit(n wire.NodeID) bool {
-	return slices.Contains(d.m.Voters, n) && d.current(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
+// canLead reports whether n can lead: it votes, is alive, and is neither behind, removed nor lost.
+func (d *stepInput) canLead(n wire.NodeID) bool {
+	return slices.Contains(d.m.Voters, n) && d.caughtUp(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
 }
 
 func (d *stepInput) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Alive(n) }
 
-// current reports whether n is alive and has caught up. The leader has the whole log.
-func (d *stepInput) current(n wire.NodeID) bool {
+// caughtUp reports whether n is alive and has caught up. The leader has the whole log.
+func (d *stepInput) caughtUp(n wire.NodeID) bool {
 	return n == d.w.Self || d.alive(n) && !slices.Contains(d.w.Behind, n)
 }
 

@@ -16,10 +16,10 @@ type nodeLoad struct {
 	registered bool
 	// eligible: the node may be given replicas.
 	eligible bool
-	// down, full and tight are as in Conditions. dead: it is down, and its voters are to be replaced.
-	down, full, tight, dead bool
-	zone                    string
-	// absent: it is down, and is to lose its vote in group 0. waiting: it is Unsteady or Early.
+	// down, full and lowOnSpace come from Conditions. dead: it is down, and its voters are to be replaced.
+	down, full, lowOnSpace, dead bool
+	zone                         string
+	// absent: it is down, and is to lose its vote in group 0. waiting: it is flapping, or back early from an outage.
 	absent, waiting bool
 	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
 	replicas, leads int
@@ -41,10 +41,12 @@ func (s *nodeLoad) disk() Disk {
 }
 
 // hasSpaceFor reports whether s can take a replica of g and still be far from filling.
-func (s *nodeLoad) hasSpaceFor(g *placed) bool { return !s.tight && !s.disk().with(g.Bytes).tight() }
+func (s *nodeLoad) hasSpaceFor(g *plannedGroup) bool {
+	return !s.lowOnSpace && !s.disk().with(g.Bytes).lowOnSpace()
+}
 
 // hasMoreReplicas and leadsMore report whether s is to give one to other for their numbers. With a difference of one, a move would
-// just swap them. A difference that Relieve has made does not count.
+// just swap them. A difference that rebalancing for load has made does not count.
 func (s *nodeLoad) hasMoreReplicas(other *nodeLoad) bool {
 	return s.replicas-other.replicas >= 2+max(s.shift.Replicas-other.shift.Replicas, 0)
 }
@@ -57,7 +59,7 @@ func (s *nodeLoad) leadsMore(other *nodeLoad) bool {
 func (s *nodeLoad) acceptsOptionalMove() bool { return s.eligible && !s.down && !s.full && !s.waiting }
 
 // deadFor reports whether a voter of g on s is to be replaced.
-func (s *nodeLoad) deadFor(g *placed) bool { return s.dead || g.meta && s.absent }
+func (s *nodeLoad) deadFor(g *plannedGroup) bool { return s.dead || g.meta && s.absent }
 
 // sharesZone reports whether s and other may fail together. A node without a zone fails alone.
 func (s *nodeLoad) sharesZone(other *nodeLoad) bool { return s.zone != "" && s.zone == other.zone }
@@ -70,19 +72,19 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 	for i, n := range v.Topology.Nodes {
 		r[i] = nodeLoad{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
-			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), tight: slices.Contains(c.Tight, n.ID),
+			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), lowOnSpace: slices.Contains(c.Tight, n.ID),
 			absent: c.absent(v, n.ID), waiting: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
 		}
 	}
 	if !v.Wishes().CountOnly {
-		r.adoptShifts(c.Shifts)
+		r.setShifts(c.Shifts)
 	}
 	return r
 }
 
-// adoptShifts gives the nodes their shifts. Those of a removed node are spread over the others that have any, so that the sum stays
+// setShifts gives the nodes their shifts. Those of a removed node are spread over the others that have any, so that the sum stays
 // near 0. Otherwise a new node would get too many replicas or too few.
-func (r nodeTable) adoptShifts(shifts []Shift) {
+func (r nodeTable) setShifts(shifts []Shift) {
 	var shifted []*nodeLoad
 	var sum Shift
 	for _, shift := range shifts {
@@ -137,8 +139,8 @@ func (r nodeTable) byReplicas(order int) (nodeLoads []*nodeLoad) {
 	return nodeLoads
 }
 
-// margin returns the voters that are up minus those that are down. A group has a majority if that is above 0.
-func (r nodeTable) margin(voters []wire.NodeID) int {
+// quorumMargin returns the voters that are up minus those that are down. A group has a majority if that is above 0.
+func (r nodeTable) quorumMargin(voters []wire.NodeID) int {
 	up := 0
 	for _, n := range voters {
 		if s := r.find(n); s == nil || !s.down {
@@ -167,8 +169,8 @@ func (r nodeTable) countLeader(n wire.NodeID, delta int, w Weight) {
 	}
 }
 
-// countStored takes the replicas that g has now off the bare disks of their nodes.
-func (r nodeTable) countStored(g *placed) {
+// countStored takes the replicas that g has now off the baseDisk of their nodes.
+func (r nodeTable) countStored(g *plannedGroup) {
 	holders := g.Members.Members()
 	for _, left := range g.Left {
 		if !g.Members.Contains(left.Node) {
@@ -178,7 +180,7 @@ func (r nodeTable) countStored(g *placed) {
 	for _, n := range holders {
 		if s := r.find(n); s != nil {
 			s.baseDisk = s.baseDisk.with(-g.Bytes)
-			s.shedding += one(!g.Wants(n))
+			s.shedding += boolToInt(!g.Wants(n))
 		}
 	}
 }

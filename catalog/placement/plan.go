@@ -26,7 +26,7 @@ func (c Conditions) Plan(v *catalog.View) []catalog.Change {
 	p.planMeta()
 	p.repair()
 	p.balance()
-	p.lead()
+	p.planLeaders()
 	p.retire()
 	return p.changes()
 }
@@ -67,7 +67,7 @@ func (c Conditions) PlanBulk(v *catalog.View, when Bulk) []catalog.PlaceGroup {
 	p.limits = limits{moving: window, changes: maxBulkChanges, leaders: window}
 	p.repair()
 	p.balance()
-	p.lead()
+	p.planLeaders()
 	if when == BulkIfLarge && len(p.chosen) <= maxMovingData && p.moving <= maxMovingData {
 		return nil
 	}
@@ -82,22 +82,22 @@ type planner struct {
 	eligible       int
 	zoned, anyDead bool
 	// meta is group 0, and data are the live data groups in order of id. Both include the changes planned so far.
-	meta placed
-	data []placed
+	meta plannedGroup
+	data []plannedGroup
 	// moving counts the data groups in motion. One that is stalled does not count, because it copies nothing.
 	moving int
 	limits limits
 	// voting is made by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
-	voting   map[wire.NodeID][]*placed
+	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
-	chosen []*placed
+	chosen []*plannedGroup
 	// gone are the nodes that have left.
 	gone []wire.NodeID
 }
 
-// placed is a group with its planned members and leader.
-type placed struct {
+// plannedGroup is a group with its planned members and leader.
+type plannedGroup struct {
 	*catalog.Group
 	Weight
 	voters, learners []wire.NodeID
@@ -110,12 +110,12 @@ type placed struct {
 	leaderZones []string
 }
 
-func (p *planner) place(g *catalog.Group) placed {
+func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 	zones := g.Wishes.LeaderZones
 	if len(zones) == 0 {
 		zones = p.v.Wishes().LeaderZones
 	}
-	return placed{
+	return plannedGroup{
 		Group: g, voters: g.Voters, learners: g.Learners, leader: g.Leader, moving: !g.Settled(),
 		want: wantedVoters(p.v, g, p.eligible), leaderZones: zones,
 	}
@@ -127,7 +127,7 @@ func wantedVoters(v *catalog.View, g *catalog.Group, eligible int) int {
 }
 
 func newPlanner(v *catalog.View, c Conditions) *planner {
-	p := &planner{v: v, nodeTable: newNodeTable(v, c), data: make([]placed, 0, len(v.Groups)), searched: map[move]int{}}
+	p := &planner{v: v, nodeTable: newNodeTable(v, c), data: make([]plannedGroup, 0, len(v.Groups)), searched: map[move]int{}}
 	p.limits = limits{moving: maxMovingData, changes: maxChanges, leaders: maxLeaderMoves}
 	p.eligible, p.zoned = p.nodeTable.countEligible(), p.nodeTable.zoned()
 	for _, n := range c.dead(v) {
@@ -145,10 +145,10 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 		g := &v.Groups[i]
 		switch {
 		case g.ID == wire.MetadataGroup:
-			p.meta = p.place(g)
+			p.meta = p.newPlannedGroup(g)
 			p.meta.meta, p.meta.leaderZones = true, nil
 		case !g.Deleted:
-			p.data = append(p.data, p.place(g))
+			p.data = append(p.data, p.newPlannedGroup(g))
 			last := &p.data[len(p.data)-1]
 			if last.Weight = load.Groups[g.ID]; last.Bytes > 0 {
 				p.nodeTable.countStored(last)
@@ -160,7 +160,7 @@ func newPlanner(v *catalog.View, c Conditions) *planner {
 }
 
 // count adds g's wanted members and leader to the counts in the nodeTable.
-func (p *planner) count(g *placed) {
+func (p *planner) count(g *plannedGroup) {
 	p.countReplicas(g, 1)
 	p.nodeTable.countLeader(g.leader, 1, g.Weight)
 	if g.moving && !p.stalled(g) {
@@ -169,16 +169,16 @@ func (p *planner) count(g *placed) {
 }
 
 // stalled reports whether the moving group g waits for nodes that are down: it has no majority, or one of them is to become a voter.
-func (p *planner) stalled(g *placed) bool {
+func (p *planner) stalled(g *plannedGroup) bool {
 	awaited := func(n wire.NodeID) bool {
 		s := p.nodeTable.find(n)
 		return s != nil && s.down && !g.Members.IsVoter(n)
 	}
-	return p.nodeTable.margin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
+	return p.nodeTable.quorumMargin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
 // countReplicas adds delta to the counts of g's wanted members. Its learners count only where they stay.
-func (p *planner) countReplicas(g *placed, delta int) {
+func (p *planner) countReplicas(g *plannedGroup, delta int) {
 	if p.nodeTable.count(g.voters, delta, g.Weight); p.v.Upgraded {
 		p.nodeTable.count(g.learners, delta, g.Weight)
 	}
@@ -188,7 +188,7 @@ func (p *planner) countReplicas(g *placed, delta int) {
 func (p *planner) mayChangeMore() bool { return len(p.chosen)+len(p.gone) < p.limits.changes }
 
 // change notes that this Plan changes g.
-func (p *planner) change(g *placed) {
+func (p *planner) change(g *plannedGroup) {
 	if !g.changed {
 		g.changed = true
 		p.chosen = append(p.chosen, g)
@@ -219,10 +219,10 @@ func (p *planner) changes() []catalog.Change {
 	return out
 }
 
-// busy reports whether n is an actual or wanted member of a data group, or voter of group 0, before this plan.
-func (p *planner) busy(n wire.NodeID) bool {
+// isInUse reports whether n is an actual or wanted member of a data group, or voter of group 0, before this plan.
+func (p *planner) isInUse(n wire.NodeID) bool {
 	return p.meta.Members.IsVoter(n) || slices.Contains(p.meta.Voters, n) ||
-		slices.ContainsFunc(p.data, func(g placed) bool { return g.Members.Contains(n) || g.Wants(n) })
+		slices.ContainsFunc(p.data, func(g plannedGroup) bool { return g.Members.Contains(n) || g.Wants(n) })
 }
 
 // retire finds the leaving nodes that are in no group any more. Even a learner's removal from group 0 must have been reported. It
@@ -230,7 +230,7 @@ func (p *planner) busy(n wire.NodeID) bool {
 func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
-		if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.mayChangeMore() {
+		if s.state == catalog.NodeLeaving && !p.isInUse(s.id) && !member && p.mayChangeMore() {
 			p.gone = append(p.gone, s.id)
 		}
 	}

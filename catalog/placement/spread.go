@@ -30,22 +30,22 @@ const (
 // repair chooses new members for misplaced data groups, within the limits. The most urgent come first, and among those the ones that
 // can lose the fewest further voters.
 func (p *planner) repair() {
-	var queues [rerouted + 1][]*placed
+	var queues [rerouted + 1][]*plannedGroup
 	for i := range p.data {
 		g := &p.data[i]
 		if u := p.urgencyOf(g); u != wellPlaced {
 			queues[u] = append(queues[u], g)
 		}
 	}
-	slices.SortStableFunc(queues[memberLost], func(a, b *placed) int {
-		return p.nodeTable.margin(a.Members.Voters) - p.nodeTable.margin(b.Members.Voters)
+	slices.SortStableFunc(queues[memberLost], func(a, b *plannedGroup) int {
+		return p.nodeTable.quorumMargin(a.Members.Voters) - p.nodeTable.quorumMargin(b.Members.Voters)
 	})
 	for u := rerouted; u > wellPlaced; u-- {
 		for _, g := range queues[u] {
 			if !p.mayChangeMore() || !g.moving && u != imported && !p.mayMove() {
 				break
 			}
-			p.replace(g, p.refill(g))
+			p.replace(g, p.chooseVoters(g))
 		}
 	}
 }
@@ -54,7 +54,7 @@ func (p *planner) repair() {
 func (p *planner) mayMove() bool { return p.moving < p.limits.moving }
 
 // urgencyOf says how urgently g needs other members. A moving group is left alone while all its targets are good ones.
-func (p *planner) urgencyOf(g *placed) urgency {
+func (p *planner) urgencyOf(g *plannedGroup) urgency {
 	if g.Spreading && !g.moving && len(g.voters) < g.want {
 		return imported
 	}
@@ -78,23 +78,23 @@ func (p *planner) urgencyOf(g *placed) urgency {
 	if worst != wellPlaced {
 		return worst
 	}
-	switch from, to := p.swap(g, g.voters); {
+	switch from, to := p.findReplacement(g, g.voters); {
 	case to != nil && g.moving:
 		return rerouted
 	case to != nil && p.nodeTable.find(from).dead:
 		return memberLost
 	case to != nil:
 		return poorlySpread
-	case !g.moving && (len(g.voters) != g.want || !slices.Equal(g.learners, p.readers(g, g.voters))):
+	case !g.moving && (len(g.voters) != g.want || !slices.Equal(g.learners, p.readReplicas(g, g.voters))):
 		return misplaced
 	}
 	return wellPlaced
 }
 
 // replace makes voters the wanted ones of g, adjusts its read replicas, and picks a new preferred leader if necessary.
-func (p *planner) replace(g *placed, voters []wire.NodeID) {
+func (p *planner) replace(g *plannedGroup, voters []wire.NodeID) {
 	p.countReplicas(g, -1)
-	g.voters, g.learners = voters, p.readers(g, voters)
+	g.voters, g.learners = voters, p.readReplicas(g, voters)
 	p.countReplicas(g, 1)
 	if !g.moving {
 		g.moving = true
@@ -119,14 +119,14 @@ func (p *planner) balance() {
 }
 
 // nextMove returns a move from the fullest node that has one, to the emptiest that can take it. g is nil if there is none.
-func (p *planner) nextMove() (g *placed, from, to *nodeLoad) {
+func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 	targets := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return !s.acceptsOptionalMove() })
 	for _, source := range p.nodeTable.byReplicas(-1) {
 		for _, target := range targets {
 			if source.down || source.replicas-target.replicas < 2 {
 				break
 			}
-			if !source.hasMoreReplicas(target) || target.tight && !source.tight {
+			if !source.hasMoreReplicas(target) || target.lowOnSpace && !source.lowOnSpace {
 				continue
 			}
 			if g := p.movable(source, target); g != nil {
@@ -141,7 +141,7 @@ func (p *planner) nextMove() (g *placed, from, to *nodeLoad) {
 }
 
 // movable returns a group that is not moving and can move between the two nodes, or nil. It prefers a group with another leader than from.
-func (p *planner) movable(from, to *nodeLoad) *placed {
+func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
 		at := p.searched[m] // groups only start to move during a plan, so none before this has become fit
@@ -156,9 +156,9 @@ func (p *planner) movable(from, to *nodeLoad) *placed {
 }
 
 // votingOn returns the data groups that wanted n as a voter before this plan, by id.
-func (p *planner) votingOn(n wire.NodeID) []*placed {
+func (p *planner) votingOn(n wire.NodeID) []*plannedGroup {
 	if p.voting == nil {
-		p.voting = map[wire.NodeID][]*placed{}
+		p.voting = map[wire.NodeID][]*plannedGroup{}
 		for i := range p.data {
 			for _, voter := range p.data[i].Voters {
 				p.voting[voter] = append(p.voting[voter], &p.data[i])
@@ -175,21 +175,21 @@ type move struct {
 }
 
 // allows reports whether g may make the move m for the numbers of replicas. It must give Relieve no cause to undo it.
-func (p *planner) allows(m move, g *placed) bool {
+func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
-		(m.to.hasSpaceFor(g) || m.from.tight && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
-		p.harmless(replicaWork, g, m.from, m.to) && p.harmless(replicaBytes, g, m.from, m.to)
+		(m.to.hasSpaceFor(g) || m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&
+		p.keepsBalance(replicaWork, g, m.from, m.to) && p.keepsBalance(replicaBytes, g, m.from, m.to)
 }
 
 // canMove reports whether g is not moving and has a majority, and is spread no worse with its replica on to instead of from.
-func (p *planner) canMove(g *placed, from, to *nodeLoad) bool {
+func (p *planner) canMove(g *plannedGroup, from, to *nodeLoad) bool {
 	return !g.moving && !g.Wants(to.id) &&
-		(slices.Contains(g.learners, from.id) || p.cost(g, g.voters, from.id, to) <= p.cost(g, g.voters, from.id, from)) &&
-		p.nodeTable.margin(g.voters) > 0 && !p.wantsRemoved(g)
+		(slices.Contains(g.learners, from.id) || p.zoneCost(g, g.voters, from.id, to) <= p.zoneCost(g, g.voters, from.id, from)) &&
+		p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
 }
 
-// moveReplica gives the place of one voter or read replica of g to another node.
-func (p *planner) moveReplica(g *placed, from, to *nodeLoad) {
+// moveReplica moves one voter or read replica of g to another node.
+func (p *planner) moveReplica(g *plannedGroup, from, to *nodeLoad) {
 	exchange := func(list []wire.NodeID) []wire.NodeID {
 		if !slices.Contains(list, from.id) {
 			return list

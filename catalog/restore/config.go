@@ -16,7 +16,7 @@ import (
 // election. A million elections take eleven days at one per second.
 const EpochMargin = 1_000_000
 
-// MaxBumpRevision bounds Config.BumpRevision. It leaves room for thousands of restores.
+// MaxBumpRevision bounds Config.BumpRevision. It allows for thousands of restores.
 const MaxBumpRevision = 1_000_000_000_000_000
 
 // Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are required.
@@ -47,20 +47,20 @@ type Config struct {
 
 // Validate reports everything that is wrong with c by itself, joined.
 func (c *Config) Validate() error {
-	var faults birth.Faults
-	faults.If(c.Archive == "", "no archive to restore from")
-	faults.If(c.Dir == "", "no data directory to make")
-	faults.If(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
-	faults.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
-	faults.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
-	faults.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
+	var errs birth.Faults
+	errs.If(c.Archive == "", "no archive to restore from")
+	errs.If(c.Dir == "", "no data directory to make")
+	errs.If(len(c.Nodes) == 0, "nobody is in the new cluster: list its nodes and addresses")
+	errs.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
+	errs.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d", c.BumpRevision, int64(MaxBumpRevision))
+	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
 	err := pki.ValidateCluster(c.Cluster)
-	faults.If(c.Cluster != "" && err != nil, "%v", err)
-	faults = append(faults, birth.CheckNodes(c.Nodes)...)
+	errs.If(c.Cluster != "" && err != nil, "%v", err)
+	errs = append(errs, birth.CheckNodes(c.Nodes)...)
 	if len(c.Nodes) > 0 {
-		faults = append(faults, (&birth.Plan{Nodes: c.Nodes}).CheckSelf(c.NodeID, ""))
+		errs = append(errs, (&birth.Plan{Nodes: c.Nodes}).CheckSelf(c.NodeID, ""))
 	}
-	return errors.Join(faults...)
+	return errors.Join(errs...)
 }
 
 // credentials are the node's, of the cluster called name.
@@ -88,8 +88,8 @@ func (c *Config) source(cluster string) (*pki.Source, error) {
 	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
 }
 
-// above is the epoch that the new cluster begins with: more than last, the highest of the archive.
-func (c *Config) above(last epoch.Epoch) (epoch.Epoch, error) {
+// initialEpoch is the epoch that the new cluster begins with: more than last, the highest of the archive.
+func (c *Config) initialEpoch(last epoch.Epoch) (epoch.Epoch, error) {
 	switch {
 	case c.Epoch == 0 && last <= wire.MaxNumber-EpochMargin:
 		return last + EpochMargin, nil

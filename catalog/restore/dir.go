@@ -69,9 +69,9 @@ type directory struct {
 	published      bool
 }
 
-// lockDirectory creates path with an empty building directory, and locks that until leave.
+// lockDirectory creates path with an empty building directory, and locks that until cleanUp.
 func lockDirectory(path string) (*directory, error) {
-	if err := free(path); err != nil {
+	if err := checkEmpty(path); err != nil {
 		return nil, err
 	}
 	_, err := os.Lstat(path)
@@ -85,7 +85,7 @@ func lockDirectory(path string) (*directory, error) {
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", ErrInUse, err), d.lock.Close())
 	}
-	err = free(path) // another restore may have finished before the lock was taken
+	err = checkEmpty(path) // another restore may have finished before the lock was taken
 	if err == nil {
 		err = d.clear()
 	}
@@ -95,8 +95,8 @@ func lockDirectory(path string) (*directory, error) {
 	return d, nil
 }
 
-// free returns nil if path may become a data directory.
-func free(path string) error {
+// checkEmpty returns nil if path may become a data directory.
+func checkEmpty(path string) error {
 	names, err := namesIn(path)
 	if err != nil {
 		return err
@@ -181,8 +181,8 @@ func (d *directory) publish() error {
 	return errors.Join(fileutil.SyncDir(d.path), fileutil.SyncDir(d.building))
 }
 
-// leave removes the building directory. If nothing was published, it also removes everything else that was made.
-func (d *directory) leave() error {
+// cleanUp removes the building directory. If nothing was published, it also removes everything else that was made.
+func (d *directory) cleanUp() error {
 	var err error
 	if !d.published {
 		err = d.clear()

@@ -30,8 +30,8 @@ type spaceNeeded struct {
 	reclaimable, largest int64
 }
 
-// keyspace copies the state of a keyspace, and notes the space that it will need.
-func (m *builder) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
+// writeKeyspace copies the state of a keyspace, and records the space that it will need.
+func (m *builder) writeKeyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from, m.plan.BumpRevision)
@@ -43,7 +43,7 @@ func (m *builder) keyspace(to io.Writer, from io.Reader, origin wire.Membership)
 	return err
 }
 
-// copyKeyspace copies a state, raises its revision by bump, and takes from a link all that would let it act on its source.
+// copyKeyspace copies a state, raises its revision by bump, and strips its link of all that would let it act on the source etcd.
 func copyKeyspace(to io.Writer, from io.Reader, bump int64) error {
 	var peeked bytes.Buffer
 	saved, err := state.NewReader(io.TeeReader(from, &peeked))

@@ -24,7 +24,7 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 	}
 	for copies, refused := range map[int]bool{2: true, 5: false} {
 		m := builder{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
-		if err := m.keyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
+		if err := m.writeKeyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
 			t.Fatal(err)
 		}
 		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {

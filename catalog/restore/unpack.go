@@ -74,7 +74,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, src.Catalog().Epoch, epoch.Epoch(src.Meta().Epoch))}
 	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: src.Catalog()}
 	m.plan.BumpRevision = cfg.BumpRevision
-	if m.plan.Epoch, err = cfg.above(m.last); err != nil {
+	if m.plan.Epoch, err = cfg.initialEpoch(m.last); err != nil {
 		return Restored{}, err
 	}
 	dir, err := lockDirectory(cfg.Dir)
@@ -85,7 +85,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	if err == nil {
 		err = dir.publish()
 	}
-	return r, errors.Join(err, dir.leave())
+	return r, errors.Join(err, dir.cleanUp())
 }
 
 // progressReader is a reader that reports progress and fails once ctx ends.
@@ -122,7 +122,7 @@ type builder struct {
 // make writes the parts into dir, and the catalog into building.
 func (m *builder) make(dir, building string) (Restored, error) {
 	groups := m.plan.Groups()
-	if err := m.states(dir, groups); err != nil {
+	if err := m.writeSnapshots(dir, groups); err != nil {
 		return Restored{}, err
 	}
 	m.plan.Archive = m.src.Sum()
@@ -154,13 +154,13 @@ func (m *builder) make(dir, building string) (Restored, error) {
 	return r, nil
 }
 
-// states reads the archive to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
-func (m *builder) states(dir string, groups []catalog.Group) error {
+// writeSnapshots reads the archive to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
+func (m *builder) writeSnapshots(dir string, groups []catalog.Group) error {
 	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: m.cfg.Free})
 	if err != nil {
 		return err
 	}
-	placed := catalog.View{Groups: groups}
+	view := catalog.View{Groups: groups}
 	meta := m.src.Meta()
 	m.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
 	for {
@@ -171,22 +171,22 @@ func (m *builder) states(dir string, groups []catalog.Group) error {
 		if err != nil {
 			return err
 		}
-		if _, err := m.cfg.above(max(m.last, epoch.Epoch(g.Epoch))); err != nil {
+		if _, err := m.cfg.initialEpoch(max(m.last, epoch.Epoch(g.Epoch))); err != nil {
 			return err
 		}
-		group, _ := placed.FindGroup(g.Group)
+		group, _ := view.FindGroup(g.Group)
 		if !group.Origin.Contains(m.cfg.NodeID) {
 			continue
 		}
-		if err := m.state(store, g, group.Origin); err != nil {
+		if err := m.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
 		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
 	}
 }
 
-// state writes one group's snapshot with the new membership.
-func (m *builder) state(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
+// writeSnapshot writes one group's snapshot with the new membership.
+func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),
 	})
@@ -194,7 +194,7 @@ func (m *builder) state(store *snapshotstream.Store, g *archive.Group, origin wi
 		return err
 	}
 	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
-		err = m.keyspace(w, g, origin)
+		err = m.writeKeyspace(w, g, origin)
 	} else {
 		_, err = io.Copy(w, g)
 	}

@@ -68,7 +68,7 @@ func Open(cfg Config) (*File, error) {
 	}
 	f.record.Begin(wire.Start{Generation: cfg.Generation, Incarnation: cfg.Incarnation, Boot: rand.Uint64(), Commits: cfg.Commits()})
 	if f.record.Err() != nil {
-		f.announce()
+		f.signalReverted()
 	}
 	return f, f.Save()
 }
@@ -81,14 +81,14 @@ func (f *File) Own() wire.Start {
 	return f.record.Own()
 }
 
-// Seen is Record.Seen.
+// Seen returns the latest point at which peer was seen, as Record.Seen does.
 func (f *File) Seen(peer wire.NodeID) wire.Start {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.record.Seen(peer)
 }
 
-// Note is Record.Note.
+// Note records that peer was seen at s, as Record.Note does.
 func (f *File) Note(peer wire.NodeID, s wire.Start) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,24 +97,24 @@ func (f *File) Note(peer wire.NodeID, s wire.Start) {
 	}
 }
 
-// Check is Record.Check.
+// Check compares this directory's history with what peer has seen of it, as Record.Check does.
 func (f *File) Check(peer wire.NodeID, seen wire.Start) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.record.Reached(f.cfg.Commits())
 	err := f.record.Check(peer, seen)
 	if err != nil {
-		f.announce()
+		f.signalReverted()
 	}
 	return err
 }
 
-// Revert is Record.Revert.
+// Revert marks the directory as reverted, as Record.Revert does.
 func (f *File) Revert(evidence string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.record.Revert(evidence)
-	f.announce()
+	f.signalReverted()
 }
 
 // Reverted is closed once Err is not nil.
@@ -127,7 +127,7 @@ func (f *File) Err() error {
 	return f.record.Err()
 }
 
-func (f *File) announce() {
+func (f *File) signalReverted() {
 	f.once.Do(func() { close(f.reverted) })
 	f.saveSoon()
 }

@@ -22,7 +22,7 @@ const maxOwn = 256
 // ErrReverted says that a data directory is an older copy of itself, or a clone.
 var ErrReverted = errors.New("the data directory is an older copy or a clone")
 
-// Record is what one data directory remembers of starts. The zero value remembers none. It is not safe for concurrent use.
+// Record is one data directory's history of process starts. The zero value remembers none. It is not safe for concurrent use.
 type Record struct {
 	// own are this directory's starts, oldest first. Each has the commits that the log had reached when that process ended; the
 	// last one is the running process.
@@ -57,7 +57,7 @@ func (r *Record) Own() wire.Start {
 	return r.own[len(r.own)-1]
 }
 
-// Reached notes that the log has made that many commits durable. Begin must have been called.
+// Reached records that the log has made that many commits durable. Begin must have been called.
 func (r *Record) Reached(commits uint64) {
 	own := &r.own[len(r.own)-1]
 	own.Commits = max(own.Commits, commits)
@@ -101,7 +101,7 @@ func (r *Record) Err() error {
 // Seen returns the latest point at which peer was seen, zero if there is none.
 func (r *Record) Seen(peer wire.NodeID) wire.Start { return r.peers[peer] }
 
-// Note remembers that peer was seen at s, unless a later point of the same directory is known.
+// Note records that peer was seen at s, unless a later point of the same directory is known.
 // It reports whether s is another process than the one seen before.
 func (r *Record) Note(peer wire.NodeID, s wire.Start) (another bool) {
 	was := r.peers[peer]

@@ -14,15 +14,15 @@ import (
 type Absences struct {
 	down map[wire.NodeID]absence
 	// early has the nodes that are back from an outage before the others that it took down.
-	early map[wire.NodeID]earlyReturn
+	early map[wire.NodeID]earlyRestart
 }
 
 type absence struct {
-	// since is when the node was first missed. The time for its replacement runs from counted, which is later if it was held meanwhile.
+	// since is when the node was first missed. The time for its replacement runs from counted, which is later if it was exempt meanwhile.
 	since, counted time.Time
 }
 
-type earlyReturn struct {
+type earlyRestart struct {
 	at     time.Time
 	others []wire.NodeID
 }
@@ -37,9 +37,9 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		return c
 	}
 	if a.down == nil {
-		a.down, a.early = map[wire.NodeID]absence{}, map[wire.NodeID]earlyReturn{}
+		a.down, a.early = map[wire.NodeID]absence{}, map[wire.NodeID]earlyRestart{}
 	}
-	a.noteReturns(v, alive, now)
+	a.handleRestarts(v, alive, now)
 	after := v.ReplaceAfter()
 	for _, n := range c.Down {
 		if _, known := a.down[n]; !known {
@@ -53,23 +53,23 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		}
 	}
 	awaited := func(n wire.NodeID) bool { return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n) }
-	maps.DeleteFunc(a.early, func(_ wire.NodeID, r earlyReturn) bool {
-		return now.Sub(r.at) >= maxEarly || !slices.ContainsFunc(r.others, awaited)
+	maps.DeleteFunc(a.early, func(_ wire.NodeID, r earlyRestart) bool {
+		return now.Sub(r.at) >= maxEarlyWait || !slices.ContainsFunc(r.others, awaited)
 	})
 	c.Early = slices.Sorted(maps.Keys(a.early))
 	return c
 }
 
-// noteReturns forgets the absences that have ended. The nodes of a zone never return at the same moment, and the first one ends the hold
-// on the others (placement.Conditions.Held). So the time for which they were down together does not count towards their replacement.
+// handleRestarts forgets the absences that have ended. The nodes of a zone never restart at the same moment, and the first ends the exemption
+// of the others (placement.Conditions.Held). So the time for which they were down together does not count towards their replacement.
 // Their time is not simply started again, or a neighbour in a crash loop would put off the replacement of a dead node forever.
-func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
+func (a *Absences) handleRestarts(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
 	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
 	if !slices.ContainsFunc(before.Down, alive) {
 		return
 	}
-	held := before.Held(v)
-	others := slices.DeleteFunc(slices.Clone(held), alive)
+	exempt := before.Held(v)
+	others := slices.DeleteFunc(slices.Clone(exempt), alive)
 	var together time.Duration
 	for _, n := range before.Down {
 		if !alive(n) {
@@ -80,8 +80,8 @@ func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, no
 			other, _ := v.Topology.Find(id)
 			return node.Zone != "" && other.Zone == node.Zone
 		}
-		if slices.Contains(held, n) || slices.ContainsFunc(others, sameZone) {
-			together, a.early[n] = max(together, now.Sub(a.down[n].since)), earlyReturn{now, others}
+		if slices.Contains(exempt, n) || slices.ContainsFunc(others, sameZone) {
+			together, a.early[n] = max(together, now.Sub(a.down[n].since)), earlyRestart{now, others}
 		}
 		delete(a.down, n)
 	}
@@ -91,8 +91,8 @@ func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, no
 	}
 }
 
-// full returns the nodes that are known to have no space for a new replica.
-func (s *Steward) full() []wire.NodeID {
+// fullNodes returns the nodes that are known to have no space for a new replica.
+func (s *Steward) fullNodes() []wire.NodeID {
 	if s.cfg.Full == nil {
 		return nil
 	}

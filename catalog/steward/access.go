@@ -35,7 +35,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	}
 	var added []catalog.Authority
 	for _, c := range cas {
-		if err := a.vetCA(c); err != nil {
+		if err := a.validateCA(c); err != nil {
 			return err
 		}
 		added = append(added, catalog.Authority(c.Raw))
@@ -45,7 +45,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	})
 }
 
-func (a *Admin) vetCA(c *x509.Certificate) error {
+func (a *Admin) validateCA(c *x509.Certificate) error {
 	sameKey := func(own *x509.Certificate) bool {
 		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 	}
@@ -60,7 +60,7 @@ func (a *Admin) vetCA(c *x509.Certificate) error {
 	return nil
 }
 
-// DistrustAuthorities takes back a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node cuts
+// DistrustAuthorities withdraws a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node cuts
 // the connections concerned when it learns of it. The call is safe to repeat.
 func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	if len(fingerprints) > catalog.MaxAuthorities {

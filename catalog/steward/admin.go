@@ -47,7 +47,7 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 // majority.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		n, err := known(v, id)
+		n, err := findNode(v, id)
 		switch {
 		case err != nil:
 			return nil, err
@@ -87,7 +87,7 @@ func (a *Admin) UndrainNode(ctx context.Context, id wire.NodeID) error {
 
 func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		n, err := known(v, id)
+		n, err := findNode(v, id)
 		if err == nil && n.State == catalog.NodeListed {
 			err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d has never started", id)}
 		}
@@ -242,7 +242,7 @@ func (a *Admin) decideAndProposeResult(ctx context.Context, decide func(*catalog
 		return err
 	}
 	var result catalog.Result
-	for range attempts + len(a.s.cfg.Meta.View().Groups) { // each report of a moving group can cost one
+	for range maxAttempts + len(a.s.cfg.Meta.View().Groups) { // each report of a moving group can cost one
 		change, err := a.decideCurrent(ctx, decide)
 		if err != nil || change == nil {
 			return err
@@ -269,7 +269,7 @@ func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (c
 	if err == nil && change != nil {
 		return change, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpSilences*a.s.cfg.Silence)
+	ctx, cancel := context.WithTimeout(ctx, catchUpPeerTimeouts*a.s.cfg.Silence)
 	defer cancel()
 	behind := a.s.cfg.Meta.CatchUp(ctx)
 	change, err = decide(a.s.cfg.Meta.View())
@@ -283,8 +283,8 @@ func (a *Admin) decideCurrent(ctx context.Context, decide func(*catalog.View) (c
 	return change, err
 }
 
-// known returns node id, or an error that says that there is none.
-func known(v *catalog.View, id wire.NodeID) (catalog.Node, error) {
+// findNode returns node id, or an error that says that there is none.
+func findNode(v *catalog.View, id wire.NodeID) (catalog.Node, error) {
 	n, found := v.Topology.Find(id)
 	if !found {
 		return n, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has no node %d", id)}

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Agenda chooses the groups that Decide looks at, so that a group that is stable costs nothing. It is not safe for concurrent use.
+// Agenda is the work queue of the groups that Decide examines, so that a group that is stable costs nothing. It is not safe for concurrent use.
 type Agenda struct {
 	due     []wire.GroupID // oldest first
 	isDue   map[wire.GroupID]bool
@@ -75,7 +75,7 @@ func (a *Agenda) Keep(d *Decision) {
 	}
 }
 
-// Tick makes the kept groups due. Call it every LookEvery.
+// Tick makes the kept groups due. Call it at each poll interval (LookEvery).
 func (a *Agenda) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(a.waiting)) {
 		a.Touch(id)

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-var errBindingsFull = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
+var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: "+
 	"`flotilla cert unrevoke` those whose certificates have ended; `flotilla keyspace suspend` needs no room", catalog.MaxRevocations)
 
 // MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
@@ -28,7 +28,7 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 			return err
 		}
 		if b, _ := certauth.Find(a.s.cfg.Meta.View(), certauth.IDOf(ca)); !b.LeadsTo(name) {
-			return cannotBeMet("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
+			return conflictError("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
 		}
 	}
 	return nil
@@ -44,7 +44,7 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 		return err
 	}
 	if _, exists := a.s.cfg.Meta.View().NameHolder(name); exists {
-		return cannotBeMet("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
+		return conflictError("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
 	}
 	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
@@ -64,7 +64,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 		case r.Outcome.Refused() && r.Value == catalog.MaxRevocations:
 			return errBindingsFull
 		case r.Outcome.Refused():
-			return cannotBeMet("%v", r.Outcome)
+			return conflictError("%v", r.Outcome)
 		}
 	}
 	return nil
@@ -80,7 +80,7 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Ce
 	return nil
 }
 
-// pinClients comes before a keyspace is deleted or takes trust back. The caller has caught up with group 0.
+// pinClients comes before a keyspace is deleted or withdraws trust. The caller has caught up with group 0.
 func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
 		g, _ := v.FindGroup(id)

@@ -21,26 +21,26 @@ type precedence struct {
 	nodes  time.Time                  // a change of a node's state, which needs the topology's version to stand still
 }
 
-// Vet is catalog.VetChange, refuses a command that some node could not read, and makes bulk plans yield to the command.
-// Call it before a command is queued for group 0's log.
+// Vet validates a command of group 0 (catalog.VetChange), refuses one that some node could not read,
+// and makes bulk plans yield to it. Call it before a command is queued for group 0's log.
 func (s *Steward) Vet(command []byte) error {
 	change, err := catalog.ParseChange(command)
 	if err != nil {
 		return catalog.VetChange(command)
 	}
-	if err := s.vetLevel(change); err != nil {
+	if err := s.validateLevel(change); err != nil {
 		return err
 	}
 	p := &s.precedence
 	switch c := change.(type) {
 	case catalog.CreateGroup:
-		return s.vetName(c.Name)
+		return s.validateName(c.Name)
 	case catalog.BeginImport:
-		return s.vetName(c.Name)
+		return s.validateName(c.Name)
 	case catalog.Upgrade:
-		return s.vetRaise(c, level.Tenants)
+		return s.validateRaise(c, level.Tenants)
 	case catalog.RaiseLevel:
-		return s.vetRaise(c, c.To)
+		return s.validateRaise(c, c.To)
 	case catalog.PlaceGroup:
 		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
 			p.mu.Lock()
@@ -87,7 +87,7 @@ func (s *Steward) placeAll(ctx context.Context, a PlaceAll) error {
 	return nil
 }
 
-// submit queues the placements that override no other. It holds the lock, so a command that Vet has not seen comes after them.
+// submit queues the placements that override no other. It holds the lock, so a command that has not been validated comes after them.
 func (s *Steward) submit(ctx context.Context, a PlaceAll) (waits []func() error) {
 	p := &s.precedence
 	p.mu.Lock()

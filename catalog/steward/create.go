@@ -19,7 +19,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	if err := a.s.cfg.Imports.Knows(kind); err != nil {
 		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	defer a.s.births.enter()()
+	defer a.s.chooser.enter()()
 	var made wire.GroupID
 	err := a.decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if len(voters) == 0 {
@@ -27,7 +27,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 		}
 		wanted := slices.Sorted(slices.Values(voters))
 		for _, id := range wanted {
-			if _, err := known(v, id); err != nil {
+			if _, err := findNode(v, id); err != nil {
 				return nil, err
 			}
 		}
@@ -54,7 +54,7 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	case n > capacity:
 		return nil, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the cluster has room for %d more groups", capacity)}
 	}
-	defer a.s.births.enter()()
+	defer a.s.chooser.enter()()
 	var commands []catalog.Change
 	for range n {
 		c, err := a.s.newGroup(v, kind)
@@ -108,8 +108,8 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 // newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
 // group 0, it may be the one that is cut off, and leaves the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
-	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.full(), Tight: s.loadState.current().Tight}
-	c := s.births.next(v, conditions, kind)
+	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.fullNodes(), Tight: s.loadState.current().Tight}
+	c := s.chooser.next(v, conditions, kind)
 	if meta, _ := v.FindGroup(wire.MetadataGroup); len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
 			"too few nodes are up and take replicas for a majority of %d voters: start nodes %v, or end a drain", len(c.Voters), conditions.Down)}

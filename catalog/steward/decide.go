@@ -20,7 +20,7 @@ type Observation struct {
 	Alive func(wire.NodeID) bool
 	// Importing reports whether this process is running the import with a token. If it is nil, no import is cancelled.
 	Importing func(token uint64) bool
-	// Strays are the groups that have snapshots on this node but no replica.
+	// Strays are the orphans: groups that have snapshots on this node but no replica.
 	Strays []wire.GroupID
 	// RunningImports counts the imports that this process is running. It must be read after Strays.
 	RunningImports int
@@ -34,7 +34,7 @@ type Observation struct {
 	Conditions placement.Conditions
 	// Balanced is the previous Decision.Balanced, or 0 if the Conditions have changed since.
 	Balanced uint64
-	// Weighed says that the nodes have reported their load since the last Decision that was Weighed.
+	// Weighed says that the nodes have reported their load since the last Decision that evaluated it.
 	Weighed bool
 }
 

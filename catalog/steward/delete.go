@@ -97,13 +97,13 @@ func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 		return err
 	}
 	if r, _ := a.s.cfg.Engine.Replica(id); r.Closed {
-		return closedOnly(id, err)
+		return closedNotDeleted(id, err)
 	}
 	return err
 }
 
-// closedOnly is the error of a deletion whose group is closed, but which group 0 has not taken because of cause.
-func closedOnly(id wire.GroupID, cause error) error {
+// closedNotDeleted is the error of a deletion whose group is closed, but which group 0 has not taken because of cause.
+func closedNotDeleted(id wire.GroupID, cause error) error {
 	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: cause, Detail: "it is closed for good, and is deleted as soon as group 0 takes the change"}
 }
 
@@ -139,7 +139,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	}
 	r, err := a.s.proposeUntilDone(ctx, catalog.DeleteGroup{ID: id})
 	if err != nil || r.Outcome.Refused() {
-		return closedOnly(id, err)
+		return closedNotDeleted(id, err)
 	}
 	return nil
 }

@@ -30,5 +30,5 @@
 // Joining:
 //
 //	joiner.go, enter.go  the joiner's side; replace.go: replacing a disk
-//	welcome.go           the member's side; request.go: the messages
+//	admit.go             the member's side; request.go: the messages
 package steward

@@ -38,4 +38,4 @@ func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.G
 }
 
 // TryAuthority makes the checks of TrustAuthorities on one certificate, and proposes nothing.
-func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.vetCA(c) }
+func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.validateCA(c) }

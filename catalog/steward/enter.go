@@ -61,7 +61,7 @@ func (j *Joiner) Enter(ctx context.Context, tls *pki.Source, store birth.Logs, c
 		err = c.Join(start.Identity, start.View)
 	}
 	if err != nil {
-		return start.Identity, err // a superseded directory keeps its mark, so the next start joins again
+		return start.Identity, err // a superseded directory keeps its marker file, so the next start joins again
 	}
 	return start.Identity, birth.Unmark(dir)
 }

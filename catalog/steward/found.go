@@ -15,7 +15,7 @@ import (
 // errFounded ends an import because another one has made the group meanwhile.
 var errFounded = errors.New("the group has been founded")
 
-// FoundGroup returns the group of the given kind, and first makes it from an application's existing state if the cluster has none.
+// FoundGroup returns the group of the given kind, and first bootstraps it from an application's existing state if the cluster has none.
 // The kind is a name in Config.Kinds that is used for this group alone. write writes the state as the machine's Restore reads it.
 // A node that does not have the state passes nil, and waits until another one has founded the group.
 //
@@ -37,7 +37,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return g.ID, nil
 	}
 	if !exists && write != nil {
-		if err := a.found(ctx, kind, write); err != nil && !errors.Is(err, errFounded) {
+		if err := a.bootstrapGroup(ctx, kind, write); err != nil && !errors.Is(err, errFounded) {
 			return 0, err
 		}
 	}
@@ -54,8 +54,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 	return g.ID, err
 }
 
-// found imports the state, unless another import of the kind gets there first.
-func (a *Admin) found(ctx context.Context, kind string, write func(io.Writer) error) error {
+// bootstrapGroup imports the state, unless another import of the kind gets there first.
+func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.Writer) error) error {
 	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
 		return err
 	}
@@ -78,12 +78,12 @@ func (a *Admin) found(ctx context.Context, kind string, write func(io.Writer) er
 	if err != nil {
 		return stageError(err)
 	}
-	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, founding{state}, func(wire.GroupID) error { return nil })
+	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, onlyOfKind{state}, func(wire.GroupID) error { return nil })
 	return err
 }
 
-// founding marks a state that may become a group only if there is none of its kind.
-type founding struct{ Staged }
+// onlyOfKind marks a state that may become a group only if there is none of its kind.
+type onlyOfKind struct{ Staged }
 
 // awaitTurn waits until no import of the kind has an id below id. It returns errFounded if there is a group of the kind.
 // Group 0 reserves ids in rising order, so of two imports the later one sees the earlier one, or the group that it has become.

@@ -12,19 +12,19 @@ import (
 )
 
 func TestGoldenJoining(t *testing.T) {
-	plain := admit{Node: wire.MaxNodeID, Generation: math.MaxUint64, Addr: "n:7", Version: "v1"}
+	plain := admitRequest{Node: wire.MaxNodeID, Generation: math.MaxUint64, Addr: "n:7", Version: "v1"}
 	withKeyspaces := plain
 	withKeyspaces.Keyspaces = true
-	welcome := admitted{
+	welcome := admitReply{
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha", View: someView(t),
 		Base: Base{Index: 70_000, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}},
 	}
 	for name, b := range map[string][]byte{
-		"admit": plain.append(nil), "admit-keyspaces": withKeyspaces.append(nil), "replace": (*replace)(&plain).append(nil),
-		"certify":       (&certify{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
-		"certify-empty": (&certify{Secret: []byte{}}).append(nil),
+		"admit": plain.append(nil), "admit-keyspaces": withKeyspaces.append(nil), "replace": (*replaceRequest)(&plain).append(nil),
+		"certify":       (&certifyRequest{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
+		"certify-empty": (&certifyRequest{Secret: []byte{}}).append(nil),
 		"admitted":      welcome.append(nil),
-		"certified":     codec.Marshal(&certified{Certificate: []byte("c")}, joinVersion),
+		"certified":     codec.Marshal(&certifyReply{Certificate: []byte("c")}, joinVersion),
 	} {
 		testenv.Golden(t, name, b)
 	}

@@ -28,9 +28,9 @@ type Importer interface {
 
 // Staged is a complete, verified state on this node's disk that belongs to no group yet.
 type Staged interface {
-	// Adopt makes it the newest snapshot of group id, durable when it returns.
+	// Adopt installs it as the newest snapshot of group id, durable when it returns.
 	Adopt(id wire.GroupID) (wire.Snapshot, error)
-	// Discard throws it away; after Adopt it does nothing.
+	// Discard deletes it; after Adopt it does nothing.
 	Discard() error
 }
 
@@ -101,7 +101,7 @@ func (s *Steward) setImportRunning(token uint64, on bool) {
 	s.Wake()
 }
 
-func (s *Steward) working(token uint64) bool {
+func (s *Steward) isImportRunning(token uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.imports[token]
@@ -120,7 +120,7 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 	}
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
-	if _, only := state.(founding); only {
+	if _, only := state.(onlyOfKind); only {
 		if err := s.awaitTurn(ctx, i.Kind, id); err != nil {
 			return err
 		}
@@ -211,16 +211,16 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 	}
 }
 
-// Gate wraps vet, which may be nil, so that it refuses all commands until the import of group id has finished.
+// Gate wraps validate, which may be nil, so that it refuses all commands until the import of group id has finished.
 // An unfinished import can be cancelled, which would lose acknowledged commands.
-func Gate(view func() *catalog.View, id wire.GroupID, vet func([]byte) error) func([]byte) error {
+func Gate(view func() *catalog.View, id wire.GroupID, validate func([]byte) error) func([]byte) error {
 	return func(command []byte) error {
 		if !placement.Open(view(), id) {
 			return fmt.Errorf("group %d is being imported, or was", id)
 		}
-		if vet == nil {
+		if validate == nil {
 			return nil
 		}
-		return vet(command)
+		return validate(command)
 	}
 }

@@ -40,7 +40,7 @@ type Joiner struct {
 
 // join asks until a member admits the node, the refusal is final, or ctx ends.
 func (j *Joiner) join(ctx context.Context) (start Start, err error) {
-	q := admit{Node: j.Node, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
+	q := admitRequest{Node: j.Node, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)
@@ -71,7 +71,7 @@ type Start struct {
 
 // ReadWelcome decodes and checks the reply that Welcome made for node id.
 func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Start, error) {
-	a, err := readAdmitted(reply)
+	a, err := readAdmitReply(reply)
 	if err != nil {
 		return Start{}, err
 	}
@@ -83,14 +83,14 @@ func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Star
 }
 
 // isValid reports whether the reply is consistent and has node as a member of group 0.
-func (a *admitted) isValid(node wire.NodeID) bool {
+func (a *admitReply) isValid(node wire.NodeID) bool {
 	b := &a.Base
 	return b.Index == a.View.Applied && b.Index > 0 && b.Term > 0 && b.Members.Index <= b.Index && b.Members.Contains(node) && !b.Members.Joint()
 }
 
 // certify asks for a certificate for a key that only this node has.
-func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certified, err error) {
-	q := certify{Node: j.Node, Secret: secret, CSR: csr}
+func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyReply, err error) {
+	q := certifyRequest{Node: j.Node, Secret: secret, CSR: csr}
 	request := q.append(nil)
 	err = j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, request)

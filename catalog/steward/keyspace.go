@@ -41,7 +41,7 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	if err := a.admitName(ctx, name); err != nil {
 		return 0, err
 	}
-	defer a.s.births.enter()()
+	defer a.s.chooser.enter()()
 	c, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
 	if err != nil {
 		return 0, err
@@ -171,8 +171,8 @@ func (s *Steward) allHostKeyspaces(v *catalog.View) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v", unconfirmed)}
 }
 
-// vetName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.
-func (s *Steward) vetName(name string) error {
+// validateName repeats allHostKeyspaces at the leader of group 0, because a node may have joined while the command was on its way.
+func (s *Steward) validateName(name string) error {
 	if name == "" {
 		return nil
 	}

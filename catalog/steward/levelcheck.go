@@ -19,7 +19,7 @@ var errNeedsUpgrade = &wire.Error{
 // the result is what group 0 would answer, and there is nothing left to propose. Otherwise the result is zero.
 func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
 	if deletion, ok := c.(catalog.DeleteGroup); ok {
-		s.prepareToRemember(ctx, deletion.ID)
+		s.raiseLevelForDelete(ctx, deletion.ID)
 	}
 	needed, what := catalog.LevelOf(c)
 	if needed <= s.cfg.Meta.View().Level() {
@@ -38,9 +38,9 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
 }
 
-// prepareToRemember takes the cluster to level 3 before a keyspace is deleted, because only then does the catalog remember its name.
+// raiseLevelForDelete takes the cluster to level 3 before a keyspace is deleted, because only then does the catalog remember its name.
 // That is left out in a cluster that version 0.2 has founded, which may want to go back. A deletion does not depend on it.
-func (s *Steward) prepareToRemember(ctx context.Context, id wire.GroupID) {
+func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
 	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
 		defer cancel()
@@ -61,9 +61,9 @@ func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
 	return catalog.ParseResult(results[0])
 }
 
-// vetLevel keeps a command above the cluster's level out of group 0's log, whichever way it has come. The error has CodeNotApplied
+// validateLevel keeps a command above the cluster's level out of group 0's log, whichever way it has come. The error has CodeNotApplied
 // and so may be retried, because a new leader may have yet to apply the rise.
-func (s *Steward) vetLevel(c catalog.Change) error {
+func (s *Steward) validateLevel(c catalog.Change) error {
 	if needed, what := catalog.LevelOf(c); needed > s.cfg.Meta.View().Level() {
 		return &wire.Error{Code: wire.CodeNotApplied, Detail: s.cfg.Meta.View().Level().TooLowFor(needed, what)}
 	}

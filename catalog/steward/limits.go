@@ -32,9 +32,9 @@ const (
 
 	// absentAfter is how long a node may be down before it loses its vote in group 0, unless replace-after is shorter.
 	absentAfter = time.Minute
-	// maxEarly is how long the first nodes that are back from an outage wait for the others before replicas move to them.
-	maxEarly = 5 * time.Minute
-	// A node that has failed twice must stay up for firstProbation times Config.Silence. That doubles with each further failure, up to
+	// maxEarlyWait is how long the first nodes that are back from an outage wait for the others before replicas move to them.
+	maxEarlyWait = 5 * time.Minute
+	// A node that has failed twice must stay up for firstProbation peer timeouts (Config.Silence). That doubles with each further failure, up to
 	// maxProbation times. A node that stays up for that long has a clean record again.
 	firstProbation = 30
 	maxProbation   = 600
@@ -46,12 +46,12 @@ const (
 	admitTimeout = 20 * time.Second
 	// joinPoll is how often a member checks on a join that has to wait.
 	joinPoll = LookEvery / 10
-	// aliveSilences is how many times Config.Silence a connection must last to show that its process is alive.
-	aliveSilences = 3
-	// attempts bounds how often a command is decided again because the topology changed meanwhile. Each group adds one.
-	attempts = 16
-	// catchUpSilences is how many times Config.Silence a node tries to catch up before it refuses a call: enough for an election.
-	catchUpSilences = 3
+	// alivePeerTimeouts is how many peer timeouts (Config.Silence) a connection must last to show that its process is alive.
+	alivePeerTimeouts = 3
+	// maxAttempts bounds how often a command is decided again because the topology changed meanwhile. Each group adds one.
+	maxAttempts = 16
+	// catchUpPeerTimeouts is how many peer timeouts (Config.Silence) a node tries to catch up before it refuses a call: enough for an election.
+	catchUpPeerTimeouts = 3
 	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that command's next attempt.
 	yieldFor = time.Second
 

@@ -17,7 +17,7 @@ import (
 type Gauge interface {
 	// TakeWork returns the requests that each group has had at this node since the last call.
 	TakeWork() map[wire.GroupID]int64
-	// Room returns by how many bytes this node's files may grow, and the sizes of its replicas.
+	// Room returns the free space (by how many bytes this node's files may grow), and the sizes of its replicas.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
@@ -80,9 +80,9 @@ func (s *Steward) Filling() bool {
 	return s.loadState.filling
 }
 
-// relieve proposes the commands of a placement.Relief, and sends all nodes the shifts that result from them. It runs as the plan's task,
+// rebalance proposes the commands of a placement.Relief, and sends all nodes the shifts that result from them. It runs as the plan's task,
 // so no plan sees the moves without their shifts.
-func (s *Steward) relieve(ctx context.Context, a Relieve) error {
+func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)
 	if err == nil {
 		s.cfg.Gauge.Relieved(*a.Relief)
@@ -98,16 +98,16 @@ func (s *Steward) relieve(ctx context.Context, a Relieve) error {
 
 // pollLoad asks all nodes for their load every WeighEvery, while this node leads group 0.
 func (s *Steward) pollLoad(ctx context.Context) {
-	var scales placement.Scales
+	var aggregator placement.Scales
 	w := &s.loadState
 	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
-			scales = placement.Scales{}
+			aggregator = placement.Scales{}
 			w.change(func() { w.load, w.fresh = nil, false })
 			continue
 		}
-		load, tight := scales.Weigh(s.gatherReadings(ctx))
-		w.change(func() { w.load, w.fresh, w.Tight = load, load != nil, tight })
+		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
+		w.change(func() { w.load, w.fresh, w.Tight = load, load != nil, lowOnSpace })
 		if load != nil {
 			s.Wake()
 		}

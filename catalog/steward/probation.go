@@ -22,15 +22,15 @@ type peerHistory struct {
 	incarnation wire.Incarnation
 	up          bool
 	upSince     time.Time
-	// excused says that this node has reached no peer at all since it lost this one. The failure may then have been its own.
-	excused bool
+	// mayBeLocal says that this node has reached no peer at all since it lost this one. The failure may then have been its own.
+	mayBeLocal bool
 	// failures counts the restarts and lost connections since the peer last stayed up for long.
 	failures int
-	unsteady bool
+	flapping bool
 }
 
-// observe notes which peers are connected at the time now, and returns those that are on probation, sorted.
-func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence time.Duration, now time.Time) (unsteady []wire.NodeID) {
+// observe records which peers are connected at the time now, and returns those that are on probation, sorted.
+func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, peerTimeout time.Duration, now time.Time) (flapping []wire.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.peers == nil {
@@ -45,29 +45,29 @@ func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence 
 		incarnation, up := connected[n]
 		switch {
 		case !up:
-			c.up, c.excused = false, c.excused || len(connected) == 0
-		case incarnation != c.incarnation || !c.up && !c.excused:
+			c.up, c.mayBeLocal = false, c.mayBeLocal || len(connected) == 0
+		case incarnation != c.incarnation || !c.up && !c.mayBeLocal:
 			*c = peerHistory{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
 		case !c.up:
-			c.up, c.excused = true, false
-		case now.Sub(c.upSince) >= maxProbation*silence:
+			c.up, c.mayBeLocal = true, false
+		case now.Sub(c.upSince) >= maxProbation*peerTimeout:
 			c.failures = 0
 		}
-		if c.unsteady = up && now.Sub(c.upSince) < c.probationPeriod(silence); c.unsteady {
-			unsteady = append(unsteady, n)
+		if c.flapping = up && now.Sub(c.upSince) < c.probationPeriod(peerTimeout); c.flapping {
+			flapping = append(flapping, n)
 		}
 	}
-	slices.Sort(unsteady)
-	return unsteady
+	slices.Sort(flapping)
+	return flapping
 }
 
 // probationPeriod returns how long the peer must stay up. A single restart costs nothing.
-func (c *peerHistory) probationPeriod(silence time.Duration) time.Duration {
+func (c *peerHistory) probationPeriod(peerTimeout time.Duration) time.Duration {
 	if c.failures < 2 {
 		return 0
 	}
 	const enoughDoublings = 10
-	return min((firstProbation*silence)<<min(c.failures-2, enoughDoublings), maxProbation*silence)
+	return min((firstProbation*peerTimeout)<<min(c.failures-2, enoughDoublings), maxProbation*peerTimeout)
 }
 
 // Flapping returns the peers that are on probation after three failures or more, sorted. Two may well be an operator's restarts.
@@ -75,7 +75,7 @@ func (s *Steward) Flapping() (nodes []wire.NodeID) {
 	s.probation.mu.Lock()
 	defer s.probation.mu.Unlock()
 	for n, c := range s.probation.peers {
-		if c.unsteady && c.failures > 2 {
+		if c.flapping && c.failures > 2 {
 			nodes = append(nodes, n)
 		}
 	}

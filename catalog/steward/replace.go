@@ -15,7 +15,7 @@ import (
 // replace admits a new disk for a node that has lost its log of group 0. The node asks for this itself, so it may still be
 // connected. All its replicas are discarded, so every group needs a quorum without it. That is checked twice: here against
 // the connected nodes, and by group 0 against the lost replicas when it applies the command.
-func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]byte, error) {
+func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(q.Node)
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 || !known || n.Generation == 0 {
@@ -24,7 +24,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replace) ([]
 	if view.Bars(q.Version) {
 		return nil, errNeedsUpgrade
 	}
-	done := codec.Marshal(&replaced{n.Addr}, joinVersion)
+	done := codec.Marshal(&replaceReply{n.Addr}, joinVersion)
 	if n.Generation == q.Generation {
 		return done, nil
 	}
@@ -89,7 +89,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 	if len(j.Members) == 0 {
 		return fmt.Errorf("replace the disk of node %d: there is no other node to take its data from", self.ID)
 	}
-	q := replace{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
+	q := replaceRequest{Node: self.ID, Generation: j.Generation, Addr: j.Addr, Version: j.Version}
 	err := j.try(ctx, func(addr string) error {
 		reply, err := j.Ask(ctx, addr, q.append(nil))
 		view = withAddressOf(reply, view)
@@ -107,7 +107,7 @@ func (j *Joiner) Replace(ctx context.Context, tls *pki.Source, view *catalog.Vie
 // withAddressOf returns view with the node's registered address from the reply to a replace, if the reply has one. A view from
 // before a move would have the node join under its old address.
 func withAddressOf(reply []byte, view *catalog.View) *catalog.View {
-	var answer replaced
+	var answer replaceReply
 	if codec.Unmarshal(reply, &answer, joinVersion) != nil || dialable(answer.Addr) != nil {
 		return view
 	}

@@ -20,8 +20,8 @@ const (
 
 var codec = record.Codec{Limits: record.Limits{"text": maxText}}
 
-// admit asks that a node with a certificate be taken into the cluster.
-type admit struct {
+// admitRequest asks that a node with a certificate be admitted to the cluster.
+type admitRequest struct {
 	Node          wire.NodeID
 	Generation    wire.Generation
 	Addr, Version string `max:"text"`
@@ -29,51 +29,55 @@ type admit struct {
 	Keyspaces bool `record:"-"`
 }
 
-// replace asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
-type replace admit
+// replaceRequest asks that the disk with Generation replace a partly readable one. The reply comes as soon as the disk is admitted.
+type replaceRequest admitRequest
 
-// certify asks for a certificate of Node by a token's secret.
-type certify struct {
+// certifyRequest asks for a certificate of Node by a token's secret.
+type certifyRequest struct {
 	Node   wire.NodeID
 	Secret []byte
 	CSR    []byte // DER
 }
 
-// admitted is the answer to admit: everything that the node begins with.
-type admitted struct {
+// admitReply is the reply to admitRequest: everything that the node begins with.
+type admitReply struct {
 	ClusterID wire.ClusterID
 	Cluster   string `max:"text"`
 	Base
-	// Shared is the encoding of View, while the answer is written or read.
+	// Shared is the encoding of View, while the reply is written or read.
 	Shared []byte
 	View   catalog.View `record:"-"`
 }
 
-// certified is the answer to certify, both PEM.
-type certified struct{ Certificate, Authority []byte }
+// certifyReply is the reply to certifyRequest, both PEM.
+type certifyReply struct{ Certificate, Authority []byte }
 
-// replaced is the answer to replace: the address under which the node is registered.
-type replaced struct {
+// replaceReply is the reply to replaceRequest: the address under which the node is registered.
+type replaceReply struct {
 	Addr string `max:"text"`
 }
 
-func (q *admit) append(dst []byte) []byte {
+func (q *admitRequest) append(dst []byte) []byte {
 	if q.Keyspaces {
 		return codec.Append(dst, q, joinVersion, kindAdmitWithKeyspaces)
 	}
 	return codec.Append(dst, q, joinVersion, kindAdmit)
 }
 
-func (q *replace) append(dst []byte) []byte { return codec.Append(dst, q, joinVersion, kindReplace) }
+func (q *replaceRequest) append(dst []byte) []byte {
+	return codec.Append(dst, q, joinVersion, kindReplace)
+}
 
-func (q *certify) append(dst []byte) []byte { return codec.Append(dst, q, joinVersion, kindCertify) }
+func (q *certifyRequest) append(dst []byte) []byte {
+	return codec.Append(dst, q, joinVersion, kindCertify)
+}
 
 // readRequest reads an *admit, *replace or *certify.
 func readRequest(b []byte) (q any, err error) {
 	r := wire.NewReader(b)
 	fields, version, kind := r.ArrayLen(maxText), r.Uint(), r.Uint()
 	q = map[uint64]any{
-		kindAdmit: &admit{}, kindAdmitWithKeyspaces: &admit{Keyspaces: true}, kindReplace: &replace{}, kindCertify: &certify{},
+		kindAdmit: &admitRequest{}, kindAdmitWithKeyspaces: &admitRequest{Keyspaces: true}, kindReplace: &replaceRequest{}, kindCertify: &certifyRequest{},
 	}[kind]
 	if q == nil || version != joinVersion {
 		r.Fail("join request", wire.ErrInvalid)
@@ -83,13 +87,13 @@ func readRequest(b []byte) (q any, err error) {
 	return q, r.Done()
 }
 
-func (a admitted) append(dst []byte) []byte {
+func (a admitReply) append(dst []byte) []byte {
 	a.Shared = a.View.AppendShared(nil)
 	return codec.Append(dst, &a, joinVersion)
 }
 
-func readAdmitted(b []byte) (*admitted, error) {
-	var a admitted
+func readAdmitReply(b []byte) (*admitReply, error) {
+	var a admitReply
 	err := codec.Unmarshal(b, &a, joinVersion)
 	if err == nil {
 		a.View, err = catalog.ReadShared(a.Shared)

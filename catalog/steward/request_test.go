@@ -11,8 +11,8 @@ import (
 )
 
 func someRequests() map[string][]byte {
-	a := admit{Node: 7, Generation: 1 << 60, Addr: "n:7", Version: "v1"}
-	c := certify{Node: 7, Secret: []byte("secret"), CSR: []byte{1, 2, 3}}
+	a := admitRequest{Node: 7, Generation: 1 << 60, Addr: "n:7", Version: "v1"}
+	c := certifyRequest{Node: 7, Secret: []byte("secret"), CSR: []byte{1, 2, 3}}
 	return map[string][]byte{"admit": a.append(nil), "certify": c.append(nil)}
 }
 
@@ -51,9 +51,9 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 		}
 		var again []byte
 		switch q := q.(type) {
-		case *admit:
+		case *admitRequest:
 			again = q.append(nil)
-		case *certify:
+		case *certifyRequest:
 			again = q.append(nil)
 		}
 		if !bytes.Equal(again, b) {
@@ -68,17 +68,17 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 			t.Errorf("%s: a byte too many was read", name)
 		}
 	}
-	want := admitted{
+	want := admitReply{
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha",
 		Base: Base{Index: 9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}}}, View: someView(t),
 	}
 	want.View.Format, want.View.Born, want.View.Identity = 0, false, catalog.Identity{} // a joiner has its own
-	got, err := readAdmitted(want.append(nil))
+	got, err := readAdmitReply(want.append(nil))
 	if diff := cmp.Diff(&want, got); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
-	c := certified{Certificate: []byte("a"), Authority: []byte("b")}
-	back := &certified{}
+	c := certifyReply{Certificate: []byte("a"), Authority: []byte("b")}
+	back := &certifyReply{}
 	err = codec.Unmarshal(codec.Marshal(&c, joinVersion), back, joinVersion)
 	if diff := cmp.Diff(&c, back); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
@@ -100,14 +100,14 @@ func FuzzReadRequest(f *testing.F) {
 
 // A member's reply is untrusted input too.
 func FuzzReadAdmitted(f *testing.F) {
-	a := admitted{ClusterID: wire.ClusterID{1}, Cluster: "alpha", Base: Base{Index: 9, Term: 2}, View: someView(f)}
+	a := admitReply{ClusterID: wire.ClusterID{1}, Cluster: "alpha", Base: Base{Index: 9, Term: 2}, View: someView(f)}
 	f.Add(a.append(nil))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		a, err := readAdmitted(in)
+		a, err := readAdmitReply(in)
 		if err != nil {
 			return
 		}
-		if _, err := readAdmitted(a.append(nil)); err != nil {
+		if _, err := readAdmitReply(a.append(nil)); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -118,7 +118,7 @@ func TestStoredAdmitRequests(t *testing.T) {
 		"\x96\x01\x01\x07\x09\xa3n:7\xa2v1": false,
 		"\x96\x01\x04\x07\x09\xa3n:7\xa2v1": true,
 	} {
-		want := &admit{Node: 7, Generation: 9, Addr: "n:7", Version: "v1", Keyspaces: keyspaces}
+		want := &admitRequest{Node: 7, Generation: 9, Addr: "n:7", Version: "v1", Keyspaces: keyspaces}
 		if got, err := readRequest([]byte(stored)); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("% x reads as %+v, %v", stored, got, err)
 		}
@@ -129,19 +129,19 @@ func TestStoredAdmitRequests(t *testing.T) {
 }
 
 func TestStoredReplies(t *testing.T) {
-	a := admitted{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}, Shared: []byte("s")}
+	a := admitReply{ClusterID: wire.ClusterID([]byte("0123456789abcdef")), Cluster: "c", Base: Base{Index: 9, Term: 2}, Shared: []byte("s")}
 	if got := codec.Marshal(&a, joinVersion); string(got) != "\x97\x01\xc4\x100123456789abcdef\xa1c\x09\x02\x95\x00\x90\x90\x90\x90\xc4\x01s" {
 		t.Errorf("admitted is written as %q", got)
 	}
-	if got := codec.Marshal(&replaced{"n:7"}, joinVersion); string(got) != "\x92\x01\xa3n:7" {
+	if got := codec.Marshal(&replaceReply{"n:7"}, joinVersion); string(got) != "\x92\x01\xa3n:7" {
 		t.Errorf("replaced is written as %q", got)
 	}
-	c := certified{Certificate: []byte("c"), Authority: []byte("a")}
+	c := certifyReply{Certificate: []byte("c"), Authority: []byte("a")}
 	got := codec.Marshal(&c, joinVersion)
 	if string(got) != "\x93\x01\xc4\x01c\xc4\x01a" {
 		t.Errorf("certified is written as %q", got)
 	}
-	if got[1]++; codec.Unmarshal(got, new(certified), joinVersion) == nil {
+	if got[1]++; codec.Unmarshal(got, new(certifyReply), joinVersion) == nil {
 		t.Error("a reply of another version was read")
 	}
 }

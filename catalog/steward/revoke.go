@@ -35,7 +35,7 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}
-	if err := a.vetNodeCertificate(ctx, r); err != nil {
+	if err := a.checkNotNodeCertificate(ctx, r); err != nil {
 		return err
 	}
 	now := time.Now()
@@ -48,9 +48,9 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	case err != nil:
 		return err
 	case result.Outcome.Refused() && result.Value == catalog.MaxRevocations:
-		return cannotBeMet("the cluster keeps %d revocations at most: `flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
+		return conflictError("the cluster keeps %d revocations at most: `flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
 	case result.Outcome.Refused():
-		return cannotBeMet("%v", result.Outcome)
+		return conflictError("%v", result.Outcome)
 	}
 	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
 		_ = syncutil.Sleep(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
@@ -58,8 +58,8 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return nil
 }
 
-// vetNodeCertificate refuses to revoke what would still let its holder take part as a node.
-func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) error {
+// checkNotNodeCertificate refuses to revoke what would still let its holder take part as a node.
+func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
 	id := r.Node
 	if id == wire.NoNode && r.Kind == catalog.RevokedSerial && a.s.cfg.NodeOfSerial != nil {
 		id = a.s.cfg.NodeOfSerial(r.Name)
@@ -77,7 +77,7 @@ func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) er
 		"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id)}
 }
 
-// Unrevoke takes back the revocation with the Kind and Name of r. It is safe to repeat.
+// Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	var keepName []catalog.Change
 	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {

@@ -34,7 +34,7 @@ const (
 	wordUnset   = "unset"   // the cluster leaves it to the flags of each node
 )
 
-// setting turns one field of catalog.Wishes into text and back. g is group 0 or a keyspace.
+// setting turns one stored setting, a field of catalog.Wishes, into text and back. g is group 0 or a keyspace.
 type setting struct {
 	show func(v *catalog.View, g *catalog.Group) string
 	// set changes g.Wishes, or says why the value is wrong or cannot be met.
@@ -45,13 +45,13 @@ var (
 	clusterSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
-		"balance":    either("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
+		"balance":    boolSetting("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
 		"compaction": {showCompaction, setCompaction},
 	}
 	keyspaceSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"read-replicas": {showReadReplicas, setReadReplicas},
-		"audit-writes":  either("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
+		"audit-writes":  boolSetting("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
 		"compaction":    {showCompaction, setCompaction},
 	}
 )
@@ -140,12 +140,12 @@ func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) er
 		size += len(name + "=" + s.show(v, g) + "\n")
 	}
 	if size > maxText {
-		return cannotBeMet("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance", size, maxText)
+		return conflictError("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance", size, maxText)
 	}
 	return nil
 }
 
-func cannotBeMet(format string, args ...any) error {
+func conflictError(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(format, args...)}
 }
 
@@ -183,7 +183,7 @@ func setReplication(v *catalog.View, g *catalog.Group, value string) error {
 		return badRequest("replication %.40q: a number from 1 to %d", value, maxReplication)
 	}
 	if nodes := uint64(len(eligibleNodes(v))); n > v.ReplicationOf(g) && n+g.Wishes.ReadReplicas > nodes {
-		return cannotBeMet("that needs %d nodes that take replicas, and there are %d: let more join first", n+g.Wishes.ReadReplicas, nodes)
+		return conflictError("that needs %d nodes that take replicas, and there are %d: let more join first", n+g.Wishes.ReadReplicas, nodes)
 	}
 	g.Wishes.Replication = n
 	return nil
@@ -199,7 +199,7 @@ func setReadReplicas(v *catalog.View, g *catalog.Group, value string) error {
 		return badRequest("read-replicas %.40q: a number from 0 to %d", value, maxReadReplicas)
 	}
 	if need, nodes := n+v.ReplicationOf(g), uint64(len(eligibleNodes(v))); n > g.Wishes.ReadReplicas && need > nodes {
-		return cannotBeMet("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first", need, nodes)
+		return conflictError("with its voters, that needs %d nodes that take replicas, and there are %d: let more join first", need, nodes)
 	}
 	g.Wishes.ReadReplicas = n
 	return nil
@@ -223,7 +223,7 @@ func setLeaderZones(v *catalog.View, g *catalog.Group, value string) error {
 	}
 	for _, zone := range zones {
 		if !slices.ContainsFunc(eligibleNodes(v), func(n catalog.Node) bool { return n.Zone == zone }) {
-			return cannotBeMet("no node that takes replicas is in zone %.80q: see flotilla member list", zone)
+			return conflictError("no node that takes replicas is in zone %.80q: see flotilla member list", zone)
 		}
 	}
 	g.Wishes.LeaderZones = zones
@@ -276,7 +276,7 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 		if err != nil {
 			return wrong
 		}
-		if _, err := known(v, wire.NodeID(id)); err != nil {
+		if _, err := findNode(v, wire.NodeID(id)); err != nil {
 			return err
 		}
 		ids = append(ids, wire.NodeID(id))
@@ -312,8 +312,8 @@ func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
 	return nil
 }
 
-// either returns the setting for a boolean field. Users write the word no for false, which is the default, and the word yes for true.
-func either(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
+// boolSetting returns the setting for a boolean field. Users write the word no for false, which is the default, and the word yes for true.
+func boolSetting(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
 	return setting{
 		show: func(_ *catalog.View, g *catalog.Group) string {
 			if *field(&g.Wishes) {

@@ -24,7 +24,7 @@ type Config struct {
 	Peers func() map[wire.NodeID]wire.Generation
 	// Incarnations returns the connected nodes with the numbers of their starts. If it is nil, no node is put on probation.
 	Incarnations func() map[wire.NodeID]wire.Incarnation
-	// Silence is how long the connection of a dead peer may still stand.
+	// Silence is the peer timeout: how long the connection of a dead peer may stay open.
 	Silence time.Duration
 	// Administrable returns an error if this node must not act for the cluster, because its epoch is behind.
 	Administrable func() error
@@ -82,7 +82,7 @@ type Steward struct {
 	woken      chan struct{}
 	ended      chan struct{} // closed when Run ends
 	tasks      sync.WaitGroup
-	births     sharedChooser
+	chooser    sharedChooser
 	precedence precedence
 	loadState  loadState
 	probation  probation
@@ -90,7 +90,7 @@ type Steward struct {
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
-	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this LookEvery.
+	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this poll interval.
 	agenda  *Agenda
 	planned bool
 
@@ -114,7 +114,7 @@ func New(cfg Config) *Steward {
 	return s
 }
 
-// Wake tells the steward that something has changed, so that it decides again soon.
+// Wake notifies the steward that something has changed, so that it decides again soon.
 func (s *Steward) Wake() { syncutil.Notify(s.woken) }
 
 // touch has the steward check a group soon.
@@ -182,10 +182,10 @@ func (s *Steward) observe() *Observation {
 	o := &Observation{Self: s.cfg.Self, Alive: s.alive(), CanReplaceDisk: s.cfg.Replace != nil, Bulk: placement.BulkIfLarge, Balanced: s.balanced}
 	s.mu.Lock()
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
-	room := s.mu.schedule.Room()
+	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
 	o.View = s.cfg.Meta.View()               // after Planning, so that it includes a plan that has ended
-	if o.View.Spent != s.agenda.view.Spent { // after a sweep, the agenda may never see the tombstones of deleted groups
+	if o.View.Spent != s.agenda.view.Spent { // after garbage collection, the agenda may never see the tombstones of deleted groups
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.agenda.Touch(id)
 		}
@@ -195,12 +195,12 @@ func (s *Steward) observe() *Observation {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
 	}
 	s.loadState.observe(o)
-	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
+	if o.Conditions.Full = s.fullNodes(); !o.Conditions.Equal(s.conditions) {
 		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
 	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
-	o.Groups = s.agenda.Take(room)
+	o.Groups = s.agenda.Take(freeSlots)
 	for _, id := range o.Groups {
 		if r, here := s.cfg.Engine.Replica(id); here {
 			o.Replicas = append(o.Replicas, r)
@@ -209,7 +209,7 @@ func (s *Steward) observe() *Observation {
 		}
 	}
 	s.mu.Lock()
-	o.Importing, o.RunningImports = s.working, len(s.mu.imports)
+	o.Importing, o.RunningImports = s.isImportRunning, len(s.mu.imports)
 	s.mu.Unlock()
 	return o
 }
@@ -264,7 +264,7 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 	case PlaceAll:
 		err = s.placeAll(ctx, a)
 	case Relieve:
-		err = s.relieve(ctx, a)
+		err = s.rebalance(ctx, a)
 	case ReplaceDisk:
 		err = s.cfg.Replace(ctx)
 	}

@@ -11,12 +11,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A cluster's upgrade level rises in three ways, all in this file: the operator finalizes an upgrade, the founders of a new cluster
-// agree on the top level, or a feature of level 3 is used for the first time. levelcheck.go holds back what needs a higher level.
+// A cluster's upgrade level rises in three ways, all in this file: the operator finalizes an upgrade, the initial members of a new cluster
+// agree on the top level, or a feature of level 3 is used for the first time. levelcheck.go blocks what needs a higher level.
 
-// founderSilences is for how many times Config.Silence a founder that has restarted waits to meet the others again.
+// bootstrapPeerTimeouts is for how many peer timeouts (Config.Silence) an initial member that has restarted waits to meet the others again.
 // One attempt to raise the level may take as long.
-const founderSilences = 3
+const bootstrapPeerTimeouts = 3
 
 // UpgradeStatus says how far an upgrade of the cluster has got.
 type UpgradeStatus struct {
@@ -36,9 +36,9 @@ type NodeVersion struct {
 	Up bool
 }
 
-// Obstacle returns why FinalizeUpgrade would be refused now, or "".
+// Obstacle returns the reason why FinalizeUpgrade would be refused now, or "".
 //
-// A node that is down holds the upgrade back whatever it ran last, because it may be on its way back to the older version.
+// A node that is down blocks the upgrade whatever it ran last, because it may be on its way back to the older version.
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
@@ -68,8 +68,8 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		if n.Generation == 0 {
 			row.Level = 0
-		} else if says := s.advertisedLevel(n); row.Up && says < row.Level { // it has gone back, and has yet to register that
-			row.Version, row.Level = "", says
+		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level { // it has gone back, and has yet to register that
+			row.Version, row.Level = "", advertised
 		}
 		u.Nodes, u.Top = append(u.Nodes, row), max(u.Top, row.Level)
 	}
@@ -82,27 +82,27 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", func(v *catalog.View) (catalog.Change, error) {
 		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
-			return nil, cannotBeMet("%s", why)
+			return nil, conflictError("%s", why)
 		}
 		return catalog.RaiseLevel{To: level.Top}, nil // this node is no obstacle, so no other knows a higher level
 	})
 }
 
-// BeginAtTop takes a new cluster to the top level, if all its founders know that level. Each founder calls it before it registers,
+// BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each one calls it before it registers,
 // so no request is served at a lower level. In any other cluster it does nothing. It fails only if ctx ends.
 //
-// The level cannot be part of the catalog that founders bootstrap with, because they may run different versions.
+// The level cannot be part of the catalog that initial members bootstrap with, because they may run different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
-	timeout := founderSilences * s.cfg.Silence
-	for s.isFounding() {
+	timeout := bootstrapPeerTimeouts * s.cfg.Silence
+	for s.isBootstrapping() {
 		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
 		if s.cfg.Meta.View().Epoch == 0 { // the first epoch would fence the request off, and it would wait for its timeout
 			continue
 		}
-		if unfit, err := s.proposeTop(ctx); err == nil {
-			if timeout -= joinPoll; len(unfit) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
+		if unconfirmed, err := s.proposeTop(ctx); err == nil {
+			if timeout -= joinPoll; len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
 				break
 			}
 		}
@@ -110,24 +110,24 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 	return nil
 }
 
-func (s *Steward) isFounding() bool {
+func (s *Steward) isBootstrapping() bool {
 	v := s.cfg.Meta.View()
 	return birth.IsNew(v) && v.Level() < level.Top
 }
 
-// proposeTop is one attempt of BeginAtTop. It returns the founders that have not said that they know the top level.
-func (s *Steward) proposeTop(ctx context.Context) (unfit []wire.NodeID, err error) {
-	ctx, cancel := context.WithTimeout(ctx, founderSilences*s.cfg.Silence)
+// proposeTop is one attempt of BeginAtTop. It returns the initial members that have not said that they know the top level.
+func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, err error) {
+	ctx, cancel := context.WithTimeout(ctx, bootstrapPeerTimeouts*s.cfg.Silence)
 	defer cancel()
-	// A newly bootstrapped node hears from a leader only after it has met all founders. If it is late, the others may be serving by then.
-	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isFounding() {
+	// A newly bootstrapped node hears from a leader only after it has met all initial members. If it is late, the others may be serving by then.
+	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isBootstrapping() {
 		return nil, err
 	}
 	v := s.cfg.Meta.View()
-	if unfit = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top }); len(unfit) == 0 {
+	if unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top }); len(unconfirmed) == 0 {
 		_, err = s.propose(ctx, catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v)})
 	}
-	return unfit, err
+	return unconfirmed, err
 }
 
 // logAppliers returns the nodes that must know a level before the cluster can reach it.
@@ -158,7 +158,7 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	var c catalog.Upgrade
 	alive := s.alive()
 	old := v.Doubtful(func(n catalog.Node) bool {
-		// What a running node says is newer than what it has registered. A founder may not have registered at all yet.
+		// What a running node says is newer than what it has registered. An initial member may not have registered at all yet.
 		if !alive(n.ID) && n.Generation != 0 {
 			return n.Upgraded
 		}
@@ -169,7 +169,7 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 		return true
 	})
 	if len(old) > 0 {
-		return nil, cannotBeMet("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v", old)
+		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v", old)
 	}
 	return c, nil
 }
@@ -191,9 +191,9 @@ func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, dec
 	})
 }
 
-// vetRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that is
-// refused. The leader asks, since the proposer may be cut off from such a node. Like that of vetLevel, the refusal is transient.
-func (s *Steward) vetRaise(c catalog.Change, to catalog.Level) error {
+// validateRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that is
+// refused. The leader asks, since the proposer may be cut off from such a node. Like that of validateLevel, the refusal is transient.
+func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {
 		return nil

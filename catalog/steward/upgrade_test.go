@@ -32,8 +32,8 @@ func TestRequireUpgraded(t *testing.T) {
 	if err := errors.Join(s.RequireUpgraded(t.Context()), s.RequireUpgraded(t.Context())); err != nil || !m.View().Upgraded || m.count() != 1 {
 		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
-	old := admit{Node: 2, Generation: 6, Addr: "a:1", Version: "0.2"}
-	for _, request := range [][]byte{old.append(nil), (*replace)(&old).append(nil)} {
+	old := admitRequest{Node: 2, Generation: 6, Addr: "a:1", Version: "0.2"}
+	for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
 		if _, err := s.HandleJoin(t.Context(), 2, request); !errors.Is(err, errNeedsUpgrade) || m.count() != 1 {
 			t.Errorf("an older node is told: %v", err)
 		}

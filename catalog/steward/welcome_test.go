@@ -91,12 +91,12 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := certify{Node: node, Secret: tok.Secret(), CSR: key.CSR}
+	q := certifyRequest{Node: node, Secret: tok.Secret(), CSR: key.CSR}
 	reply, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil))
 	if err != nil {
 		return err
 	}
-	var got certified
+	var got certifyReply
 	err = codec.Unmarshal(reply, &got, joinVersion)
 	if err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 			t.Errorf("an anonymous caller heard of node 1: %v", err)
 		}
 		for _, node := range []wire.NodeID{wire.NoNode, 1, 7} {
-			q := admit{Node: node, Generation: 5, Addr: "n:7", Version: "v1"}
+			q := admitRequest{Node: node, Generation: 5, Addr: "n:7", Version: "v1"}
 			if _, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest {
 				t.Errorf("an anonymous caller joins as node %d: %v", node, err)
 			}
@@ -136,7 +136,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 			}
 		})
 		defer late.Stop()
-		bad := certify{Node: 7, Secret: tok.Secret(), CSR: []byte("no request")}
+		bad := certifyRequest{Node: 7, Secret: tok.Secret(), CSR: []byte("no request")}
 		if _, err := s.HandleJoin(t.Context(), wire.NoNode, bad.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest {
 			t.Errorf("a request that is none: %v", err)
 		}
@@ -159,7 +159,7 @@ func TestAddressesOfJoiners(t *testing.T) {
 		strings.Repeat("n", maxText) + ":7",
 	} {
 		s, m := member(t)
-		q := admit{Node: 7, Generation: 5, Addr: addr, Version: "v1"}
+		q := admitRequest{Node: 7, Generation: 5, Addr: addr, Version: "v1"}
 		if _, err := s.HandleJoin(t.Context(), 7, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != 0 {
 			t.Errorf("node 7 joins at %q: %v, %d proposals", addr, err, m.count())
 		}
@@ -180,7 +180,7 @@ func TestNodesThatAClusterCanHave(t *testing.T) {
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: MaxNodes + 1, Addr: "n:7", State: catalog.NodeRemoved})
 	add := func(id wire.NodeID) error { return s.Admin().AddNode(t.Context(), id, "n:7") }
 	join := func(id wire.NodeID) error {
-		return s.admit(t.Context(), &admit{Node: id, Generation: 9, Addr: "n:7", Version: "v1"})
+		return s.admit(t.Context(), &admitRequest{Node: id, Generation: 9, Addr: "n:7", Version: "v1"})
 	}
 	for _, enter := range []func(wire.NodeID) error{add, join} {
 		if err := enter(MaxNodes + 2); wire.CodeOf(err) != wire.CodeConflict || m.count() != 0 {
@@ -223,7 +223,7 @@ func TestRefusalsOfMembers(t *testing.T) {
 	no := &wire.Error{Code: wire.CodeBadRequest, Detail: "no key here"}
 	later := &wire.Error{Code: wire.CodeNoLeader}
 	away := errors.New("timeout")
-	yes := certified{Certificate: []byte("c"), Authority: []byte("a")}
+	yes := certifyReply{Certificate: []byte("c"), Authority: []byte("a")}
 	for _, row := range []struct {
 		name   string
 		says   map[string][]error // used in turn, and the last one repeats; nil accepts

@@ -45,7 +45,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 	f.used, f.reusable = 0, nil
 	header, err := f.r.Peek(headerBytes)
 	if err != nil {
-		return nil, within(err, len(header))
+		return nil, unexpectedEOF(err, len(header))
 	}
 	n := byteio.FrameLength(header)
 	if n == 0 || n > MaxFrameBytes {
@@ -55,13 +55,13 @@ func (f *FrameReader) Next() ([]byte, error) {
 		_, _ = f.r.Discard(headerBytes)
 		body, err := byteio.ReadFrameBody(f.r, reusable, int(n), growBytes)
 		if err != nil {
-			return nil, within(err, headerBytes)
+			return nil, unexpectedEOF(err, headerBytes)
 		}
 		return body, nil
 	}
 	whole, err := f.r.Peek(headerBytes + int(n))
 	if err != nil {
-		return nil, within(err, len(whole))
+		return nil, unexpectedEOF(err, len(whole))
 	}
 	f.used = len(whole)
 	return whole[headerBytes:], nil
@@ -74,8 +74,8 @@ func (f *FrameReader) Reuse(body []byte) {
 	}
 }
 
-// within turns an end of the stream into an unexpected one when part of a frame has been seen.
-func within(err error, seen int) error {
+// unexpectedEOF turns an end of the stream into an unexpected one when part of a frame has been seen.
+func unexpectedEOF(err error, seen int) error {
 	if errors.Is(err, io.EOF) && seen > 0 {
 		return io.ErrUnexpectedEOF
 	}

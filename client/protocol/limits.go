@@ -10,7 +10,7 @@ import (
 const (
 	// MaxFrameBytes bounds one frame: a value of 1 MiB and its key fit twice.
 	MaxFrameBytes = 2 << 20
-	// MaxPieceBytes bounds the snapshot bytes in one reply. It is small enough to share a slow link and large enough to fill a fast one.
+	// MaxPieceBytes bounds the snapshot chunk in one reply. It is small enough to share a slow link and large enough to fill a fast one.
 	MaxPieceBytes = 256 << 10
 	// MaxTimeout bounds how long a server works on one request, so that abandoned requests do not pile up.
 	MaxTimeout = 30 * time.Second

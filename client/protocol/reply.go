@@ -25,8 +25,8 @@ const (
 	ReplyError Kind = 70
 	// ReplyAdmin answers an administrative operation: Group, Text.
 	ReplyAdmin Kind = 71
-	// ReplyExport answers an export with the next piece of a snapshot's bytes: Value, and More unless it was the last one. An
-	// empty piece with More says that the node is still working.
+	// ReplyExport answers an export with the next chunk of a snapshot's bytes: Value, and More unless it was the last one. An
+	// empty chunk with More says that the node is still working.
 	ReplyExport Kind = 72
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
 	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.

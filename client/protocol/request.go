@@ -33,7 +33,7 @@ const (
 	KindExport Kind = 17
 	// KindKeyspace asks for the operation in Keyspace.
 	KindKeyspace Kind = 18
-	// KindPiece carries, in Value, the next bytes of the file for the import of the same ID. An empty piece ends the file.
+	// KindPiece carries, in Value, the next chunk of the file for the import of the same ID. An empty chunk ends the file.
 	// It gets no reply.
 	KindPiece Kind = 19
 )

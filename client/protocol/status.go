@@ -15,7 +15,7 @@ type Status struct {
 	Epoch     uint64 `json:"epoch"`
 	// Node is the node that answered.
 	Node wire.NodeID `json:"node"`
-	// Verdict follows from the Findings, which are sorted worst first. It is "" in a plain status.
+	// Verdict is the overall health. It follows from the Findings, which are sorted worst first. It is "" in a plain status.
 	Verdict  string        `json:"verdict,omitzero" record:"-"`
 	Findings []Finding     `json:"findings,omitzero" record:"-"`
 	Summary  Summary       `json:"summary,omitzero" record:"-"`
@@ -150,7 +150,7 @@ func orEmpty[T any](list []T) []T {
 }
 
 // appendStatus appends the fields of version 1, which are those without the tag record:"-", and then what later versions have
-// added: transfers, survey and figures.
+// added: transfers, survey and keyspace statistics.
 func appendStatus(dst []byte, s *Status) []byte {
 	start, size := len(dst), 6
 	switch {
@@ -177,7 +177,7 @@ func appendStatus(dst []byte, s *Status) []byte {
 			if replicas {
 				end += MaxFrameBytes // so that usage which does not fit overfills the frame
 			}
-			whole = appendFigures(whole, s, keyspaces, end)
+			whole = appendKeyspaceStats(whole, s, keyspaces, end)
 		}
 		if len(whole)-start+replyHead <= MaxFrameBytes || !replicas && keyspaces == 0 {
 			return whole
@@ -202,7 +202,7 @@ func readStatus(r *wire.Reader) *Status {
 		readSurvey(r, s)
 	}
 	if size > 8 {
-		readFigures(r, s)
+		readKeyspaceStats(r, s)
 	}
 	s.Normalize()
 	return s

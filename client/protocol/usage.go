@@ -124,7 +124,7 @@ type KeyspaceEvent struct {
 	Text   string `json:"text"`
 }
 
-// usageRecord has what VersionAccess has added to the figures of one keyspace. A keyspace without any of it has no record.
+// usageRecord has what VersionAccess has added to the statistics of one keyspace. A keyspace without any of it has no record.
 type usageRecord struct {
 	// Row is the keyspace's position in the list.
 	Row    int `max:"groups"`

@@ -118,10 +118,10 @@ func (w *Writer) notify() {
 func (w *Writer) Run(s Stream) error {
 	for range w.wake {
 		batch, closed := w.take()
-		for piece := range slices.Chunk(batch, writeStep) {
+		for chunk := range slices.Chunk(batch, writeStep) {
 			err := s.SetWriteDeadline(time.Now().Add(w.timeout))
 			if err == nil {
-				_, err = s.Write(piece)
+				_, err = s.Write(chunk)
 			}
 			if err != nil {
 				w.Close()

@@ -49,8 +49,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestFencedAfterFailedCommit",
 		Edits: []Edit{{
 			"catalog/catalog.go",
-			"if err != nil {\n\t\tc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
-			"if err != nil && !FAULT {\nc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, named(err, c.path))",
+			"if err != nil {\n\t\tc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, withPath(err, c.path))",
+			"if err != nil && !FAULT {\nc.mu.halted = fmt.Errorf(\"%w: %w\", ErrFenced, withPath(err, c.path))",
 		}},
 	},
 	{
@@ -242,8 +242,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)",
-			"if FAULT { return true }; return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)",
+			"return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)",
+			"if FAULT { return true }; return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)",
 		}},
 	},
 	{
@@ -278,8 +278,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestPlan",
 		Edits: []Edit{{
 			"catalog/placement/plan.go",
-			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && !member && p.mayChangeMore() {",
-			"if s.state == catalog.NodeLeaving && !p.busy(s.id) && (!member || FAULT) && p.mayChangeMore() {",
+			"if s.state == catalog.NodeLeaving && !p.isInUse(s.id) && !member && p.mayChangeMore() {",
+			"if s.state == catalog.NodeLeaving && !p.isInUse(s.id) && (!member || FAULT) && p.mayChangeMore() {",
 		}},
 	},
 	{
@@ -287,8 +287,8 @@ var catalogFaults = []Mutant{
 		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/placement/imports.go",
-			"if i.Node == self && !works(i.Token) {",
-			"if i.Node == self && (!works(i.Token) || FAULT) {",
+			"if i.Node == self && !isRunning(i.Token) {",
+			"if i.Node == self && (!isRunning(i.Token) || FAULT) {",
 		}},
 	},
 	{
@@ -331,7 +331,7 @@ var catalogFaults = []Mutant{
 		Name: "skip-await-gone", Breaks: "refuses a join without waiting for the connection of a killed process to end",
 		Killer: "integration/library TestJoinRightAfterAKill",
 		Edits: []Edit{{
-			"catalog/steward/welcome.go",
+			"catalog/steward/admit.go",
 			"if left <= 0",
 			"if left <= 0 || FAULT",
 		}},

@@ -70,8 +70,8 @@ var multiraftFaults = []Mutant{
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
 			"identity.go",
-			"if !in.host.founding.Load()",
-			"if !in.host.founding.Load() || FAULT",
+			"if !in.host.bootstrapping.Load()",
+			"if !in.host.bootstrapping.Load() || FAULT",
 		}},
 	},
 	{

@@ -7,8 +7,8 @@ var placementFaults = []Mutant{
 		Killer: "catalog/placement TestNoZoneHasAMajority",
 		Edits: []Edit{{
 			"catalog/placement/members.go",
-			"cost += 2",
-			"if !FAULT { cost += 2 }",
+			"zoneCost += 2",
+			"if !FAULT { zoneCost += 2 }",
 		}},
 	},
 	{
@@ -25,8 +25,8 @@ var placementFaults = []Mutant{
 		Killer: "catalog/placement TestNewGroupsAvoidNodesThatAreDownOrFull",
 		Edits: []Edit{{
 			"catalog/placement/members.go",
-			"one(s.down), one(s.full",
-			"one(s.down && !FAULT), one(s.full",
+			"boolToInt(s.down), boolToInt(s.full",
+			"boolToInt(s.down && !FAULT), boolToInt(s.full",
 		}},
 	},
 	{
@@ -34,8 +34,8 @@ var placementFaults = []Mutant{
 		Killer: "catalog/placement TestBusyGroupsSpreadAndConverge",
 		Edits: []Edit{{
 			"catalog/placement/nodetable.go",
-			"r.adoptShifts(c.Shifts)",
-			"if !FAULT { r.adoptShifts(c.Shifts) }",
+			"r.setShifts(c.Shifts)",
+			"if !FAULT { r.setShifts(c.Shifts) }",
 		}},
 	},
 	{
@@ -51,7 +51,7 @@ var placementFaults = []Mutant{
 		Name: "sleepers-move", Breaks: "sleeping groups move for their size",
 		Killer: "catalog/placement TestWhatIsNotWorthAMove",
 		Edits: []Edit{{
-			"catalog/placement/relieve.go",
+			"catalog/placement/rebalance.go",
 			"g.Busy && 100*weight",
 			"(g.Busy || FAULT) && 100*weight",
 		}},
@@ -60,7 +60,7 @@ var placementFaults = []Mutant{
 		Name: "shed-anywhere", Breaks: "a filling disk sheds to one that then fills",
 		Killer: "catalog/placement TestAFillingDiskSheds",
 		Edits: []Edit{{
-			"catalog/placement/relieve.go",
+			"catalog/placement/rebalance.go",
 			"s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil",
 			"s.acceptsOptionalMove() && (s.hasSpaceFor(g) || FAULT) && (best == nil",
 		}},
@@ -77,7 +77,7 @@ var placementFaults = []Mutant{
 	{
 		Name: "chance-moves", Breaks: "random differences in few requests move groups",
 		Killer: "catalog/placement TestNoiseMovesNothing",
-		Edits:  []Edit{{"catalog/placement/relieve.go", "float64(high-low) > noise", "(FAULT || float64(high-low) > noise)"}},
+		Edits:  []Edit{{"catalog/placement/rebalance.go", "float64(high-low) > noise", "(FAULT || float64(high-low) > noise)"}},
 	},
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",

@@ -49,7 +49,7 @@ func (s *View) validate() error {
 // validateShared is validate for what all nodes share.
 func (s *View) validateShared() error {
 	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s), validNames(s),
-		validAccess(s), validZonesAndWishes(s), validSwaps(s), validBackup(s))
+		validAccess(s), validZonesAndSettings(s), validSwaps(s), validBackup(s))
 }
 
 // view is the state right after bootstrap. It shares nothing with b.
@@ -126,7 +126,7 @@ func validGroups(groups []Group) error {
 
 func validGroup(g *Group) error {
 	if g.Deleted {
-		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.bare() {
+		if g.ID == wire.MetadataGroup || g.ID > wire.MaxNumber || !g.isEmpty() {
 			return fmt.Errorf("deleted group %d has a reserved id or still has fields set", g.ID)
 		}
 		return nil
@@ -134,7 +134,7 @@ func validGroup(g *Group) error {
 	if err := validWanted(g); err != nil {
 		return err
 	}
-	if !settled(&g.Origin) || g.Origin.Index != 0 || !settled(&g.Members) {
+	if !isStableMembership(&g.Origin) || g.Origin.Index != 0 || !isStableMembership(&g.Members) {
 		return fmt.Errorf("group %d: origin or members make no sense", g.ID)
 	}
 	last := wire.NoNode
@@ -164,15 +164,17 @@ func validGroup(g *Group) error {
 	return nil
 }
 
-// bare reports whether all fields of g but ID and Deleted are empty.
-func (g *Group) bare() bool {
-	nobody := func(m *wire.Membership) bool { return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0 }
+// isEmpty reports whether all fields of g but ID and Deleted are empty.
+func (g *Group) isEmpty() bool {
+	isEmptyMembership := func(m *wire.Membership) bool { return m.Index == 0 && len(m.Members())+len(m.Demoted) == 0 }
 	return g.Kind == "" && g.Name == "" && g.Leader == wire.NoNode && len(g.Voters)+len(g.Learners)+len(g.Since)+len(g.Lost)+len(g.Left) == 0 &&
-		nobody(&g.Origin) && nobody(&g.Members)
+		isEmptyMembership(&g.Origin) && isEmptyMembership(&g.Members)
 }
 
-// settled reports whether m is well formed, has voters and is not joint. The catalog stores no other memberships.
-func settled(m *wire.Membership) bool { return m.WellFormed() && !m.Joint() && len(m.Voters) > 0 }
+// isStableMembership reports whether m is well formed, has voters and is not joint. The catalog stores no other memberships.
+func isStableMembership(m *wire.Membership) bool {
+	return m.WellFormed() && !m.Joint() && len(m.Voters) > 0
+}
 
 // validWanted checks what placement says of a group.
 func validWanted(g *Group) error {

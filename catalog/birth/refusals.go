@@ -21,15 +21,15 @@ func (d *Verdict) Retract(peer wire.NodeID) { d.by.Delete(peer) }
 
 // Reached reports whether more than half of the other nodes in v refuse self.
 func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
-	others, said := 0, 0
+	others, refusing := 0, 0
 	for _, n := range v.Topology.Nodes {
 		if n.ID == self || n.State == catalog.NodeRemoved {
 			continue
 		}
 		others++
 		if _, refuses := d.by.Load(n.ID); refuses {
-			said++
+			refusing++
 		}
 	}
-	return 2*said > others
+	return 2*refusing > others
 }

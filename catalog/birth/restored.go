@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Refounding plans a new cluster with the settings, groups and routing of a saved one. It is the same at each node. Groups and
-// Replication of the Plan are taken from Old.
+// Refounding is the bootstrap plan of a restored cluster, with the settings, groups and routing of a saved one. It is the same at each
+// node. Groups and Replication of the Plan are taken from Old.
 type Refounding struct {
 	Plan
 	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.

@@ -123,7 +123,7 @@ func (c SetWishes) apply(s *draft, _ wire.Term) Result {
 		return Result{Unchanged, s.Topology.Version}
 	case !was.Equal(c.Was):
 		return Result{RefusedVersion, s.Topology.Version}
-	case s.validWishes(&g) != nil:
+	case s.validGroupSettings(&g) != nil:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 	if was.ReadReplicas > 0 && c.Wishes.ReadReplicas == 0 { // or they would stay, as if they had been placed by hand
@@ -150,15 +150,15 @@ func (c SetZone) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// validZonesAndWishes checks the zones of all nodes and the settings of all groups.
-func validZonesAndWishes(s *View) error {
+// validZonesAndSettings checks the zones of all nodes and the settings of all groups.
+func validZonesAndSettings(s *View) error {
 	for _, n := range s.Topology.Nodes {
 		if err := s.validZone(n); err != nil {
 			return err
 		}
 	}
 	for i := range s.Groups {
-		if err := s.validWishes(&s.Groups[i]); err != nil {
+		if err := s.validGroupSettings(&s.Groups[i]); err != nil {
 			return err
 		}
 	}
@@ -175,7 +175,7 @@ func (s *View) validZone(n Node) error {
 	return CheckZone(n.Zone)
 }
 
-func (s *View) validWishes(g *Group) error {
+func (s *View) validGroupSettings(g *Group) error {
 	w, cluster := &g.Wishes, g.ID == wire.MetadataGroup
 	switch {
 	case w.IsZero():

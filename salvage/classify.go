@@ -32,11 +32,11 @@ func (h *history) classify(ctx context.Context, g *catalog.Group, nodes *catalog
 	slices.Sort(out.Absent)
 	out.Absent = slices.Compact(out.Absent)
 	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in the other logs.
-	older := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.older })
+	reverted := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.reverted })
 	switch {
-	case h.kept != nil && len(h.kept.loss.Notes) > 0:
-		out.Verdict, out.Damaged, out.LostKeys = Incomplete, true, h.kept.loss.Keys
-	case majority && !older && !h.cut && out.Index >= out.Committed:
+	case h.diskState != nil && len(h.diskState.loss.Notes) > 0:
+		out.Verdict, out.Damaged, out.LostKeys = Incomplete, true, h.diskState.loss.Keys
+	case majority && !reverted && !h.cut && out.Index >= out.Committed:
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:
 		out.Verdict = Missing

@@ -27,21 +27,21 @@ type Loss struct {
 	Unread error
 }
 
-// rescue returns k as it is with the help of the group's other states.
-func (j *job) rescue(ctx context.Context, k kept) (_ kept, err error) {
+// repair returns k as it is with the help of the group's other states.
+func (j *job) repair(ctx context.Context, k diskState) (_ diskState, err error) {
 	var others []string
-	for _, other := range j.kept[k.Group] {
+	for _, other := range j.diskStates[k.Group] {
 		if other.Path != k.Path {
 			others = append(others, other.Path)
 		}
 	}
-	unread := retryRead(ctx, func() error {
+	readErr := retryRead(ctx, func() error {
 		k.size = 0
 		k.loss, err = k.Rescue(&k.size, others)
 		return cmp.Or(err, k.loss.Unread)
 	})
-	if err == nil && unread != nil {
-		j.note("group %d: another attempt may find more of %s: %v", k.Group, k.Path, j.explain(unread))
+	if err == nil && readErr != nil {
+		j.addNote("group %d: another attempt may find more of %s: %v", k.Group, k.Path, j.explain(readErr))
 	}
 	k.Write = func(w io.Writer) error {
 		loss, err := k.Rescue(w, others)
@@ -53,18 +53,18 @@ func (j *job) rescue(ctx context.Context, k kept) (_ kept, err error) {
 	return k, err
 }
 
-// startAtRescued is startAtKept for the states that are damaged. It takes the newest that the others make whole. It keeps the newest
+// startAtRepaired is startAtDiskState for the states that are damaged. It takes the newest that the others make whole. It keeps the newest
 // that they do not for startAtPartial.
-func (j *job) startAtRescued(ctx context.Context, h *history) bool {
-	for _, k := range j.kept[h.group] {
+func (j *job) startAtRepaired(ctx context.Context, h *history) bool {
+	for _, k := range j.diskStates[h.group] {
 		if k.Rescue == nil || !j.leadsFurther(h, &k) {
 			continue
 		}
-		switch k, err := j.rescue(ctx, k); {
+		switch k, err := j.repair(ctx, k); {
 		case err != nil:
-			j.note("group %d: %s cannot be mended: %v", h.group, k.Path, j.explain(err))
+			j.addNote("group %d: %s cannot be mended: %v", h.group, k.Path, j.explain(err))
 		case len(k.loss.Notes) == 0:
-			j.note("group %d: the damage in %s is made up for, and nothing of it is lost", h.group, k.Path)
+			j.addNote("group %d: the damage in %s is made up for, and nothing of it is lost", h.group, k.Path)
 			j.startAt(h, k)
 			return true
 		case h.partial == nil || k.Index == h.partial.Index && k.loss.Share < h.partial.loss.Share:
@@ -87,21 +87,21 @@ func (j *job) startAtPartial(h *history) bool {
 	}
 	j.startAt(h, *k)
 	for _, note := range k.loss.Notes {
-		j.note("group %d: %s", h.group, note)
+		j.addNote("group %d: %s", h.group, note)
 	}
 	for _, key := range k.loss.Keys {
-		j.note("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
+		j.addNote("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
 	}
-	j.note("group %d: an entry after %d that depends on what is gone may now end otherwise, and so affect other keys", h.group, k.Index)
+	j.addNote("group %d: an entry after %d that depends on what is gone may now end otherwise, and so affect other keys", h.group, k.Index)
 	return true
 }
 
 // finish applies Loss.Finish to a machine that is at the end of h.
 func (h *history) finish(machine flotilla.StateMachine) error {
-	if h.kept == nil {
+	if h.diskState == nil {
 		return nil
 	}
-	for i, command := range h.kept.loss.Finish {
+	for i, command := range h.diskState.loss.Finish {
 		if _, err := machine.Apply([]flotilla.Command{{Index: h.index + 1 + flotilla.Index(i), Term: h.term, Data: command}}); err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 // AlarmNoSpace is the alarm of a keyspace that has reached its quota.
 const AlarmNoSpace = "NOSPACE"
 
-// KeyspaceStatus has the figures of one keyspace: those of one node in a report, those of the cluster in a survey.
+// KeyspaceStatus has the statistics of one keyspace: those of one node in a report, those of the cluster in a survey.
 type KeyspaceStatus struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
@@ -57,9 +57,9 @@ type KeyspaceTotals struct {
 	Alarms          int64   `json:"alarms"`
 }
 
-// appendFigures appends the totals and up to limit keyspaces of s. No struct has this layout: a field in the middle of the totals
+// appendKeyspaceStats appends the totals and up to limit keyspaces of s. No struct has this layout: a field in the middle of the totals
 // comes and goes, and decides on the length of every row. The records of usage follow, as far as dst stays within end bytes.
-func appendFigures(dst []byte, s *Status, limit, end int) []byte {
+func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
 	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // an extra field signals that the rows have two more columns
@@ -88,7 +88,7 @@ func appendFigures(dst []byte, s *Status, limit, end int) []byte {
 	return dst
 }
 
-func readFigures(r *wire.Reader, s *Status) {
+func readKeyspaceStats(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
 	fields, columns := r.ArrayLen(8), 11

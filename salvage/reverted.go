@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// findOlder marks the directories that would be found reverted if they were all started and met each other.
-func (j *job) findOlder(context.Context) error {
+// findReverted marks the directories that would be found reverted if they were all started and met each other.
+func (j *job) findReverted(context.Context) error {
 	records := make([]starts.Record, len(j.dirs))
 	for i, d := range j.dirs {
 		records[i] = j.readStarts(d)
@@ -25,8 +25,8 @@ func (j *job) findOlder(context.Context) error {
 		own.Begin(wire.Start{Generation: self.Generation, Incarnation: d.view.Incarnation + 1, Commits: d.log.Commits()})
 		for k, other := range j.dirs {
 			if err := own.Check(other.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
-				d.older = true
-				j.note("%s: %v", d.path, err)
+				d.reverted = true
+				j.addNote("%s: %v", d.path, err)
 				break
 			}
 		}
@@ -42,7 +42,7 @@ func (j *job) readStarts(d *directory) (r starts.Record) {
 		r, err = starts.Decode(b)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		j.note("%s is not used: %v", path, err)
+		j.addNote("%s is not used: %v", path, err)
 	}
 	return r
 }

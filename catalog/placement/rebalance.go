@@ -56,7 +56,7 @@ type Shift struct {
 	Leads    int `max:"any"`
 }
 
-// Relief is one round of moves for load or disk space.
+// Relief is one round of rebalancing for load or disk space.
 type Relief struct {
 	// Commands require no topology version. Propose them as those of PlanBulk, and call Shifts before the next plan.
 	Commands []catalog.PlaceGroup
@@ -68,8 +68,9 @@ type Relief struct {
 	shifts []Shift
 }
 
-// Relieve moves replicas off nodes that are filling, and evens out the work and bytes of the nodes. Only the former wakes a sleeping group.
-// Call it once for each round of readings, when Plan has nothing to do. Its result is bounded, so the rounds bound the rate of moves.
+// Relieve rebalances: it moves replicas off nodes that are filling, and evens out the work and bytes of the nodes.
+// Only the former wakes a sleeping group. Call it once for each round of readings, when Plan has nothing to do.
+// Its result is bounded, so the rounds bound the rate of moves.
 //
 // While a node with replicas is down, it only sheds. The extra load of the others is temporary, and a move takes a group's last reserve.
 func (c Conditions) Relieve(v *catalog.View) Relief {
@@ -84,11 +85,11 @@ func (c Conditions) Relieve(v *catalog.View) Relief {
 	p := newPlanner(v, c)
 	r.ForRoom = p.shed()
 	if !countOnly && !slices.ContainsFunc(p.nodeTable, func(s nodeLoad) bool { return s.down && s.replicas > 0 }) {
-		r.ForWork = p.even(replicaWork, maxMovingData-p.moving)
+		r.ForWork = p.evenOut(replicaWork, maxMovingData-p.moving)
 		if len(p.chosen) == 0 {
-			r.ForBytes = p.even(replicaBytes, maxMovingData-p.moving)
+			r.ForBytes = p.evenOut(replicaBytes, maxMovingData-p.moving)
 		}
-		r.Leaders = p.even(leaderWork, maxReliefLeaders)
+		r.Leaders = p.evenOut(leaderWork, maxRebalanceLeaders)
 	}
 	r.Commands = p.placements()
 	return r
@@ -145,7 +146,7 @@ func (p *planner) shed() (moved int) {
 
 // toShed returns the smallest group whose move frees what from lacks, or else the largest, and the node that it can go to. g is nil if
 // nothing is lacking or can go. A read replica that was placed by hand stays.
-func (p *planner) toShed(from *nodeLoad, lack int64) (g *placed, to *nodeLoad) {
+func (p *planner) toShed(from *nodeLoad, lack int64) (g *plannedGroup, to *nodeLoad) {
 	if lack <= 0 {
 		return nil, nil
 	}
@@ -165,7 +166,7 @@ func (p *planner) toShed(from *nodeLoad, lack int64) (g *placed, to *nodeLoad) {
 }
 
 // mostFreeSpace returns the node with the most space that can take the place of from in g, or nil. It must have said how much space it has.
-func (p *planner) mostFreeSpace(g *placed, from *nodeLoad) (best *nodeLoad) {
+func (p *planner) mostFreeSpace(g *plannedGroup, from *nodeLoad) (best *nodeLoad) {
 	for i := range p.nodeTable {
 		s := &p.nodeTable[i]
 		if s.measured && s.acceptsOptionalMove() && s.hasSpaceFor(g) && (best == nil || s.disk().headroom() > best.disk().headroom()) && p.canMove(g, from, s) {
@@ -175,8 +176,8 @@ func (p *planner) mostFreeSpace(g *placed, from *nodeLoad) (best *nodeLoad) {
 	return best
 }
 
-// even makes up to limit moves from nodes with much of m to nodes with little, and returns how many.
-func (p *planner) even(m measure, limit int) (moved int) {
+// evenOut makes up to limit moves from nodes with much of m to nodes with little, and returns how many.
+func (p *planner) evenOut(m measure, limit int) (moved int) {
 	exhausted := map[move]bool{}
 	for ; moved < limit; moved++ {
 		g, between := p.nextLoadMove(m, exhausted)
@@ -195,7 +196,7 @@ func (p *planner) even(m measure, limit int) (moved int) {
 
 // nextLoadMove returns a move from the node with most of m that has one, to the node with least that can take it. g is nil if there is none.
 // It adds the pairs of nodes for which it has found nothing to exhausted, and does not search them again.
-func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *placed, between move) {
+func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *plannedGroup, between move) {
 	nodeLoads := slices.DeleteFunc(p.nodeTable.byReplicas(1), func(s *nodeLoad) bool { return s.down })
 	slices.SortStableFunc(nodeLoads, func(a, b *nodeLoad) int { return cmp.Compare(a.load[m], b.load[m]) })
 	for _, from := range slices.Backward(nodeLoads) {
@@ -219,38 +220,38 @@ func (p *planner) nextLoadMove(m measure, exhausted map[move]bool) (g *placed, b
 
 // dominated reports whether one group makes nine tenths of what s has of m. Moving all the others would gain little.
 func (p *planner) dominated(m measure, s *nodeLoad) bool {
-	return slices.ContainsFunc(p.votingOn(s.id), func(g *placed) bool {
+	return slices.ContainsFunc(p.votingOn(s.id), func(g *plannedGroup) bool {
 		counts := g.leader == s.id || m != leaderWork && slices.Contains(g.voters, s.id)
 		return counts && 10*m.of(g.Weight) >= 9*s.load[m]
 	})
 }
 
 // bestLoadMove returns the group whose move brings the two nodes closest together in m, or nil. The group must be busy, and so awake.
-func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *placed) {
+func (p *planner) bestLoadMove(m measure, from, to *nodeLoad) (best *plannedGroup) {
 	gap := from.load[m] - to.load[m]
 	left := gap
 	for _, g := range p.votingOn(from.id) {
 		weight := m.of(g.Weight)
-		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayRelieve(m, g, from, to) {
+		if after := max(gap-2*weight, 2*weight-gap); g.Busy && 100*weight <= maxGapPercent*gap && after < left && p.mayMoveForLoad(m, g, from, to) {
 			best, left = g, after
 		}
 	}
 	return best
 }
 
-func (p *planner) mayRelieve(m measure, g *placed, from, to *nodeLoad) bool {
+func (p *planner) mayMoveForLoad(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	switch m {
 	case leaderWork:
 		return g.leader == from.id && (g.changed || !g.moving) && slices.Contains(g.voters, to.id) &&
-			p.leaderPenalty(g, to) <= p.leaderPenalty(g, from) && p.nodeTable.margin(g.voters) > 0 && !p.wantsRemoved(g)
+			p.leaderPenalty(g, to) <= p.leaderPenalty(g, from) && p.nodeTable.quorumMargin(g.voters) > 0 && !p.wantsRemoved(g)
 	case replicaWork:
 		return g.Work*copyBytesPerRequest >= g.Bytes && to.hasSpaceFor(g) && p.canMove(g, from, to)
 	}
-	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.harmless(replicaWork, g, from, to)
+	return to.hasSpaceFor(g) && p.canMove(g, from, to) && p.keepsBalance(replicaWork, g, from, to)
 }
 
-// harmless reports whether a move of g gives no cause for a move for m: it evens out the two nodes, or leaves them even with all others.
-func (p *planner) harmless(m measure, g *placed, from, to *nodeLoad) bool {
+// keepsBalance reports whether a move of g gives no cause for a move for m: it evens out the two nodes, or leaves them even with all others.
+func (p *planner) keepsBalance(m measure, g *plannedGroup, from, to *nodeLoad) bool {
 	weight := m.of(g.Weight)
 	low, high := from.load[m]-weight, to.load[m]+weight
 	if weight == 0 || p.v.Wishes().CountOnly || high <= from.load[m] {

@@ -25,18 +25,18 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	switch q := q.(type) {
-	case *admit:
-		return s.welcome(ctx, from, q)
-	case *replace:
+	case *admitRequest:
+		return s.handleAdmit(ctx, from, q)
+	case *replaceRequest:
 		return s.replace(ctx, from, q)
-	case *certify:
+	case *certifyRequest:
 		return s.certify(ctx, q)
 	}
 	return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "join request of an unknown kind"}
 }
 
-// welcome admits a node, waits until the leader of group 0 has added it as a member, and returns the reply.
-func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]byte, error) {
+// handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and returns the reply.
+func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, q *admitRequest) ([]byte, error) {
 	if from == wire.NoNode || q.Node != from || q.Node == s.cfg.Self || q.Generation == 0 {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d cannot join as node %d here", from, q.Node)}
 	}
@@ -71,8 +71,8 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 }
 
 // admit registers q's data directory for its node. It does not replace a directory that is still connected.
-func (s *Steward) admit(ctx context.Context, q *admit) error {
-	for range attempts {
+func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
+	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), q.Node, q.Generation, q.Addr, q.Version)
 		if err != nil {
 			return err
@@ -120,7 +120,7 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 // silence is noticed, so only one that outlasts that several times shows a running node.
 func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Generation) error {
 	// Polls are counted instead of time: while this process is suspended, it notices no silence.
-	for left := aliveSilences * s.cfg.Silence; ; left -= joinPoll {
+	for left := alivePeerTimeouts * s.cfg.Silence; ; left -= joinPoll {
 		if g, connected := s.cfg.Peers()[id]; !connected || g != old {
 			return nil
 		}
@@ -162,7 +162,7 @@ func Welcome(view *catalog.View, id wire.NodeID, generation wire.Generation, bas
 	if err != nil || base.Index < meta.SinceOf(id) {
 		return nil
 	}
-	a := admitted{ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Base: base, View: *view}
+	a := admitReply{ClusterID: view.Identity.ClusterID, Cluster: view.Identity.ClusterName, Base: base, View: *view}
 	return a.append(nil)
 }
 
@@ -190,7 +190,7 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 }
 
 // certify trades a token for a certificate. The certificate is returned only after group 0 has marked the token as spent.
-func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
+func (s *Steward) certify(ctx context.Context, q *certifyRequest) ([]byte, error) {
 	hash := pki.HashSecret(q.Secret)
 	if !s.tokenKnown(ctx, hash) { // first: callers without a token learn nothing else of the cluster
 		return nil, errNoToken
@@ -213,6 +213,6 @@ func (s *Steward) certify(ctx context.Context, q *certify) ([]byte, error) {
 	case r.Outcome != catalog.Done:
 		return nil, errNoToken
 	}
-	c := certified{Certificate: cert, Authority: ca.PEM()}
+	c := certifyReply{Certificate: cert, Authority: ca.PEM()}
 	return codec.Marshal(&c, joinVersion), nil
 }

@@ -10,20 +10,20 @@ import (
 
 // applyTracker tracks committed entries on their way to the state machine. Indexes are in this order (I7):
 //
-//	applied <= handed <= min(commit, durable)
+//	applied <= handedOut <= min(commit, durable)
 type applyTracker struct {
-	handed, applied wire.Index
-	// flights are the batches handed out and not yet applied; bytes is their total size. Config.MaxCommittedBytes bounds it, so a
+	handedOut, applied wire.Index
+	// batches are the batches handed out and not yet applied; bytes is their total size. Config.MaxCommittedBytes bounds it, so a
 	// slow state machine cannot fill the memory.
-	flights []applyFlight
+	batches []applyBatch
 	bytes   int
-	// restored is the last index at start. Membership changes up to there are discovered only as entries are handed out.
-	restored wire.Index
+	// lastAtStart is the last index at start. Membership changes up to there are discovered only as entries are handed out.
+	lastAtStart wire.Index
 	// changes are the indexes of known changes that have not taken effect, rising.
 	changes []wire.Index
 }
 
-type applyFlight struct {
+type applyBatch struct {
 	last  wire.Index
 	bytes int
 }
@@ -39,7 +39,7 @@ func (a *applyTracker) addChange(i wire.Index) {
 func (a *applyTracker) forgetFrom(i wire.Index) {
 	at, _ := slices.BinarySearch(a.changes, i)
 	a.changes = a.changes[:at]
-	a.restored = min(a.restored, i-1)
+	a.lastAtStart = min(a.lastAtStart, i-1)
 }
 
 // forgetThrough forgets the changes up to i, which have taken effect.
@@ -51,7 +51,7 @@ func (a *applyTracker) forgetThrough(i wire.Index) {
 // hasCommitted reports whether there is something to apply and the byte limit allows it.
 func (c *Core) hasCommitted() bool {
 	a := &c.apply
-	return !c.install.active && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
+	return !c.install.active && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)
 }
 
 // takeCommitted hands out entries to apply: only what is durable here, in order, each once.
@@ -59,56 +59,56 @@ func (c *Core) takeCommitted(rd *Ready) {
 	a := &c.apply
 	bytes := 0
 	for c.hasCommitted() {
-		lo, hi := a.handed+1, min(c.commit, c.log.durable)+1
+		lo, hi := a.handedOut+1, min(c.commit, c.log.durable)+1
 		n := len(rd.Committed)
 		part, err := c.log.slice(rd.Committed, lo, hi, c.cfg.MaxCommittedBytes-a.bytes)
 		if err != nil {
 			c.fail(fmt.Errorf("entries to apply from %d: %w", lo, err))
 			return
 		}
-		if lo <= c.log.anchor {
+		if lo <= c.log.tailOffset {
 			rd.Committed = part
 		} else {
 			rd.Committed = append(rd.Committed, part...)
 		}
-		bytes += c.markHanded(rd.Committed[n:])
+		bytes += c.markHandedOut(rd.Committed[n:])
 	}
 	if bytes > 0 {
-		a.flights = append(a.flights, applyFlight{last: a.handed, bytes: bytes})
+		a.batches = append(a.batches, applyBatch{last: a.handedOut, bytes: bytes})
 	}
 	c.trimLog()
 }
 
-// markHanded counts entries as handed out and returns their bytes.
-func (c *Core) markHanded(entries []wire.Entry) int {
+// markHandedOut counts entries as handed out and returns their bytes.
+func (c *Core) markHandedOut(entries []wire.Entry) int {
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
-		assert.That(e.Index == c.apply.handed+1, "I7: entries handed out with a gap")
-		c.apply.handed = e.Index
+		assert.That(e.Index == c.apply.handedOut+1, "I7: entries handed out with a gap")
+		c.apply.handedOut = e.Index
 		bytes += e.Size()
 		if e.Kind == wire.EntryChange && e.Index > c.membership.Index {
 			c.apply.addChange(e.Index)
 		}
 	}
 	c.apply.bytes += bytes
-	assert.That(c.apply.handed <= min(c.commit, c.log.durable), "I7: entries handed out before they are committed and durable")
+	assert.That(c.apply.handedOut <= min(c.commit, c.log.durable), "I7: entries handed out before they are committed and durable")
 	return bytes
 }
 
 // Applied tells the core that the state machine has applied everything up to and including i. A lower i than before is ignored.
 func (c *Core) Applied(i wire.Index) {
 	a := &c.apply
-	assert.That(i <= a.handed, "I7: applied what was never handed out")
+	assert.That(i <= a.handedOut, "I7: applied what was never handed out")
 	if i <= a.applied {
 		return
 	}
 	a.applied = i
 	n := 0
-	for n < len(a.flights) && a.flights[n].last <= i {
-		a.bytes -= a.flights[n].bytes
+	for n < len(a.batches) && a.batches[n].last <= i {
+		a.bytes -= a.batches[n].bytes
 		n++
 	}
-	a.flights = append(a.flights[:0], a.flights[n:]...)
-	assert.That((len(a.flights) == 0) == (a.bytes == 0), "I7: bytes leaked from the entries being applied")
+	a.batches = append(a.batches[:0], a.batches[n:]...)
+	assert.That((len(a.batches) == 0) == (a.bytes == 0), "I7: bytes leaked from the entries being applied")
 }

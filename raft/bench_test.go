@@ -120,7 +120,7 @@ func benchLeader(b *testing.B) *Core {
 			if c.Ready(rd); rd.Token != 0 {
 				c.Persisted(rd.Token)
 			}
-			c.Applied(c.apply.handed)
+			c.Applied(c.apply.handedOut)
 		}
 	}
 	reply(wire.MsgPreVoteReply, 1, 0)

@@ -6,16 +6,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reason is why an election is held.
-type reason uint8
+type campaignReason uint8
 
 const (
-	byTimeout  reason = iota // the election timeout has passed; begin with a pre-vote
-	byTransfer               // the leader ordered it; skip the pre-vote
+	byTimeout  campaignReason = iota // the election timeout has passed; begin with a pre-vote
+	byTransfer                       // the leader ordered it; skip the pre-vote
 )
 
-// byOrder is MsgVote's Context when the leader ordered the election.
-const byOrder = 1
+// transferContext is MsgVote's Context when the leader ordered the election.
+const transferContext = 1
 
 // electable reports whether this node may campaign. It must be a voter, with a working disk and no install in progress. It must
 // have applied the change that added it and every change that it knows to be committed: with an outdated membership it could win a
@@ -42,12 +41,12 @@ func (c *Core) LeaderGone(peer wire.NodeID) {
 	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
 		return
 	}
-	c.become(c.term, wire.NoNode)
+	c.becomeFollower(c.term, wire.NoNode)
 	c.electionTimeout = 1 + c.electionTimeout - c.cfg.ElectionTicks
 }
 
 // campaign holds an election.
-func (c *Core) campaign(why reason) {
+func (c *Core) campaign(why campaignReason) {
 	assert.That(c.role != Leader && c.electable(), "I13: campaign of a leader or of who may not")
 	if why == byTransfer {
 		c.becomeCandidate(why)
@@ -63,17 +62,17 @@ func (c *Core) campaign(why reason) {
 			c.sendAfter(m, 0)
 		}
 	}
-	c.decide()
+	c.decideElection()
 }
 
 // becomeCandidate asks for votes in the next term. The requests are held, and our own vote does not count, until term and vote are on disk.
-func (c *Core) becomeCandidate(why reason) {
-	c.setHard(c.term+1, c.self)
+func (c *Core) becomeCandidate(why campaignReason) {
+	c.setTermAndVote(c.term+1, c.self)
 	c.setRole(Candidate, wire.NoNode)
-	c.votes.own = c.persist.issued + 1
+	c.votes.ownVoteToken = c.persist.issued + 1
 	m := c.voteRequest(wire.MsgVote)
 	if why == byTransfer {
-		m.Context, c.ordered = byOrder, true
+		m.Context, c.transferElection = transferContext, true
 	}
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
@@ -97,13 +96,12 @@ func (c *Core) countVote(m wire.Message) error {
 	} else {
 		c.votes.tally.Grant(m.From)
 	}
-	c.decide()
+	c.decideElection()
 	return nil
 }
 
-// decide ends the election if it is decided.
-func (c *Core) decide() {
-	if c.votes.own != 0 {
+func (c *Core) decideElection() {
+	if c.votes.ownVoteToken != 0 {
 		return // our own vote is not on disk; nobody honest can have answered
 	}
 	if c.rescue != nil {

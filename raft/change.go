@@ -15,7 +15,7 @@ import (
 // majority of the next. Three rules, all needed, keep a candidate at most one step behind any membership in use:
 //
 //   - A leader proposes a change only after it has applied the previous one and committed an entry of its own term
-//     (changeGuard; a correction to section 4.1 found after publication). That includes leaving a joint configuration.
+//     (whyChangeMustWait; a correction to section 4.1 found after publication). That includes leaving a joint configuration.
 //   - Entries reach the disk together with the current commit index (takeUpdate). So a node that holds a change knows that
 //     the previous one is committed, even after a restart.
 //   - A node does not campaign while it knows of a committed change that it has not applied (electable).
@@ -28,17 +28,17 @@ import (
 // Refusals are those of Propose, and: CodeBadRequest for an illegal set, with a sentinel of package membership as cause;
 // CodeConflict if the set was meant for another membership; CodeOverloaded if it may be retried later.
 func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) {
-	if err := c.refusal(); err != nil {
+	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
 	}
 	if c.rescue != nil {
 		return 0, 0, c.deny(wire.CodeOverloaded, duringRescue)
 	}
-	next, err := c.legal(&set)
+	next, err := c.validateChange(&set)
 	if err != nil {
 		return 0, 0, err
 	}
-	if why := c.changeGuard(); why != "" {
+	if why := c.whyChangeMustWait(); why != "" {
 		return 0, 0, c.deny(wire.CodeOverloaded, why)
 	}
 	if err := c.checkAvailability(&next); err != nil {
@@ -48,13 +48,13 @@ func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) 
 }
 
 func (c *Core) appendChange(set *wire.ChangeSet) wire.Index {
-	i := c.appendOwn(wire.EntryChange, wire.AppendChangeSet(nil, set))
+	i := c.appendAsLeader(wire.EntryChange, wire.AppendChangeSet(nil, set))
 	c.apply.addChange(i)
 	return i
 }
 
-// legal returns the membership that set would produce, or the refusal of an illegal set.
-func (c *Core) legal(set *wire.ChangeSet) (wire.Membership, error) {
+// validateChange returns the membership that set would produce, or the refusal of an illegal set.
+func (c *Core) validateChange(set *wire.ChangeSet) (wire.Membership, error) {
 	if len(set.Changes) == 0 {
 		return c.membership, c.deny(wire.CodeBadRequest, "nothing to change: a joint configuration is left without being asked")
 	}
@@ -70,12 +70,12 @@ func (c *Core) legal(set *wire.ChangeSet) (wire.Membership, error) {
 	return next, &wire.Error{Code: wire.CodeBadRequest, Group: c.group, Cause: err, Detail: "change of membership"}
 }
 
-// changeGuard returns the reason why no change may be proposed now, or "" if one may.
-func (c *Core) changeGuard() string {
+// whyChangeMustWait returns the reason why no change may be proposed now, or "" if one may.
+func (c *Core) whyChangeMustWait() string {
 	switch {
-	case c.commit < c.lead.start:
+	case c.commit < c.lead.termStart:
 		return "no entry of this term is committed yet: try again"
-	case len(c.apply.changes) > 0 || c.apply.handed < c.apply.restored:
+	case len(c.apply.changes) > 0 || c.apply.handedOut < c.apply.lastAtStart:
 		return "an earlier change of the membership has not taken effect yet: try again"
 	}
 	return ""
@@ -83,22 +83,22 @@ func (c *Core) changeGuard() string {
 
 // checkAvailability refuses a legal change that could stop the group.
 func (c *Core) checkAvailability(next *wire.Membership) error {
-	able, stays := 0, false // future voters that hold the log; are we one of them?
+	withLog, stays := 0, false // future voters that hold the log; are we one of them?
 	for _, n := range next.Voters {
 		f := c.lead.follower(n)
 		switch {
 		case n == c.self:
-			stays, able = true, able+1
+			stays, withLog = true, withLog+1
 		case f == nil:
 			continue
 		case f.Kind() == learner && !c.caughtUp(f):
 			return c.deny(wire.CodeOverloaded, "the learner has not caught up: try again")
 		default:
-			able++
+			withLog++
 		}
 	}
 	switch {
-	case able < quorum.Size(len(next.Voters)):
+	case withLog < quorum.Size(len(next.Voters)):
 		// No majority would exist without the new voters, and their logs are still empty.
 		return c.deny(wire.CodeBadRequest, "add new voters as learners first, and promote them when they have caught up")
 	case !stays && len(c.membership.Voters) <= 2:
@@ -108,15 +108,15 @@ func (c *Core) checkAvailability(next *wire.Membership) error {
 	return nil
 }
 
-// leaveDue reports whether the joint configuration in effect is to be left now. That waits for a transfer of
+// shouldLeaveJoint reports whether the joint configuration in effect is to be left now. That waits for a transfer of
 // leadership to end: the next leader leaves it as well.
-func (c *Core) leaveDue() bool {
-	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.changeGuard() == ""
+func (c *Core) shouldLeaveJoint() bool {
+	return c.role == Leader && c.membership.Joint() && c.lead.transfer.to == wire.NoNode && c.whyChangeMustWait() == ""
 }
 
 // leaveJoint proposes to leave the joint configuration, even if an earlier leader entered it.
 func (c *Core) leaveJoint() {
-	if c.leaveDue() {
+	if c.shouldLeaveJoint() {
 		c.appendChange(&wire.ChangeSet{})
 	}
 }
@@ -125,7 +125,7 @@ func (c *Core) leaveJoint() {
 // as possible changes until they are handed out.
 func (c *Core) unappliedChange() bool {
 	a := &c.apply
-	return a.handed < min(c.commit, a.restored) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
+	return a.handedOut < min(c.commit, a.lastAtStart) || (len(a.changes) > 0 && a.changes[0] <= c.commit)
 }
 
 // trackChanges records the changes among entries that were appended.
@@ -144,7 +144,7 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 	if c.err != nil {
 		return c.membership, c.err
 	}
-	assert.That(e.Kind == wire.EntryChange && e.Index <= c.apply.handed, "I7: change applied that was never handed out")
+	assert.That(e.Kind == wire.EntryChange && e.Index <= c.apply.handedOut, "I7: change applied that was never handed out")
 	if e.Index > c.membership.Index {
 		assert.That(len(c.apply.changes) == 0 || c.apply.changes[0] == e.Index, "I12: changes applied out of order")
 		next, err := MembershipAfter(c.membership, &e)
@@ -155,7 +155,7 @@ func (c *Core) ApplyChange(e wire.Entry) (wire.Membership, error) {
 		c.setMembership(next)
 	}
 	c.apply.forgetThrough(e.Index)
-	c.reviseRole()
+	c.reevaluateRole()
 	return c.membership, nil
 }
 
@@ -188,17 +188,17 @@ func (c *Core) setMembership(m wire.Membership) {
 	c.persist.membership = true
 }
 
-// reviseRole re-evaluates the role and everything that waits for a quorum, after the membership has changed.
-func (c *Core) reviseRole() {
+// reevaluateRole re-evaluates the role and everything that waits for a quorum, after the membership has changed.
+func (c *Core) reevaluateRole() {
 	switch {
 	case c.role == Leader && c.rescue != nil: // it leads even if it is no voter yet
 		c.syncFollowers()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
-		// We are removed or demoted. The others should know that it is committed before we fall silent (thesis section 4.2.2).
+		// We are removed or demoted. The others should know that it is committed before we stop sending (thesis section 4.2.2).
 		c.syncFollowers()
 		c.sendHeartbeats()
 		c.replicate()
-		c.become(c.term, wire.NoNode)
+		c.becomeFollower(c.term, wire.NoNode)
 	case c.role == Leader:
 		c.syncFollowers()
 		c.advanceCommit()
@@ -209,7 +209,7 @@ func (c *Core) reviseRole() {
 	case c.role != Follower && !c.membership.IsVoter(c.self):
 		c.setRole(Follower, wire.NoNode)
 	case c.role != Follower:
-		c.decide()
+		c.decideElection()
 	}
 }
 

@@ -165,35 +165,35 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 func TestPromotable(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}}, newMemoryLog()).lead()
 	b.ack(2, 1).ack(4, 0)
-	if b.propose("x"); len(b.take().promote) != 0 {
-		t.Fatalf("named %v with nothing on them", b.promote)
+	if b.propose("x"); len(b.drain().promotable) != 0 {
+		t.Fatalf("named %v with nothing on them", b.promotable)
 	}
 	for range 199 {
 		b.propose("x")
 	}
 	b.sync().ack(2, 201)
-	if b.ack(4, 201-promotableDistance-1); len(b.promote) != 0 {
-		t.Fatalf("named %v, too far behind", b.promote)
+	if b.ack(4, 201-promotableDistance-1); len(b.promotable) != 0 {
+		t.Fatalf("named %v, too far behind", b.promotable)
 	}
-	if b.ack(4, 201-promotableDistance); len(b.promote) != 1 || b.promote[0] != 4 {
-		t.Fatalf("named %v", b.promote)
+	if b.ack(4, 201-promotableDistance); len(b.promotable) != 1 || b.promotable[0] != 4 {
+		t.Fatalf("named %v", b.promotable)
 	}
 	if err := b.proposeChange(wire.ChangePromote, 4); err != nil {
 		t.Fatal(err)
 	}
-	if b.ack(5, 201); len(b.promote) != 0 {
-		t.Fatalf("named %v while a promotion is pending", b.promote)
+	if b.ack(5, 201); len(b.promotable) != 0 {
+		t.Fatalf("named %v while a promotion is pending", b.promotable)
 	}
 	b.sync().ack(2, 202)
-	if b.sync(); len(b.promote) != 1 || b.promote[0] != 5 {
-		t.Fatalf("named %v after it", b.promote)
+	if b.sync(); len(b.promotable) != 1 || b.promotable[0] != 5 {
+		t.Fatalf("named %v after it", b.promotable)
 	}
 	for range b.core.cfg.ElectionTicks {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3})
 	}
 	b.propose("y")
-	if b.take(); len(b.promote) != 0 {
-		t.Fatalf("named %v, silent for an election timeout", b.promote)
+	if b.drain(); len(b.promotable) != 0 {
+		t.Fatalf("named %v, silent for an election timeout", b.promotable)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestLearnersDoNotCount(t *testing.T) {
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
 	b.ack(2, 1).wantCommit(1)
 	i := b.propose("x")
-	b.take().ack(4, i).ack(5, i).sync().wantCommit(1) // the leader's own write makes it count who holds the entry, and learners must not count then either
+	b.drain().ack(4, i).ack(5, i).sync().wantCommit(1) // the leader's own write makes it count who holds the entry, and learners must not count then either
 	b.ack(3, i).wantCommit(i)
 }
 
@@ -230,7 +230,7 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	b.core.Campaign()
 	b.wantRole(Follower, 1, 2)
 	// A MsgTimeoutNow is refused for the same reason, and the leader is told.
-	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2}).take()
+	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2}).drain()
 	if list := b.sent(wire.MsgHeartbeatReply); len(list) != 2 || !list[1].Reject {
 		t.Fatalf("%+v", list)
 	}
@@ -274,7 +274,7 @@ func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 
 // A node is removed and added again within one term, with a new and empty replica. Answers of its old replica that arrive late
 // say nothing about what the new one holds.
-func TestLateAnswerOfAnEarlierIncarnation(t *testing.T) {
+func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).lead()
 	b.sync().ack(2, 1).ack(3, 1)
 	b.propose("x")
@@ -309,16 +309,16 @@ func TestLateAnswerOfAnEarlierIncarnation(t *testing.T) {
 
 // A follower's answer repeats which of the node's replicas the leader has addressed, so the leader can tell an old one's answers
 // from a new one's.
-func TestAnswersCarryTheIncarnation(t *testing.T) {
+func TestRepliesCarryTheIncarnation(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	m := wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 7, Entries: []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryEmpty}}}
 	b.clear().step(m).sync()
-	if got := b.one(wire.MsgAppendReply, 2); got.Context != 7 || got.Index != 1 {
+	if got := b.sentOne(wire.MsgAppendReply, 2); got.Context != 7 || got.Index != 1 {
 		t.Errorf("%+v", got)
 	}
 	m = wire.Message{Type: wire.MsgAppend, From: 2, Term: 1, Context: 8, Index: 9, LogTerm: 1}
 	b.clear().step(m).sync()
-	if got := b.one(wire.MsgAppendReply, 2); got.Context != 8 || !got.Reject {
+	if got := b.sentOne(wire.MsgAppendReply, 2); got.Context != 8 || !got.Reject {
 		t.Errorf("%+v", got)
 	}
 }

@@ -16,36 +16,36 @@ import (
 // Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
 //
 // It runs after an acknowledgement, a write of the leader's own, and a membership change. Other nodes only learn the result: in
-// followAppend, followHeartbeat, learnCommit, or from a snapshot.
+// handleAppend, handleHeartbeat, learnCommit, or from a snapshot.
 func (c *Core) advanceCommit() {
-	held := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
-	if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {
+	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
+	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {
 		c.setCommit(i)
 		c.lead.dirty = true
 	}
 }
 
-// agreed returns the highest mark that a majority of voters has reached; a joint configuration needs a majority of each half. A
-// mark is a number such as a log index or a read round: own is the leader's, and mark returns a follower's.
-func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
+// quorumValue returns the highest value that a majority of voters has reached; a joint configuration needs a majority of each half. A
+// value is a number such as a log index or a read round: own is the leader's, and valueOf returns a follower's.
+func (c *Core) quorumValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	if c.rescue != nil {
-		return c.agreedBySurvivors(own, mark)
+		return c.survivorsValue(own, valueOf)
 	}
-	marks := c.lead.marks[:0]
+	values := c.lead.quorumScratch[:0]
 	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
 		for _, n := range half {
 			if n == c.self {
-				marks = append(marks, own)
+				values = append(values, own)
 				continue
 			}
 			f := c.lead.follower(n)
 			assert.That(f != nil, "I9: a voter is missing among the followers")
-			marks = append(marks, mark(f))
+			values = append(values, valueOf(f))
 		}
 	}
-	c.lead.marks = marks
+	c.lead.quorumScratch = values
 	voters := len(c.membership.Voters)
-	return quorum.Joint(marks[:voters], marks[voters:])
+	return quorum.Joint(values[:voters], values[voters:])
 }
 
 // setCommit moves the commit index up to i. It never falls (I5 in doc.go).

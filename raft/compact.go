@@ -19,7 +19,7 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 		return wire.Snapshot{}, c.err
 	}
 	known := len(c.apply.changes) == 0 || c.apply.changes[0] > i
-	if i == 0 || i > c.apply.handed || i < c.membership.Index || !known {
+	if i == 0 || i > c.apply.handedOut || i < c.membership.Index || !known {
 		return wire.Snapshot{}, fmt.Errorf("snapshot of group %d at %d: %w", c.group, i, ErrNotThere)
 	}
 	term, err := c.log.term(i)
@@ -35,19 +35,19 @@ func (c *Core) SnapshotAt(i wire.Index) (wire.Snapshot, error) {
 // because it knows the match indexes.
 func (c *Core) Compact(i, floor wire.Index) wire.Index {
 	assert.That(i <= c.apply.applied, "I7: compaction of what is not applied")
-	gone := c.log.first() - 1
-	if c.err != nil || i <= gone {
-		return gone
+	compacted := c.log.first() - 1
+	if c.err != nil || i <= compacted {
+		return compacted
 	}
 	keep := i
 	for k := range c.lead.followers {
-		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.silent(f) {
+		if f := &c.lead.followers[k]; f.State() != progress.Snapshot && !c.isInactive(f) {
 			keep = min(keep, f.Match())
 		}
 	}
 	keep = max(keep, min(i, floor))
-	if keep <= gone {
-		return gone
+	if keep <= compacted {
+		return compacted
 	}
 	c.persist.compact = max(c.persist.compact, keep)
 	c.persist.membership = true // its entries are discarded, and so far it may be stored only in a snapshot

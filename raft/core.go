@@ -27,34 +27,34 @@ type Core struct {
 	log  raftLog
 
 	// Time, in ticks. The flags share a word with the next two fields.
-	ticks           uint64 // since New
-	elapsed         int    // since a leader was heard or the last election began
-	electionTimeout int    // drawn again at each change of role
-	asleep          bool   // time does not pass (sleep.go)
-	woken           bool   // no leader was heard since the last sleep
-	unfit           bool   // it avoids the leadership (unfit.go)
-	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
-	expediteTicks   uint8  // ticks for which the election after a leader's death is still expedited (succession.go)
+	ticks            uint64 // since New
+	elapsed          int    // since a leader was heard or the last election began
+	electionTimeout  int    // drawn again at each change of role
+	asleep           bool   // time does not pass (sleep.go)
+	woken            bool   // no leader was heard since the last sleep
+	unfit            bool   // it avoids the leadership (unfit.go)
+	transferElection bool   // no leader is known because the last one has ordered an election (transfer.go)
+	expediteTicks    uint8  // ticks for which the election after a leader's death is still expedited (succession.go)
 
 	// State that is learned from peers and from the log.
-	role        Role
-	assured     bool // a leader has shown that it knows what made this replica a member (rebuilt.go)
-	leader      wire.NodeID
-	incarnation uint64 // this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
-	membership  wire.Membership
-	commit      wire.Index
-	verified    wire.Index // our log equals that of the present term's leader up to here, as far as we know
+	role             Role
+	leaderKnowsSince bool // a leader has shown that it knows what made this replica a member (rebuilt.go)
+	leader           wire.NodeID
+	incarnation      uint64 // this replica's incarnation in the group, as the last leader counts it (progress.Follower.Life)
+	membership       wire.Membership
+	commit           wire.Index
+	verified         wire.Index // our log equals that of the present term's leader up to here, as far as we know
 
 	persist persistence
 	apply   applyTracker
-	votes   ballot
+	votes   election
 	lead    leadership
 	install install
 	reads   reads
 	rescue  *rescue // nil unless this replica campaigns or leads in one (rescue.go)
 
-	out      []wire.Message // may leave at once
-	notified softState      // what the last Ready said
+	out           []wire.Message // may leave at once
+	prevSoftState softState      // what the last Ready said
 }
 
 // softState is the part of the state that needs no disk.
@@ -64,11 +64,10 @@ type softState struct {
 	leader wire.NodeID
 }
 
-// ballot is the state of a (pre-)candidate's election.
-type ballot struct {
+type election struct {
 	tally quorum.Tally
-	// own is the token that makes a candidate's own vote durable, 0 when that has happened.
-	own Token
+	// ownVoteToken is the token that makes a candidate's own vote durable, 0 when that has happened.
+	ownVoteToken Token
 }
 
 // New returns a follower restored from cfg. It fails if cfg is invalid or the restored state contradicts itself (ErrInconsistent).
@@ -108,12 +107,12 @@ func (c *Core) restore(known wire.Index) error {
 	// Applied and compacted entries were committed, even if the stored commit index is lower.
 	c.commit = max(known, c.cfg.Applied, c.membership.Index, first-1)
 	c.verified = c.commit
-	c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}
+	c.apply = applyTracker{handedOut: c.cfg.Applied, applied: c.cfg.Applied, lastAtStart: last}
 	c.reads.nonce = c.rng.Uint64()
 	if err := c.replayChanges(first); err != nil {
 		return err
 	}
-	c.notified = softState{term: c.term}
+	c.prevSoftState = softState{term: c.term}
 	c.setRole(Follower, wire.NoNode)
 	if c.soleVoter() {
 		c.elapsed = c.electionTimeout // nobody to wait for: the first tick campaigns
@@ -155,7 +154,7 @@ func (c *Core) Tick() {
 		return
 	}
 	c.tickExpedited()
-	c.ordered = c.ordered && c.elapsed < c.cfg.ElectionTicks
+	c.transferElection = c.transferElection && c.elapsed < c.cfg.ElectionTicks
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
@@ -166,11 +165,11 @@ func (c *Core) Tick() {
 	}
 }
 
-// become makes the core a follower of term and leader. Going to a higher term forgets the vote (I16).
-func (c *Core) become(term wire.Term, leader wire.NodeID) {
+// becomeFollower makes the core a follower of term and leader. Going to a higher term forgets the vote (I16).
+func (c *Core) becomeFollower(term wire.Term, leader wire.NodeID) {
 	assert.That(term >= c.term, "I16: term falls")
 	if term > c.term {
-		c.setHard(term, wire.NoNode)
+		c.setTermAndVote(term, wire.NoNode)
 	}
 	c.setRole(Follower, leader)
 }
@@ -185,11 +184,11 @@ func (c *Core) setRole(r Role, leader wire.NodeID) {
 		c.expediteTicks = 0
 	}
 	c.verified = c.commit
-	c.asleep, c.woken, c.ordered = false, false, false
+	c.asleep, c.woken, c.transferElection = false, false, false
 	c.refuseReads(nil)
 	c.lead.end()
 	c.votes.tally.Reset()
-	c.votes.own = 0
+	c.votes.ownVoteToken = 0
 	c.elapsed = 0
 	c.electionTimeout = c.cfg.ElectionTicks + int(c.rng.Uint64()%uint64(c.cfg.ElectionTicks))
 }
@@ -203,7 +202,7 @@ func (c *Core) soleVoter() bool {
 // send queues m for its To, in the present term, to leave at once or as soon as the term is on disk (I2).
 func (c *Core) send(m wire.Message) {
 	m.Term = c.term
-	c.sendAfter(m, c.persist.needHard())
+	c.sendAfter(m, c.persist.hardStateToken())
 }
 
 // sendAfter queues m, to leave once need is durable; need 0 is at once. From and Group are filled in.
@@ -230,10 +229,10 @@ func extendsAck(a, b *wire.Message) bool {
 	return a.IsAck() && b.IsAck() && a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }
 
-// readable reports whether the log can still be trusted after a read returned err. Compacted and missing entries are expected.
-func readable(err error) bool {
+// isBenignReadError reports whether the log can still be trusted after a read returned err. Compacted and missing entries are expected.
+func isBenignReadError(err error) bool {
 	return err == nil || errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable)
 }
 
-// to returns a message of type t for node n. The caller fills in the rest.
-func to(n wire.NodeID, t wire.MessageType) wire.Message { return wire.Message{To: n, Type: t} }
+// newMessage returns a message of type t for node n. The caller fills in the rest.
+func newMessage(n wire.NodeID, t wire.MessageType) wire.Message { return wire.Message{To: n, Type: t} }

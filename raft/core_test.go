@@ -62,8 +62,8 @@ func TestRestore(t *testing.T) {
 	if len(b.applied) != 1 || b.applied[0].Index != 4 {
 		t.Fatalf("applied %v", b.applied)
 	}
-	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: 9, LogTerm: 4}).take()
-	if m := b.one(wire.MsgVoteReply, 2); !m.Reject {
+	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: 9, LogTerm: 4}).drain()
+	if m := b.sentOne(wire.MsgVoteReply, 2); !m.Reject {
 		t.Fatal("voted twice in a term, across a restart")
 	}
 }
@@ -144,7 +144,7 @@ func TestAppendContinuity(t *testing.T) {
 		"term before none": {Index: 0, LogTerm: 2, Entries: []wire.Entry{entry(1, 3)}},
 	} {
 		m.Type, m.From = wire.MsgAppend, 2
-		if err := b.try(m); !errors.Is(err, ErrMalformed) {
+		if err := b.tryStep(m); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -160,13 +160,13 @@ func TestBrokenLogEndsTheCore(t *testing.T) {
 	b.follow(2, 1)
 	b.core.ReadIndex(5)
 	disk.err = errors.New("bad checksum")
-	if err := b.try(wire.Message{Type: wire.MsgAppend, From: 2, Index: 2, LogTerm: 1}); !errors.Is(err, disk.err) {
+	if err := b.tryStep(wire.Message{Type: wire.MsgAppend, From: 2, Index: 2, LogTerm: 1}); !errors.Is(err, disk.err) {
 		t.Fatalf("step: %v", err)
 	}
 	if !errors.Is(b.core.Err(), disk.err) {
 		t.Fatalf("Err: %v", b.core.Err())
 	}
-	b.take()
+	b.drain()
 	if len(b.reads) != 1 || b.reads[0].Context != 5 {
 		t.Fatalf("reads %v", b.reads)
 	}

@@ -29,7 +29,7 @@ func TestProofsOfDivergence(t *testing.T) {
 		"an entry that was never sent":    {leader, wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 99}, true},
 		"mere nonsense":                   {leader, wire.Message{Type: wire.MsgAppendReply, From: 2, Reject: true}, false},
 	} {
-		if err := c.at().try(c.m); err == nil || errors.Is(err, ErrDiverged) != c.proof {
+		if err := c.at().tryStep(c.m); err == nil || errors.Is(err, ErrDiverged) != c.proof {
 			t.Errorf("%s: %v, want a refusal with proof %t", name, err, c.proof)
 		}
 	}
@@ -44,10 +44,10 @@ func TestDeposedLeaderHasNotDiverged(t *testing.T) {
 	follower := openTestCore(t, cfg, newMemoryLog(1, 1, 1))
 	follower.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4, Index: 3, LogTerm: 1, Commit: 3, HintTerm: 1}).wantCommit(3)
 
-	follower.step(leader.tick(1).one(wire.MsgHeartbeat, 2)).sync()
-	leader.step(follower.one(wire.MsgHeartbeatReply, 1)).take()
-	follower.step(leader.one(wire.MsgAppend, 2)).sync()
-	if err := leader.try(follower.one(wire.MsgAppendReply, 1)); errors.Is(err, ErrDiverged) {
+	follower.step(leader.tick(1).sentOne(wire.MsgHeartbeat, 2)).sync()
+	leader.step(follower.sentOne(wire.MsgHeartbeatReply, 1)).drain()
+	follower.step(leader.sentOne(wire.MsgAppend, 2)).sync()
+	if err := leader.tryStep(follower.sentOne(wire.MsgAppendReply, 1)); errors.Is(err, ErrDiverged) {
 		t.Fatalf("an intact leader is taken for diverged: %v", err)
 	}
 	if match := leader.core.lead.follower(2).Match(); match > 1 {

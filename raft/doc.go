@@ -73,7 +73,7 @@
 //	I4   A log has no gaps, and terms never fall along it.
 //	I5   The commit index never falls and never passes the end of the log.
 //	I6   A committed entry is never taken out of a log*; no log is truncated at or below its commit index.
-//	I7   applied <= handed <= min(commit, durable), and anchor <= durable <= given <= last; entries are handed out in
+//	I7   applied <= handedOut <= min(commit, durable), and tailOffset <= durable <= submitted <= last; entries are handed out in
 //	     order, each once. (After a snapshot durable is behind until the move is on disk.)
 //	I8   An acknowledgement says nothing of entries that are not durable and equal to the leader's.
 //	I9   A leader commits what a majority of voters holds on disk, in a joint configuration of each half, itself

@@ -10,7 +10,7 @@ import (
 // Neither the request for votes nor the vote leaves before term and vote are on disk.
 func TestVotesWaitForTheDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).becomeCandidate()
-	if b.take(); len(b.sent(wire.MsgVote)) != 0 {
+	if b.drain(); len(b.sent(wire.MsgVote)) != 0 {
 		t.Fatal("asked for votes before the own one was on disk")
 	}
 	if b.hard != (wire.HardState{Term: 1, Vote: 1}) {
@@ -21,16 +21,16 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 	}
 
 	b = newTestCore(t, 1, 2, 3)
-	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
+	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).drain()
 	if len(b.sent(wire.MsgVoteReply)) != 0 {
 		t.Fatal("vote given before it was on disk")
 	}
-	if m := b.sync().one(wire.MsgVoteReply, 2); m.Reject || m.Term != 1 {
+	if m := b.sync().sentOne(wire.MsgVoteReply, 2); m.Reject || m.Term != 1 {
 		t.Fatalf("%+v", m)
 	}
 	// Asked once more: the vote is on disk, the answer the same. Asked by another: no.
-	b.clear().step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).step(wire.Message{Type: wire.MsgVote, From: 3, Term: 1}).take()
-	if b.one(wire.MsgVoteReply, 2).Reject || !b.one(wire.MsgVoteReply, 3).Reject {
+	b.clear().step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).step(wire.Message{Type: wire.MsgVote, From: 3, Term: 1}).drain()
+	if b.sentOne(wire.MsgVoteReply, 2).Reject || !b.sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Fatalf("%+v", b.out)
 	}
 }
@@ -38,7 +38,7 @@ func TestVotesWaitForTheDisk(t *testing.T) {
 // A message that was held for the disk is dropped when its term is over.
 func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3)
-	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).take()
+	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).drain()
 	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 2}).sync()
 	for _, m := range b.sent(wire.MsgVoteReply) {
 		if m.Term != 2 || m.To != 3 {
@@ -51,16 +51,16 @@ func TestHeldVoteOfAnEarlierTermIsDropped(t *testing.T) {
 func TestSingleVoterWaitsForItsDisk(t *testing.T) {
 	b := newTestCore(t, 1)
 	b.core.Tick()
-	b.take().wantRole(Candidate, 1, wire.NoNode)
+	b.drain().wantRole(Candidate, 1, wire.NoNode)
 	b.core.Persisted(b.token)
-	b.take().wantRole(Leader, 1, 1)
+	b.drain().wantRole(Leader, 1, 1)
 	b.wantCommit(0)
 	b.core.Persisted(b.token)
-	b.take().wantCommit(1)
+	b.drain().wantCommit(1)
 	i := b.propose("x")
-	b.take().wantCommit(1)
+	b.drain().wantCommit(1)
 	b.core.Persisted(b.token)
-	b.take().wantCommit(i)
+	b.drain().wantCommit(i)
 	if n := len(b.applied); n != 2 || b.applied[0].Kind != wire.EntryEmpty {
 		t.Fatalf("applied %v", b.applied)
 	}
@@ -77,10 +77,10 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 		b := openTestCore(t, cfg, newMemoryLog(1, 2, 2))
 		b.step(wire.Message{Type: wire.MsgPreVote, From: 2, Term: 4, Index: test.index, LogTerm: test.term}).
 			step(wire.Message{Type: wire.MsgVote, From: 2, Term: 4, Index: test.index, LogTerm: test.term}).sync()
-		if got := b.one(wire.MsgVoteReply, 2).Reject; got != test.reject {
+		if got := b.sentOne(wire.MsgVoteReply, 2).Reject; got != test.reject {
 			t.Errorf("log up to %d@%d: vote refused %t", test.index, test.term, got)
 		}
-		if got := b.one(wire.MsgPreVoteReply, 2).Reject; got != test.reject {
+		if got := b.sentOne(wire.MsgPreVoteReply, 2).Reject; got != test.reject {
 			t.Errorf("log up to %d@%d: pre-vote refused %t", test.index, test.term, got)
 		}
 	}
@@ -90,7 +90,7 @@ func TestVotesNeedALogAsLong(t *testing.T) {
 func TestOnlyVotesOfThisElectionCount(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}, Learners: []wire.NodeID{6}}}, newMemoryLog())
 	b.becomeCandidate().sync()
-	b.core.become(1, wire.NoNode)
+	b.core.becomeFollower(1, wire.NoNode)
 	b.becomeCandidate().sync().wantRole(Candidate, 2, wire.NoNode)
 	for _, m := range []wire.Message{
 		{From: 2, Term: 1},
@@ -109,8 +109,8 @@ func TestOnlyVotesOfThisElectionCount(t *testing.T) {
 
 // Hostile: votes that come before anybody can have been asked wait for the candidate's own vote.
 func TestVotesBeforeTheRequest(t *testing.T) {
-	b := newTestCore(t, 1, 2, 3).becomeCandidate().take()
-	b.step(wire.Message{Type: wire.MsgVoteReply, From: 2}).step(wire.Message{Type: wire.MsgVoteReply, From: 3}).take()
+	b := newTestCore(t, 1, 2, 3).becomeCandidate().drain()
+	b.step(wire.Message{Type: wire.MsgVoteReply, From: 2}).step(wire.Message{Type: wire.MsgVoteReply, From: 3}).drain()
 	b.wantRole(Candidate, 1, wire.NoNode)
 	b.sync().wantRole(Leader, 1, 1)
 }
@@ -121,20 +121,20 @@ func TestLeaseOnVotes(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(b.core.cfg.ElectionTicks - 1)
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 9, Index: 50, LogTerm: 8}).
-		step(wire.Message{Type: wire.MsgVote, From: 3, Term: 9, Index: 50, LogTerm: 8}).take()
+		step(wire.Message{Type: wire.MsgVote, From: 3, Term: 9, Index: 50, LogTerm: 8}).drain()
 	if len(b.out) != 0 {
 		t.Fatalf("sent %+v", b.out)
 	}
 	b.wantRole(Follower, 3, 2)
-	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 4, Index: 50, LogTerm: 3, Context: byOrder}).sync()
-	if b.one(wire.MsgVoteReply, 3).Reject {
+	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 4, Index: 50, LogTerm: 3, Context: transferContext}).sync()
+	if b.sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Fatal("an election ordered by the leader was refused")
 	}
 
 	b = newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.core.elapsed = b.core.cfg.ElectionTicks // the leader no longer counts as alive, but our timeout has not passed
-	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4}).take()
-	if m := b.one(wire.MsgPreVoteReply, 3); m.Reject || m.Term != 4 {
+	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 4}).drain()
+	if m := b.sentOne(wire.MsgPreVoteReply, 3); m.Reject || m.Term != 4 {
 		t.Fatalf("%+v", m)
 	}
 	b.wantRole(Follower, 3, 2) // a pre-vote changes nothing
@@ -148,11 +148,11 @@ func TestPreVote(t *testing.T) {
 	if len(b.updates) != 0 {
 		t.Fatalf("wrote %+v", b.updates)
 	}
-	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 4}).take().wantRole(Candidate, 4, wire.NoNode)
+	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 4}).drain().wantRole(Candidate, 4, wire.NoNode)
 
 	b = newTestCore(t, 1, 2, 3).follow(2, 3)
 	b.tick(30)
-	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 7, Reject: true}).take().wantRole(Follower, 7, wire.NoNode)
+	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 7, Reject: true}).drain().wantRole(Follower, 7, wire.NoNode)
 }
 
 // A higher term in any reply makes a leader step down; a non-member's does not.
@@ -169,7 +169,7 @@ func TestHigherTermInAnyReply(t *testing.T) {
 // Late replies of an earlier term have no effect on a leader.
 func TestRepliesOfAnEarlierTerm(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
-	b.core.become(5, wire.NoNode)
+	b.core.becomeFollower(5, wire.NoNode)
 	b.lead()
 	last := b.core.log.last()
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Term: 1, Index: last}).
@@ -183,13 +183,13 @@ func TestRepliesOfAnEarlierTerm(t *testing.T) {
 func TestTwoLeadersInOneTerm(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
-		if err := b.try(wire.Message{Type: typ, From: 2}); !errors.Is(err, ErrTwoLeaders) {
+		if err := b.tryStep(wire.Message{Type: typ, From: 2}); !errors.Is(err, ErrTwoLeaders) {
 			t.Errorf("leader: %v", err)
 		}
 	}
 	b = newTestCore(t, 1, 2, 3).follow(2, 4)
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
-		if err := b.try(wire.Message{Type: typ, From: 3}); !errors.Is(err, ErrTwoLeaders) {
+		if err := b.tryStep(wire.Message{Type: typ, From: 3}); !errors.Is(err, ErrTwoLeaders) {
 			t.Errorf("follower: %v", err)
 		}
 	}
@@ -219,7 +219,7 @@ func TestCheckQuorum(t *testing.T) {
 func TestHungDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	b.propose("x")
-	b.take()
+	b.drain()
 	for range b.core.cfg.ElectionTicks {
 		b.wantRole(Leader, 1, 1)
 		b.tick(1)
@@ -230,7 +230,7 @@ func TestHungDisk(t *testing.T) {
 	b.wantRole(Follower, 1, wire.NoNode)
 	b.clear().tick(100)
 	b.core.Campaign()
-	if b.take(); len(b.out) != 0 {
+	if b.drain(); len(b.out) != 0 {
 		t.Fatalf("sent %+v", b.out)
 	}
 	b.sync().tick(30)
@@ -242,9 +242,9 @@ func TestLearnerVotesWhenAsked(t *testing.T) {
 	b := openTestCore(t, Config{Self: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}}, newMemoryLog())
 	b.tick(200)
 	b.core.Campaign()
-	b.take().wantRole(Follower, 0, wire.NoNode)
+	b.drain().wantRole(Follower, 0, wire.NoNode)
 	b.step(wire.Message{Type: wire.MsgVote, From: 2, Term: 1}).sync()
-	if b.one(wire.MsgVoteReply, 2).Reject {
+	if b.sentOne(wire.MsgVoteReply, 2).Reject {
 		t.Fatal("refused")
 	}
 }
@@ -255,7 +255,7 @@ func TestNonMemberDoesNotCampaign(t *testing.T) {
 		b := openTestCore(t, Config{Membership: m}, newMemoryLog())
 		b.tick(200)
 		b.core.Campaign()
-		b.take().wantRole(Follower, 0, wire.NoNode)
+		b.drain().wantRole(Follower, 0, wire.NoNode)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestElectionsSpreadTheCommitIndex(t *testing.T) {
 	b := openTestCore(t, Config{HardState: hard, Membership: three}, newMemoryLog(1, 1, 1))
 	b.step(wire.Message{Type: wire.MsgPreVote, From: 2, Term: 2, Index: 2, LogTerm: 1, Commit: 2, HintTerm: 1}).sync()
 	b.wantCommit(2)
-	if m := b.one(wire.MsgPreVoteReply, 2); !m.Reject || m.Commit != 2 || m.HintTerm != 1 {
+	if m := b.sentOne(wire.MsgPreVoteReply, 2); !m.Reject || m.Commit != 2 || m.HintTerm != 1 {
 		t.Fatalf("%+v", m)
 	}
 	// A commit index from a different log is ignored.
@@ -288,8 +288,8 @@ func TestLeaderGone(t *testing.T) {
 	if b.core.electionTimeout > b.core.cfg.ElectionTicks {
 		t.Errorf("next election in %d ticks", b.core.electionTimeout)
 	}
-	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2}).take()
-	if b.one(wire.MsgPreVoteReply, 3).Reject {
+	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2}).drain()
+	if b.sentOne(wire.MsgPreVoteReply, 3).Reject {
 		t.Error("the lease of a leader that is gone still holds")
 	}
 }
@@ -310,7 +310,7 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	b := openTestCore(t, Config{Membership: alone, Since: 5}, newMemoryLog())
 	b.tick(200)
 	b.core.Campaign()
-	b.take().wantRole(Follower, 0, wire.NoNode)
+	b.drain().wantRole(Follower, 0, wire.NoNode)
 
 	// The log as the present leader has it: node 2 was added, node 1 removed and added again by the change at 5.
 	changes := []wire.ChangeSet{
@@ -326,10 +326,10 @@ func TestRebuiltReplicaDoesNotElectItself(t *testing.T) {
 	m.Entries = append([]wire.Entry{{Index: 1, Term: 3, Kind: wire.EntryEmpty}}, m.Entries[:3]...)
 	b.step(m).sync()
 	b.tick(200)
-	b.take().wantRole(Follower, 3, wire.NoNode) // it does not know enough yet to vote
+	b.drain().wantRole(Follower, 3, wire.NoNode) // it does not know enough yet to vote
 	b.step(wire.Message{Type: wire.MsgAppend, From: 2, Term: 3, Commit: 6, Index: 4, LogTerm: 3, Entries: rest}).sync()
 	b.core.Campaign()
-	b.take().wantRole(PreCandidate, 3, wire.NoNode)
+	b.drain().wantRole(PreCandidate, 3, wire.NoNode)
 }
 
 // A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads would wait for ever.

@@ -46,7 +46,7 @@ func (e *MessageError) Unwrap() error { return e.Reason }
 // Is matches ErrDiverged if the message proves it.
 func (e *MessageError) Is(target error) bool { return e.diverged && target == ErrDiverged }
 
-// diverged is refuse for a message that proves ErrDiverged.
+// diverged is like refuse, for a message that proves ErrDiverged.
 func diverged(m *wire.Message, reason error, what string) error {
 	return &MessageError{Type: m.Type, From: m.From, Reason: reason, What: what, diverged: true}
 }

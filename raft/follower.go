@@ -5,11 +5,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// followLeader records m's sender as the leader of the current term and resets the election timer. A candidate knows no
+// recordLeader records m's sender as the leader of the current term and resets the election timer. A candidate knows no
 // leader, so it becomes a follower here.
-func (c *Core) followLeader(m *wire.Message) error {
+func (c *Core) recordLeader(m *wire.Message) error {
 	if c.leader == wire.NoNode {
-		c.become(c.term, m.From)
+		c.becomeFollower(c.term, m.From)
 	}
 	if c.leader != m.From {
 		return diverged(m, ErrTwoLeaders, "another node leads this term")
@@ -18,10 +18,10 @@ func (c *Core) followLeader(m *wire.Message) error {
 	return nil
 }
 
-// followAppend compares the leader's entries with our log and appends the new ones. It acknowledges only what was compared or is
+// handleAppend compares the leader's entries with our log and appends the new ones. It acknowledges only what was compared or is
 // committed: our log may go on with entries that the leader does not have (thesis section 3.5).
-func (c *Core) followAppend(m wire.Message) error {
-	if err := c.followLeader(&m); err != nil {
+func (c *Core) handleAppend(m wire.Message) error {
+	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
 	if !c.mayFollow(&m) {
@@ -124,8 +124,8 @@ func (c *Core) truncate(i wire.Index) error {
 
 // acknowledge tells the leader that our log equals its own up to i, as soon as that is durable (I8).
 func (c *Core) acknowledge(leader wire.NodeID, i wire.Index) {
-	need := max(c.persist.needHard(), c.log.tokenFor(i, c.persist.issued+1))
-	m := to(leader, wire.MsgAppendReply)
+	need := max(c.persist.hardStateToken(), c.log.tokenFor(i, c.persist.issued+1))
+	m := newMessage(leader, wire.MsgAppendReply)
 	m.Term, m.Index, m.Context = c.term, i, c.incarnation
 	c.sendAfter(m, need)
 }
@@ -138,19 +138,19 @@ func (c *Core) rejectAppend(m wire.Message) {
 		c.fail(err)
 		return
 	}
-	reply := to(m.From, wire.MsgAppendReply)
+	reply := newMessage(m.From, wire.MsgAppendReply)
 	reply.SetRefused(true)
 	reply.Index, reply.Hint, reply.HintTerm, reply.Context = m.Index, hint, term, c.incarnation
 	c.send(reply)
 }
 
-// followHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log is known to match the leader's.
-func (c *Core) followHeartbeat(m wire.Message) error {
-	if err := c.followLeader(&m); err != nil {
+// handleHeartbeat answers a heartbeat. It adopts the leader's commit index only as far as our log is known to match the leader's.
+func (c *Core) handleHeartbeat(m wire.Message) error {
+	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
 	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
-	reply := to(m.From, wire.MsgHeartbeatReply)
+	reply := newMessage(m.From, wire.MsgHeartbeatReply)
 	reply.Index = c.commit
 	reply.SetDeclinesLeadership(c.unfit)
 	if c.mayFollow(&m) {
@@ -167,16 +167,16 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 // B now needs C's vote, and C can learn of its promotion only from a leader.
 func (c *Core) handleVote(m wire.Message) error {
 	c.learnCommit(&m)
-	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
-	reply := to(m.From, wire.MsgVoteReply)
-	reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
+	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
+	reply := newMessage(m.From, wire.MsgVoteReply)
+	reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
 	if reply.Refused() {
 		c.attachCommit(&reply)
 		c.send(reply)
 		return nil
 	}
 	if c.vote == wire.NoNode {
-		c.setHard(c.term, m.From)
+		c.setTermAndVote(c.term, m.From)
 	}
 	if c.role == PreCandidate {
 		c.setRole(Follower, wire.NoNode)
@@ -189,7 +189,7 @@ func (c *Core) handleVote(m wire.Message) error {
 // stepPreVote answers whether we would vote for m's sender (thesis section 9.6). It changes neither term nor vote, so the reply
 // does not wait for the disk. A node that hears a leader ignores requests for a higher term.
 func (c *Core) stepPreVote(m wire.Message) error {
-	reply := to(m.From, wire.MsgPreVoteReply)
+	reply := newMessage(m.From, wire.MsgPreVoteReply)
 	if m.Term > c.term {
 		if c.leaderAlive() {
 			return nil
@@ -199,7 +199,7 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	if c.outranks(&m) {
 		return nil
 	}
-	if m.Term > c.term && c.mayElect(&m) && c.log.upToDate(m.Index, m.LogTerm) {
+	if m.Term > c.term && c.mayVoteFor(&m) && c.log.upToDate(m.Index, m.LogTerm) {
 		reply.Term = m.Term
 	} else {
 		reply.Term = c.term

@@ -20,13 +20,13 @@ type testCore struct {
 	rd    Ready
 	token Token // last one handed out and not yet durable, 0 for none
 
-	out      []wire.Message
-	reads    []Read
-	applied  []wire.Entry
-	hard     wire.HardState
-	updates  []wire.LogUpdate
-	snapshot []SnapshotNeed
-	promote  []wire.NodeID
+	out           []wire.Message
+	reads         []Read
+	applied       []wire.Entry
+	hard          wire.HardState
+	updates       []wire.LogUpdate
+	snapshotNeeds []SnapshotNeed
+	promotable    []wire.NodeID
 }
 
 // newTestCore makes core 1 of a group with these voters.
@@ -48,8 +48,8 @@ func openTestCore(t testing.TB, cfg Config, disk *memoryLog) *testCore {
 	return &testCore{t: t, cfg: cfg, disk: disk, core: core, hard: cfg.HardState}
 }
 
-// take takes everything that is ready; writes become visible and wait for sync.
-func (b *testCore) take() *testCore {
+// drain takes everything that is ready; writes become visible and wait for sync.
+func (b *testCore) drain() *testCore {
 	b.t.Helper()
 	for n := 0; b.core.HasReady(); n++ {
 		if n == 100 {
@@ -58,8 +58,8 @@ func (b *testCore) take() *testCore {
 		b.core.Ready(&b.rd)
 		b.out = append(b.out, b.rd.Messages...)
 		b.reads = append(b.reads, b.rd.Reads...)
-		b.snapshot = append(b.snapshot, b.rd.NeedSnapshot...)
-		b.promote = append(b.promote[:0], b.rd.Promotable...)
+		b.snapshotNeeds = append(b.snapshotNeeds, b.rd.NeedSnapshot...)
+		b.promotable = append(b.promotable[:0], b.rd.Promotable...)
 		if b.rd.Token != 0 {
 			b.token = b.rd.Token
 			b.hard = b.rd.Update.HardState
@@ -82,7 +82,7 @@ func (b *testCore) take() *testCore {
 // sync makes everything durable, and takes the output that this releases.
 func (b *testCore) sync() *testCore {
 	b.t.Helper()
-	for b.take(); b.token != 0; b.take() {
+	for b.drain(); b.token != 0; b.drain() {
 		t := b.token
 		b.token = 0
 		b.core.Persisted(t)
@@ -93,13 +93,13 @@ func (b *testCore) sync() *testCore {
 // step hands m to the core, filling in what is the same in all messages of a test.
 func (b *testCore) step(m wire.Message) *testCore {
 	b.t.Helper()
-	if err := b.try(m); err != nil {
+	if err := b.tryStep(m); err != nil {
 		b.t.Fatalf("%+v: %v", m, err)
 	}
 	return b
 }
 
-func (b *testCore) try(m wire.Message) error {
+func (b *testCore) tryStep(m wire.Message) error {
 	m.Group, m.To = testGroup, b.cfg.Self
 	if m.Term == 0 {
 		m.Term = b.core.term
@@ -118,8 +118,8 @@ func (b *testCore) sent(t wire.MessageType) []wire.Message {
 	return list
 }
 
-// one returns the only message of type t to n.
-func (b *testCore) one(t wire.MessageType, n wire.NodeID) wire.Message {
+// sentOne returns the only message of type t to n.
+func (b *testCore) sentOne(t wire.MessageType, n wire.NodeID) wire.Message {
 	b.t.Helper()
 	list := slices.DeleteFunc(b.sent(t), func(m wire.Message) bool { return m.To != n })
 	if len(list) != 1 {
@@ -129,7 +129,7 @@ func (b *testCore) one(t wire.MessageType, n wire.NodeID) wire.Message {
 }
 
 func (b *testCore) clear() *testCore {
-	b.out, b.reads, b.snapshot, b.updates, b.applied = nil, nil, nil, nil, nil
+	b.out, b.reads, b.snapshotNeeds, b.updates, b.applied = nil, nil, nil, nil, nil
 	return b
 }
 
@@ -189,7 +189,7 @@ func (b *testCore) ackAll() *testCore {
 
 func (b *testCore) ack(from wire.NodeID, i wire.Index) *testCore {
 	b.t.Helper()
-	return b.step(wire.Message{Type: wire.MsgAppendReply, From: from, Index: i}).take()
+	return b.step(wire.Message{Type: wire.MsgAppendReply, From: from, Index: i}).drain()
 }
 
 // follow makes the core a follower of leader in term.
@@ -208,7 +208,7 @@ func (b *testCore) tick(n int) *testCore {
 	b.t.Helper()
 	for range n {
 		b.core.Tick()
-		b.take()
+		b.drain()
 	}
 	return b
 }
@@ -246,11 +246,11 @@ func wantCode(t testing.TB, err error, code wire.Code) *wire.Error {
 	return e
 }
 
-// answer lets a follower answer the latest heartbeats.
-func (b *testCore) answer(nodes ...wire.NodeID) *testCore {
+// ackHeartbeat lets a follower answer the latest heartbeats.
+func (b *testCore) ackHeartbeat(nodes ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range nodes {
-		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: b.core.reads.round, Index: b.core.commit}).take()
+		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: b.core.reads.round, Index: b.core.commit}).drain()
 	}
 	return b
 }

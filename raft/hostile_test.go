@@ -14,13 +14,13 @@ import (
 // Nothing may panic, and the guarantees to the caller must hold.
 type hostile struct {
 	*testCore
-	r      *rand.Rand
-	asked  map[uint64]bool
-	next   uint64
-	roles  [4]int
-	errors int
-	moves  int // snapshots installed
-	slept  int
+	r        *rand.Rand
+	asked    map[uint64]bool
+	next     uint64
+	roles    [4]int
+	errors   int
+	installs int // snapshots installed
+	slept    int
 }
 
 func newHostile(t testing.TB, r *rand.Rand) *hostile {
@@ -169,7 +169,7 @@ func (h *hostile) act() {
 	}
 	switch h.r.UintN(4) {
 	case 0:
-		h.take()
+		h.drain()
 	case 1:
 		h.sync()
 	}
@@ -187,7 +187,7 @@ func (h *hostile) snapshotCall() {
 	case 1, 7:
 		if c.install.active {
 			c.Installed()
-			h.moves++
+			h.installs++
 		}
 	case 2:
 		c.AbandonInstall()
@@ -226,7 +226,7 @@ func (h *hostile) check() {
 // ownReads counts reads of this node that have no answer, those that wait for the next Ready included.
 func (c *Core) ownReads() int {
 	n := len(c.reads.done)
-	for _, list := range [][]readRequest{c.reads.waiting, c.reads.started, c.reads.asked} {
+	for _, list := range [][]readRequest{c.reads.waiting, c.reads.started, c.reads.forwarded} {
 		for _, r := range list {
 			if r.from == c.self {
 				n++
@@ -240,7 +240,7 @@ func (c *Core) ownReads() int {
 // once.
 func TestHostilePeers(t *testing.T) {
 	var roles [4]int
-	refused, moves, slept, runs := 0, 0, 0, 600
+	refused, installs, slept, runs := 0, 0, 0, 600
 	if testing.Short() {
 		runs = 100
 	}
@@ -260,7 +260,7 @@ func TestHostilePeers(t *testing.T) {
 			roles[i] += h.roles[i]
 		}
 		refused += h.errors
-		moves += h.moves
+		installs += h.installs
 		slept += h.slept
 	}
 	for i, n := range roles {
@@ -274,10 +274,10 @@ func TestHostilePeers(t *testing.T) {
 	if slept < runs/10 {
 		t.Errorf("only %d leaders fell asleep", slept)
 	}
-	if moves < runs/20 {
-		t.Errorf("only %d snapshots installed", moves)
+	if installs < runs/20 {
+		t.Errorf("only %d snapshots installed", installs)
 	}
-	t.Logf("steps by role %v, %d messages refused, %d snapshots installed", roles, refused, moves)
+	t.Logf("steps by role %v, %d messages refused, %d snapshots installed", roles, refused, installs)
 }
 
 // FuzzStep does the same with a schedule that the fuzzer draws.
@@ -299,13 +299,13 @@ func TestHeldMessagesAreBounded(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3)
 	for n := range 10_000 {
 		b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Term: 5, Context: uint64(n)})
-		b.step(wire.Message{Type: wire.MsgReadIndex, From: 3, Term: 5, Context: uint64(n)}).take()
+		b.step(wire.Message{Type: wire.MsgReadIndex, From: 3, Term: 5, Context: uint64(n)}).drain()
 	}
 	if n := len(b.core.persist.held); n == 0 || n > maxHeld {
 		t.Fatalf("%d messages wait for the disk", n)
 	}
-	b.sync().clear().step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Context: 10_001}).take()
-	if b.one(wire.MsgHeartbeatReply, 2).Context != 10_001 {
+	b.sync().clear().step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Context: 10_001}).drain()
+	if b.sentOne(wire.MsgHeartbeatReply, 2).Context != 10_001 {
 		t.Errorf("said %+v", b.out)
 	}
 }

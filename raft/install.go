@@ -39,10 +39,10 @@ type install struct {
 	snap   *wire.Snapshot
 }
 
-// followSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
+// handleSnapshot handles the leader's announcement of a snapshot, whose last entry is committed. If our acknowledgements were lost
 // we may hold that entry already; the reply then saves the transfer.
-func (c *Core) followSnapshot(m wire.Message) error {
-	if err := c.followLeader(&m); err != nil {
+func (c *Core) handleSnapshot(m wire.Message) error {
+	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
 	c.incarnation = m.Context
@@ -53,11 +53,11 @@ func (c *Core) followSnapshot(m wire.Message) error {
 		c.acknowledge(m.From, c.commit)
 		return nil
 	}
-	held, err := c.learn(m.Index, m.LogTerm)
+	inLog, err := c.commitIfInLog(m.Index, m.LogTerm)
 	switch {
 	case err != nil:
 		c.fail(err)
-	case held:
+	case inLog:
 		c.acknowledge(m.From, m.Index)
 	default:
 		c.install.announced = max(c.install.announced, m.Index)
@@ -77,26 +77,26 @@ func (c *Core) AnnounceCommitted(m wire.Message) error {
 	if m.Type != wire.MsgSnapshot {
 		return refuse(&m, ErrMalformed, "announces no snapshot")
 	}
-	if err := c.admit(&m); err != nil || c.leader != wire.NoNode || m.Index <= c.commit {
+	if err := c.validateMessage(&m); err != nil || c.leader != wire.NoNode || m.Index <= c.commit {
 		return err
 	}
 	c.Wake()
 	if m.Term > c.term {
-		c.become(m.Term, wire.NoNode)
+		c.becomeFollower(m.Term, wire.NoNode)
 	}
-	if held, err := c.learn(m.Index, m.LogTerm); err != nil {
+	if inLog, err := c.commitIfInLog(m.Index, m.LogTerm); err != nil {
 		c.fail(err)
-	} else if !held {
+	} else if !inLog {
 		c.install.announced = max(c.install.announced, m.Index)
 	}
 	return c.err
 }
 
-// learn records that the entry of term t at i is committed, and reports whether our log holds it. If so, the log is correct up to i
+// commitIfInLog records that the entry of term t at i is committed, and reports whether our log holds it. If so, the log is correct up to i
 // and its later entries stay.
-func (c *Core) learn(i wire.Index, t wire.Term) (bool, error) {
-	held, err := c.log.matches(i, t)
-	if err != nil || !held {
+func (c *Core) commitIfInLog(i wire.Index, t wire.Term) (bool, error) {
+	inLog, err := c.log.matches(i, t)
+	if err != nil || !inLog {
 		return false, err
 	}
 	c.verified = max(c.verified, i)
@@ -137,12 +137,12 @@ func (c *Core) installable(s *wire.Snapshot) error {
 	case s.Term == 0 || s.Term > c.term || s.Membership.Index > s.Index || membership.Validate(&s.Membership) != nil:
 		return ErrMalformed
 	}
-	held, err := c.learn(s.Index, s.Term)
+	inLog, err := c.commitIfInLog(s.Index, s.Term)
 	switch {
 	case err != nil:
 		c.fail(err)
 		return c.err
-	case held:
+	case inLog:
 		return ErrSnapshotOld
 	}
 	return nil
@@ -160,17 +160,17 @@ func (c *Core) Installed() {
 	if c.err != nil {
 		return
 	}
-	assert.That(c.role != Leader && s.Index > c.apply.handed, "I18: a snapshot is installed behind what was handed out")
-	held, err := c.learn(s.Index, s.Term)
-	if err == nil && !held && s.Index <= c.commit {
+	assert.That(c.role != Leader && s.Index > c.apply.handedOut, "I18: a snapshot is installed behind what was handed out")
+	inLog, err := c.commitIfInLog(s.Index, s.Term)
+	if err == nil && !inLog && s.Index <= c.commit {
 		err = fmt.Errorf("%w: snapshot %d of term %d is not what is committed here", ErrInconsistent, s.Index, s.Term)
 	}
 	if err != nil {
 		c.fail(err)
 		return
 	}
-	if !held {
-		c.moveLog(&s)
+	if !inLog {
+		c.resetLog(&s)
 	}
 	c.apply.skipTo(s.Index)
 	if s.Membership.Index > c.membership.Index {
@@ -181,8 +181,8 @@ func (c *Core) Installed() {
 	}
 }
 
-// moveLog empties the log, so that it starts after s, and drops the held acknowledgements of its entries.
-func (c *Core) moveLog(s *wire.Snapshot) {
+// resetLog empties the log, so that it starts after s, and drops the held acknowledgements of its entries.
+func (c *Core) resetLog(s *wire.Snapshot) {
 	c.persist.drop((*wire.Message).IsAck)
 	c.apply.forgetFrom(1)
 	c.log.reset(s.Index, s.Term)
@@ -194,9 +194,9 @@ func (c *Core) moveLog(s *wire.Snapshot) {
 
 // skipTo records that the state machine holds the state at i.
 func (a *applyTracker) skipTo(i wire.Index) {
-	assert.That(i >= a.handed, "I7: the state machine goes back")
-	a.handed, a.applied = i, i
-	a.flights, a.bytes = a.flights[:0], 0
+	assert.That(i >= a.handedOut, "I7: the state machine goes back")
+	a.handedOut, a.applied = i, i
+	a.batches, a.bytes = a.batches[:0], 0
 	a.forgetThrough(i)
 }
 

@@ -17,7 +17,7 @@ func laggingFollower(t *testing.T) *testCore {
 	return b.follow(1, 4)
 }
 
-func announce(i wire.Index, term wire.Term) wire.Message {
+func snapshotMsg(i wire.Index, term wire.Term) wire.Message {
 	return wire.Message{Type: wire.MsgSnapshot, From: 1, Index: i, LogTerm: term}
 }
 
@@ -26,7 +26,7 @@ func snapshotAt(i wire.Index, term wire.Term) wire.Snapshot {
 	return wire.Snapshot{Index: i, Term: term, Membership: m}
 }
 
-func (b *testCore) begin(s wire.Snapshot) *testCore {
+func (b *testCore) beginInstall(s wire.Snapshot) *testCore {
 	b.t.Helper()
 	if err := b.core.BeginInstall(s); err != nil {
 		b.t.Fatal(err)
@@ -37,13 +37,13 @@ func (b *testCore) begin(s wire.Snapshot) *testCore {
 // Log, commit index and membership move to the snapshot in one update; the conflicting suffix is discarded,
 // the leader is notified once that is durable, and the log continues after the snapshot.
 func TestInstall(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).take()
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).drain()
 	if len(b.out) != 0 || !b.core.WantsSnapshot(6) || b.core.WantsSnapshot(7) {
 		t.Fatalf("said %v", b.out)
 	}
-	b.begin(snapshotAt(6, 3))
+	b.beginInstall(snapshotAt(6, 3))
 	b.core.Installed()
-	b.take()
+	b.drain()
 	if len(b.updates) != 1 || len(b.out) != 0 {
 		t.Fatalf("updates %+v, said %v before the disk", b.updates, b.out)
 	}
@@ -53,7 +53,7 @@ func TestInstall(t *testing.T) {
 		t.Fatalf("%+v", u)
 	}
 	b.sync()
-	if m := b.one(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
+	if m := b.sentOne(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
 		t.Fatalf("%+v", m)
 	}
 	s := b.core.Status()
@@ -61,19 +61,19 @@ func TestInstall(t *testing.T) {
 		t.Fatalf("%+v, applied %v", s, b.applied)
 	}
 	b.clear().append(1, 6, 3, 7, entry(7, 4)).sync()
-	if len(b.applied) != 1 || b.applied[0].Index != 7 || b.one(wire.MsgAppendReply, 1).Index != 7 {
+	if len(b.applied) != 1 || b.applied[0].Index != 7 || b.sentOne(wire.MsgAppendReply, 1).Index != 7 {
 		t.Fatalf("applied %v", b.applied)
 	}
 }
 
 // A follower does not fetch an announced snapshot whose entries it already holds. It tells the leader how far their logs match.
 func TestSnapshotNotNeeded(t *testing.T) {
-	b := laggingFollower(t).step(announce(1, 1)).sync()
-	if m := b.one(wire.MsgAppendReply, 1); m.Index != 1 {
+	b := laggingFollower(t).step(snapshotMsg(1, 1)).sync()
+	if m := b.sentOne(wire.MsgAppendReply, 1); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
-	b.clear().step(announce(3, 1)).sync()
-	if m := b.one(wire.MsgAppendReply, 1); m.Index != 3 || b.core.commit != 3 || b.core.log.last() != 8 {
+	b.clear().step(snapshotMsg(3, 1)).sync()
+	if m := b.sentOne(wire.MsgAppendReply, 1); m.Index != 3 || b.core.commit != 3 || b.core.log.last() != 8 {
 		t.Fatalf("%+v, commit %d, last %d", m, b.core.commit, b.core.log.last()) // The suffix stays
 	}
 	for _, i := range []wire.Index{1, 3, 6} {
@@ -87,7 +87,7 @@ func TestSnapshotNotNeeded(t *testing.T) {
 	if err := b.core.BeginInstall(snapshotAt(6, 3)); !errors.Is(err, ErrNotAnnounced) {
 		t.Errorf("not announced: %v", err)
 	}
-	b.step(announce(9, 3))
+	b.step(snapshotMsg(9, 3))
 	for name, s := range map[string]wire.Snapshot{
 		"no term": {Index: 6}, "term above": {Index: 6, Term: 5}, "membership above": {Index: 6, Term: 3, Membership: wire.Membership{Index: 7}},
 		"membership malformed": {Index: 6, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{2, 1}}},
@@ -101,13 +101,13 @@ func TestSnapshotNotNeeded(t *testing.T) {
 // I18: while a snapshot is being installed nothing is handed out and nobody campaigns, not even by order; if the
 // install is abandoned, everything continues as before.
 func TestNothingHappensDuringInstall(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 3).sync() // entries 2 and 3 are committed
 	if b.core.commit != 3 || len(b.applied) != 0 {
 		t.Fatalf("commit %d, applied %v", b.core.commit, b.applied)
 	}
-	b.clear().step(wire.Message{Type: wire.MsgTimeoutNow, From: 1}).take()
-	if m := b.one(wire.MsgHeartbeatReply, 1); !m.Reject {
+	b.clear().step(wire.Message{Type: wire.MsgTimeoutNow, From: 1}).drain()
+	if m := b.sentOne(wire.MsgHeartbeatReply, 1); !m.Reject {
 		t.Fatalf("%+v", m)
 	}
 	b.core.Campaign()
@@ -124,9 +124,9 @@ func TestNothingHappensDuringInstall(t *testing.T) {
 
 // A candidate that begins to install gives up.
 func TestInstallEndsACandidacy(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3))
+	b := laggingFollower(t).step(snapshotMsg(6, 3))
 	b.core.Campaign()
-	b.begin(snapshotAt(6, 3)).wantRole(Follower, 4, wire.NoNode)
+	b.beginInstall(snapshotAt(6, 3)).wantRole(Follower, 4, wire.NoNode)
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 5})
 	b.wantRole(Follower, 4, wire.NoNode)
 }
@@ -134,18 +134,18 @@ func TestInstallEndsACandidacy(t *testing.T) {
 // A second snapshot waits until the first is installed, and may follow before that is durable; the earlier write
 // in flight then makes nothing durable.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3)).step(announce(9, 4))
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3)).step(snapshotMsg(9, 4))
 	if err := b.core.BeginInstall(snapshotAt(9, 4)); !errors.Is(err, ErrInstalling) || b.core.WantsSnapshot(9) {
 		t.Fatalf("second one: %v", err)
 	}
 	b.core.Installed()
-	b.take()
+	b.drain()
 	first := b.token
-	b.begin(snapshotAt(9, 4))
+	b.beginInstall(snapshotAt(9, 4))
 	b.core.Installed()
-	b.take()
+	b.drain()
 	b.core.Persisted(first)
-	if b.take(); len(b.out) != 0 || b.core.Status().Durable != 0 {
+	if b.drain(); len(b.out) != 0 || b.core.Status().Durable != 0 {
 		t.Fatalf("the first write vouches for the second snapshot: %v, durable %d", b.out, b.core.Status().Durable)
 	}
 	b.sync()
@@ -156,9 +156,9 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 
 // Two snapshots in one turn are one update.
 func TestTwoSnapshotsInOneTurn(t *testing.T) {
-	b := laggingFollower(t).step(announce(9, 4))
+	b := laggingFollower(t).step(snapshotMsg(9, 4))
 	for _, s := range []wire.Snapshot{snapshotAt(6, 3), snapshotAt(9, 4)} {
-		b.begin(s)
+		b.beginInstall(s)
 		b.core.Installed()
 	}
 	b.append(1, 9, 4, 9, entry(10, 4)).sync()
@@ -170,7 +170,7 @@ func TestTwoSnapshotsInOneTurn(t *testing.T) {
 // The log may reach the snapshot's index by itself while the machine loads the data. The log then stays, and nothing is applied twice; the
 // suffix stays too.
 func TestLogGetsThereDuringInstall(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 3), entry(5, 3), entry(6, 3), entry(7, 4), entry(8, 4)).sync()
 	if len(b.applied) != 0 {
 		t.Fatalf("applied %v", b.applied)
@@ -188,25 +188,25 @@ func TestLogGetsThereDuringInstall(t *testing.T) {
 
 // I8: an acknowledgement that waits for the disk is void when the log that it refers to is replaced.
 func TestHeldAcknowledgementIsVoidAfterInstall(t *testing.T) {
-	b := laggingFollower(t).append(1, 3, 1, 1, entry(4, 4)).take()
+	b := laggingFollower(t).append(1, 3, 1, 1, entry(4, 4)).drain()
 	old := b.token
-	b.step(announce(6, 4)).begin(snapshotAt(6, 4))
+	b.step(snapshotMsg(6, 4)).beginInstall(snapshotAt(6, 4))
 	b.core.Installed()
-	b.take()
+	b.drain()
 	b.core.Persisted(old)
-	if b.take(); len(b.out) != 0 {
+	if b.drain(); len(b.out) != 0 {
 		t.Fatalf("said %+v", b.out)
 	}
-	if b.sync(); b.one(wire.MsgAppendReply, 1).Index != 6 {
+	if b.sync(); b.sentOne(wire.MsgAppendReply, 1).Index != 6 {
 		t.Fatalf("%+v", b.out)
 	}
 }
 
 // Below the snapshot nothing is known any more, whatever the reader still holds until the move is durable.
 func TestLogBelowTheSnapshot(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.core.Installed()
-	b.take()
+	b.drain()
 	for i := range wire.Index(6) {
 		if _, err := b.core.log.term(i); !errors.Is(err, wire.ErrCompacted) {
 			t.Errorf("term of %d: %v", i, err)
@@ -219,7 +219,7 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 		t.Errorf("entry at the snapshot: %v", err)
 	}
 	b.clear().append(1, 2, 1, 2, entry(3, 1)).sync() // a late one from before the install
-	if m := b.one(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
+	if m := b.sentOne(wire.MsgAppendReply, 1); m.Reject || m.Index != 6 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -227,10 +227,10 @@ func TestLogBelowTheSnapshot(t *testing.T) {
 // A sender of a snapshot in an old term is told the current term. A snapshot of a higher term makes its receiver a follower.
 func TestSnapshotTerms(t *testing.T) {
 	b := laggingFollower(t)
-	m := announce(6, 3)
+	m := snapshotMsg(6, 3)
 	m.Term, m.From = 3, 3
-	b.step(m).take()
-	if reply := b.one(wire.MsgHeartbeatReply, 3); reply.Term != 4 || b.core.WantsSnapshot(6) {
+	b.step(m).drain()
+	if reply := b.sentOne(wire.MsgHeartbeatReply, 3); reply.Term != 4 || b.core.WantsSnapshot(6) {
 		t.Fatalf("%+v", reply)
 	}
 	m.Term = 9
@@ -238,19 +238,19 @@ func TestSnapshotTerms(t *testing.T) {
 	if !b.core.WantsSnapshot(6) {
 		t.Error("does not want what the leader announces")
 	}
-	if err := b.try(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3}); !errors.Is(err, ErrTwoLeaders) {
+	if err := b.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 1, Index: 6, LogTerm: 3}); !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("from somebody else in the same term: %v", err)
 	}
 	for name, bad := range map[string]wire.Message{
 		"no index": {LogTerm: 1}, "no term": {Index: 4}, "term above": {Index: 4, LogTerm: 10},
 	} {
 		bad.Type, bad.From = wire.MsgSnapshot, 3
-		if err := b.try(bad); !errors.Is(err, ErrMalformed) {
+		if err := b.tryStep(bad); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	c := newTestCore(t, 1, 2, 3).leadAndCommit()
-	if err := c.try(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1}); !errors.Is(err, ErrTwoLeaders) {
+	if err := c.tryStep(wire.Message{Type: wire.MsgSnapshot, From: 2, Index: 6, LogTerm: 1}); !errors.Is(err, ErrTwoLeaders) {
 		t.Errorf("to the leader of the term: %v", err)
 	}
 }
@@ -284,11 +284,11 @@ func TestMoveToAfterACrash(t *testing.T) {
 
 // I20: a late MsgSleep may come between the announcement of a snapshot and its data. A node that installs a snapshot is awake.
 func TestInstallWakes(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).take()
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).step(wire.Message{Type: wire.MsgSleep, From: 1, Commit: 1}).drain()
 	if !b.core.Asleep() {
 		t.Fatal("awake")
 	}
-	if b.begin(snapshotAt(6, 3)); b.core.Asleep() {
+	if b.beginInstall(snapshotAt(6, 3)); b.core.Asleep() {
 		t.Error("takes a snapshot over in its sleep")
 	}
 }
@@ -297,7 +297,7 @@ func TestInstallWakes(t *testing.T) {
 // ends at the limit of numbers.
 func TestSnapshotAtTheLimit(t *testing.T) {
 	for _, i := range []wire.Index{wire.MaxNumber, wire.MaxNumber - 1} {
-		if b := laggingFollower(t); !errors.Is(b.try(announce(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
+		if b := laggingFollower(t); !errors.Is(b.tryStep(snapshotMsg(i, 3)), ErrMalformed) || b.core.WantsSnapshot(i) {
 			t.Errorf("snapshot %d is wanted", i)
 		}
 	}
@@ -305,7 +305,7 @@ func TestSnapshotAtTheLimit(t *testing.T) {
 
 // I18: a snapshot that contradicts what is committed here stops the core, because some disk or machine is faulty.
 func TestContradictingSnapshot(t *testing.T) {
-	b := laggingFollower(t).step(announce(6, 3)).begin(snapshotAt(6, 3))
+	b := laggingFollower(t).step(snapshotMsg(6, 3)).beginInstall(snapshotAt(6, 3))
 	b.append(1, 3, 1, 8, entry(4, 4), entry(5, 4), entry(6, 4), entry(7, 4), entry(8, 4)).sync()
 	b.core.Installed()
 	if !errors.Is(b.core.Err(), ErrInconsistent) {
@@ -320,18 +320,18 @@ func TestAnnounceCommitted(t *testing.T) {
 		if err := b.core.AnnounceCommitted(m); err != nil {
 			t.Fatal(err)
 		}
-		return b.take().sync()
+		return b.drain().sync()
 	}
 	b := from3(laggingFollower(t), 6, 3)
 	if b.wantRole(Follower, 4, 1); b.core.WantsSnapshot(6) {
 		t.Error("a replica with a leader wants the snapshot of another peer")
 	}
 
-	b.core.become(4, wire.NoNode)
+	b.core.becomeFollower(4, wire.NoNode)
 	from3(b.clear(), 3, 1).wantCommit(3) // the log has that entry
 	from3(b, 6, 3).wantCommit(3)         // it has another one there
-	b.begin(snapshotAt(6, 3)).core.Installed()
-	b.take().sync().wantCommit(6)
+	b.beginInstall(snapshotAt(6, 3)).core.Installed()
+	b.drain().sync().wantCommit(6)
 	if b.wantRole(Follower, 5, wire.NoNode); len(b.out) != 0 {
 		t.Errorf("said %v", b.out)
 	}

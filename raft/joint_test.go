@@ -33,17 +33,17 @@ func (b *testCore) ackFrom(list ...wire.NodeID) *testCore {
 	return b.sync()
 }
 
-func replace(gone, come wire.NodeID) wire.ChangeSet {
-	return wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: gone}, {Kind: wire.ChangePromote, Node: come}}}
+func replace(removed, promoted wire.NodeID) wire.ChangeSet {
+	return wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: removed}, {Kind: wire.ChangePromote, Node: promoted}}}
 }
 
-// half is a joint configuration on its way from 1, 2, 3 to 1, 4, 5; 3 stays as a learner.
-var half = wire.Membership{Index: 1, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
+// jointMembership is a joint configuration on its way from 1, 2, 3 to 1, 4, 5; 3 stays as a learner.
+var jointMembership = wire.Membership{Index: 1, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
 
-// openJoint makes core 1 of a group that is in half, with one entry in its log.
+// openJoint makes core 1 of a group that is in jointMembership, with one entry in its log.
 func openJoint(t testing.TB) *testCore {
 	disk := newMemoryLog(1)
-	return openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: half, Applied: 1}, disk)
+	return openTestCore(t, Config{HardState: wire.HardState{Term: 1, Commit: 1}, Membership: jointMembership, Applied: 1}, disk)
 }
 
 // A set of several voters goes through a joint configuration, which the leader leaves without being asked, by an entry
@@ -115,7 +115,7 @@ func TestJointElectionNeedsBothHalves(t *testing.T) {
 		b := openJoint(t).sync()
 		b.core.Campaign()
 		for n := wire.NodeID(2); n <= 5; n++ {
-			b.take().one(wire.MsgPreVote, n) // everybody is asked, once
+			b.drain().sentOne(wire.MsgPreVote, n) // everybody is asked, once
 		}
 		for _, n := range test.granted {
 			b.step(wire.Message{Type: wire.MsgPreVoteReply, From: n, Term: 2})
@@ -141,15 +141,15 @@ func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 	b := openJoint(t).lead().ackFrom(2, 4).clear()
 	b.core.lead.transfer.to = 2 // so that the joint configuration lasts
 	b.core.ReadIndex(7)
-	b.take()
+	b.drain()
 	round := b.core.reads.round
 	for _, n := range []wire.NodeID{4, 5} {
-		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: round}).take()
+		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Context: round}).drain()
 	}
 	if len(b.reads) != 0 {
 		t.Fatal("confirmed by the incoming half")
 	}
-	if b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Context: round}).take(); len(b.reads) != 1 || b.reads[0].Err != nil {
+	if b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Context: round}).drain(); len(b.reads) != 1 || b.reads[0].Err != nil {
 		t.Fatalf("reads %+v", b.reads)
 	}
 	for range b.core.cfg.ElectionTicks - 1 {
@@ -165,7 +165,7 @@ func TestJointReadsAndLeaseNeedBothHalves(t *testing.T) {
 // A leader that finds itself in a joint configuration leaves it: not before an entry of its own term is committed, and
 // not while it hands leadership over.
 func TestNewLeaderLeaves(t *testing.T) {
-	b := openJoint(t).lead().take()
+	b := openJoint(t).lead().drain()
 	if b.core.log.last() != 2 {
 		t.Fatalf("log ends at %d before anything is committed", b.core.log.last())
 	}
@@ -182,7 +182,7 @@ func TestNewLeaderLeaves(t *testing.T) {
 			b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n})
 		}
 	}
-	b.take().ackFrom(2, 4)
+	b.drain().ackFrom(2, 4)
 	b.wantMembership(wire.Membership{Index: 3, Voters: nodes{1, 4, 5}, Learners: nodes{3}})
 }
 

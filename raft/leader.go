@@ -16,14 +16,14 @@ const (
 
 // leadership is the state that only a leader has. It is zero in other roles.
 type leadership struct {
-	// recent is what SetRecent was last told in this term.
-	recent wire.Index
-	// start is the index of the empty entry that began the term. All entries from there on are of this term.
-	start wire.Index
+	// recentCommit is what SetRecent was last told in this term.
+	recentCommit wire.Index
+	// termStart is the index of the empty entry that began the term. All entries from there on are of this term.
+	termStart wire.Index
 	// followers are all other members, by rising node id.
 	followers []progress.Follower
-	// left lists the followers removed in this term, once per removal.
-	left []wire.NodeID
+	// removed lists the followers removed in this term, once per removal.
+	removed []wire.NodeID
 	// uncommitted is the sum of sizes of the entries from start on that are not committed.
 	uncommitted int
 	// sinceHeartbeat counts ticks.
@@ -34,11 +34,11 @@ type leadership struct {
 	snapshots []SnapshotNeed
 	transfer  transfer
 
-	marks []uint64 // scratch of agreed
+	quorumScratch []uint64 // reused by quorumValue
 }
 
 // end forgets a leadership and keeps its scratch memory.
-func (l *leadership) end() { *l = leadership{marks: l.marks} }
+func (l *leadership) end() { *l = leadership{quorumScratch: l.quorumScratch} }
 
 // follower returns what is known of n, nil if it is no member.
 func (l *leadership) follower(n wire.NodeID) *progress.Follower {
@@ -52,7 +52,7 @@ func (l *leadership) follower(n wire.NodeID) *progress.Follower {
 
 // removals returns how often n was removed in this term.
 func (l *leadership) removals(n wire.NodeID) (times uint64) {
-	for _, m := range l.left {
+	for _, m := range l.removed {
 		if m == n {
 			times++
 		}
@@ -62,8 +62,8 @@ func (l *leadership) removals(n wire.NodeID) (times uint64) {
 
 // releaseUncommitted subtracts the newly committed entries in (from, to] from uncommitted.
 func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
-	for i := max(from+1, l.start); i <= to; i++ {
-		l.uncommitted -= log.tail[i-log.anchor-1].Size()
+	for i := max(from+1, l.termStart); i <= to; i++ {
+		l.uncommitted -= log.tail[i-log.tailOffset-1].Size()
 	}
 	assert.That(l.uncommitted >= 0 && (to < log.last() || l.uncommitted == 0), "I9: sizes of uncommitted entries do not add up")
 }
@@ -71,14 +71,14 @@ func (l *leadership) releaseUncommitted(log *raftLog, from, to wire.Index) {
 // becomeLeader makes the winner of an election leader and appends an empty entry. Once that is committed, so is everything before
 // it, and reads and membership changes may begin (thesis section 6.4).
 func (c *Core) becomeLeader() {
-	assert.That(c.role == Candidate && c.vote == c.self && c.votes.own == 0, "I1: leader without an election")
+	assert.That(c.role == Candidate && c.vote == c.self && c.votes.ownVoteToken == 0, "I1: leader without an election")
 	c.setRole(Leader, c.self)
-	c.lead.start = c.log.last() + 1
+	c.lead.termStart = c.log.last() + 1
 	c.syncFollowers()
 	if c.rescue != nil { // nothing may be committed without this entry
-		c.appendOwn(wire.EntryData, c.rescue.first)
+		c.appendAsLeader(wire.EntryData, c.rescue.first)
 	}
-	c.appendOwn(wire.EntryEmpty, nil)
+	c.appendAsLeader(wire.EntryEmpty, nil)
 }
 
 // syncFollowers updates the followers to match the membership. Remaining members keep their progress.
@@ -87,7 +87,7 @@ func (c *Core) syncFollowers() {
 	c.lead.followers = slices.DeleteFunc(c.lead.followers, func(f progress.Follower) bool {
 		gone := !c.membership.Contains(f.Node())
 		if gone {
-			c.lead.left = append(c.lead.left, f.Node())
+			c.lead.removed = append(c.lead.removed, f.Node())
 		}
 		return gone
 	})
@@ -99,8 +99,8 @@ func (c *Core) syncFollowers() {
 		if f := c.lead.follower(n); f != nil {
 			f.SetKind(kind)
 		} else if n != c.self {
-			f := progress.New(n, kind, max(c.log.last()+1, c.lead.start), limits)
-			f.SetLife(c.lead.removals(n))
+			f := progress.New(n, kind, max(c.log.last()+1, c.lead.termStart), limits)
+			f.SetLife(c.lead.removals(n)) // its incarnation in the group
 			c.lead.followers = append(c.lead.followers, f)
 		}
 	}
@@ -108,8 +108,8 @@ func (c *Core) syncFollowers() {
 	c.lead.dirty = true
 }
 
-// appendOwn appends an entry of this term to the leader's log (I3).
-func (c *Core) appendOwn(kind wire.EntryKind, data []byte) wire.Index {
+// appendAsLeader appends an entry of this term to the leader's log (I3).
+func (c *Core) appendAsLeader(kind wire.EntryKind, data []byte) wire.Index {
 	assert.That(c.role == Leader, "I3: entry of a term this node does not lead")
 	e := wire.Entry{Term: c.term, Index: c.log.last() + 1, Kind: kind, Data: data}
 	c.log.appendOne(e)
@@ -124,7 +124,7 @@ func (c *Core) appendOwn(kind wire.EntryKind, data []byte) wire.Index {
 // A refusal is a *wire.Error and means that the proposal has no effect: CodeNotLeader with the leader to ask, CodeNoLeader,
 // CodeOverloaded, CodeTooLarge, CodeQuarantined.
 func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
-	if err := c.refusal(); err != nil {
+	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
 	}
 	if len(data) > wire.MaxEntryData {
@@ -134,20 +134,20 @@ func (c *Core) Propose(data []byte) (wire.Index, wire.Term, error) {
 	if u := c.lead.uncommitted; u > 0 && u+e.Size() > c.cfg.MaxUncommittedBytes {
 		return 0, 0, c.deny(wire.CodeOverloaded, "too much is waiting to be committed")
 	}
-	return c.appendOwn(wire.EntryData, data), c.term, nil
+	return c.appendAsLeader(wire.EntryData, data), c.term, nil
 }
 
 // ProposeEmpty appends an empty entry. Once it is committed, the current commit index is on a majority's disks. Refusals are those
 // of Propose.
 func (c *Core) ProposeEmpty() (wire.Index, wire.Term, error) {
-	if err := c.refusal(); err != nil {
+	if err := c.checkCanPropose(); err != nil {
 		return 0, 0, err
 	}
-	return c.appendOwn(wire.EntryEmpty, nil), c.term, nil
+	return c.appendAsLeader(wire.EntryEmpty, nil), c.term, nil
 }
 
-// refusal wakes the core and returns why it accepts no proposal now, or nil.
-func (c *Core) refusal() error {
+// checkCanPropose wakes the core and returns why it accepts no proposal now, or nil.
+func (c *Core) checkCanPropose() error {
 	c.Wake()
 	switch {
 	case c.err != nil:
@@ -183,24 +183,24 @@ func (c *Core) tickLeader() {
 		c.lead.followers[i].Tick()
 	}
 	// A leader that hears no majority may have been replaced (thesis section 6.2). A leader whose disk hangs cannot serve.
-	if !c.majorityHeard() || c.diskHangs() {
-		c.become(c.term, wire.NoNode)
+	if !c.quorumActive() || c.diskHangs() {
+		c.becomeFollower(c.term, wire.NoNode)
 		return
 	}
 	c.tickTransfer()
 	if c.elapsed >= c.cfg.ElectionTicks {
 		c.elapsed = 0
-		c.remindSnapshots()
+		c.repeatSnapshotNeeds()
 	}
 	if c.lead.sinceHeartbeat++; int(c.lead.sinceHeartbeat) >= c.cfg.HeartbeatTicks {
 		c.sendHeartbeats()
 	}
 }
 
-// majorityHeard reports whether a majority of voters was heard within an election timeout.
-func (c *Core) majorityHeard() bool {
-	return c.agreed(1, func(f *progress.Follower) uint64 {
-		if !c.silent(f) {
+// quorumActive reports whether a majority of voters was heard within an election timeout.
+func (c *Core) quorumActive() bool {
+	return c.quorumValue(1, func(f *progress.Follower) uint64 {
+		if !c.isInactive(f) {
 			return 1
 		}
 		return 0
@@ -212,14 +212,14 @@ func (c *Core) sendHeartbeats() {
 	c.lead.sinceHeartbeat = 0
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
-		m := to(f.Node(), wire.MsgHeartbeat)
+		m := newMessage(f.Node(), wire.MsgHeartbeat)
 		m.Commit, m.Context = min(f.Match(), c.commit), c.reads.round
 		c.send(m)
 	}
 }
 
-// leadHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or show a lagging commit index.
-func (c *Core) leadHeartbeatReply(m wire.Message) error {
+// handleHeartbeatReply handles a heartbeat reply, which may confirm reads, reveal lost appends or show a lagging commit index.
+func (c *Core) handleHeartbeatReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil {
 		return nil
@@ -229,10 +229,10 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	}
 	f.Heard()
 	if m.Context > f.Round() {
-		f.Late = m.Context <= c.agreed(m.Context, (*progress.Follower).Round)
+		f.Late = m.Context <= c.quorumValue(m.Context, (*progress.Follower).Round)
 	}
 	f.AnsweredRound(m.Context)
-	f.Regards(m.Index)
+	f.Regards(m.Index) // records the follower's commit index
 	c.confirmReads()
 	f.Unfit = m.DeclinesLeadership()
 	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
@@ -243,7 +243,7 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 		return nil
 	}
 	stalled := f.Alive()
-	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match())
+	behind := f.State() == progress.Replicate && m.Index < min(f.Told(), f.Match()) // Told is the last commit index sent
 	if stalled || behind {
 		c.sendEmpty(f)
 	}

@@ -34,9 +34,9 @@ const (
 	// small one, and a busy group allocates once per maxTailEntries entries.
 	minTailEntries = 4
 	maxTailEntries = 256
-	// maxSpentBytes is how much data the tail's array may keep alive, released entries included, before the next array is made
+	// maxReleasedBytes is how much data the tail's array may keep alive, released entries included, before the next array is made
 	// smaller.
-	maxSpentBytes = 1 << 20
+	maxReleasedBytes = 1 << 20
 
 	// snapshotTimeout is how many election timeouts a leader waits for a report before it regards a transfer as forgotten. Hosts
 	// report every chunk. If an install takes longer, the snapshot is offered again, which costs one message.

@@ -11,29 +11,29 @@ import (
 
 // raftLog is a group's whole log: the part on disk, read through a LogReader, and a tail in memory. Its indexes are ordered:
 //
-//	anchor <= durable <= given <= last
+//	tailOffset <= durable <= submitted <= last
 //
-// Entries after anchor are in memory. Entries up to durable are on disk. Entries up to given are on disk or being written, in
+// Entries after tailOffset are in memory. Entries up to durable are on disk. Entries up to submitted are on disk or being written, in
 // batches named by tokens. As an exception, durable is 0 until the move to an installed snapshot is on disk.
 //
 // No element of the tail's array is written twice, so messages and updates share slices of it without copying. After a truncation,
 // or to reclaim space, the tail moves to a new array.
 type raftLog struct {
-	reader     LogReader
-	tail       []wire.Entry
-	anchor     wire.Index
-	anchorTerm wire.Term
-	bytes      int // sum of sizes in tail
-	spent      int // bytes of released entries that tail's array still keeps alive
-	arraySize  int // entries that the last array was made for
+	reader         LogReader
+	tail           []wire.Entry
+	tailOffset     wire.Index
+	tailOffsetTerm wire.Term
+	bytes          int // sum of sizes in tail
+	releasedBytes  int // bytes of released entries that tail's array still keeps alive
+	arraySize      int // entries that the last array was made for
 
-	// base is the index of the last snapshot that replaced the log since New. The reader's entries up to base are obsolete.
-	base  wire.Index
-	moved bool // the move to a snapshot is in no batch yet
+	// snapshotIndex is the index of the last snapshot that replaced the log since New. The reader's entries up to it are obsolete.
+	snapshotIndex wire.Index
+	resetPending  bool // the move to a snapshot is in no batch yet
 
-	durable wire.Index
-	given   wire.Index
-	batches []logBatch // on their way, by rising token
+	durable   wire.Index
+	submitted wire.Index
+	batches   []logBatch // on their way, by rising token
 }
 
 // logBatch is one write in flight. It makes the entries up to last durable; a truncation lowers last.
@@ -51,23 +51,23 @@ func openLog(r LogReader) (raftLog, error) {
 	if err != nil {
 		return raftLog{}, fmt.Errorf("term of last entry %d: %w", last, err)
 	}
-	return raftLog{reader: r, anchor: last, anchorTerm: term, durable: last, given: last}, nil
+	return raftLog{reader: r, tailOffset: last, tailOffsetTerm: term, durable: last, submitted: last}, nil
 }
 
 // first returns the index at which the log begins.
 func (l *raftLog) first() wire.Index {
 	first, _ := l.reader.Bounds()
-	return max(first, l.base+1)
+	return max(first, l.snapshotIndex+1)
 }
 
 // last returns the last index.
-func (l *raftLog) last() wire.Index { return l.anchor + wire.Index(len(l.tail)) }
+func (l *raftLog) last() wire.Index { return l.tailOffset + wire.Index(len(l.tail)) }
 
 func (l *raftLog) lastTerm() wire.Term {
 	if n := len(l.tail); n > 0 {
 		return l.tail[n-1].Term
 	}
-	return l.anchorTerm
+	return l.tailOffsetTerm
 }
 
 // term returns the term of the entry at i, 0 for i = 0; LogReader's errors.
@@ -75,11 +75,11 @@ func (l *raftLog) term(i wire.Index) (wire.Term, error) {
 	switch {
 	case i > l.last():
 		return 0, wire.ErrUnavailable
-	case i > l.anchor:
-		return l.tail[i-l.anchor-1].Term, nil
-	case i == l.anchor:
-		return l.anchorTerm, nil
-	case i < l.base:
+	case i > l.tailOffset:
+		return l.tail[i-l.tailOffset-1].Term, nil
+	case i == l.tailOffset:
+		return l.tailOffsetTerm, nil
+	case i < l.snapshotIndex:
 		return 0, wire.ErrCompacted
 	}
 	return l.reader.Term(i)
@@ -124,18 +124,18 @@ func (l *raftLog) lastNotAfter(lo, hi wire.Index, t wire.Term) (wire.Index, wire
 // memory or on disk. What comes from disk is appended to dst; what comes from memory is not copied.
 func (l *raftLog) slice(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	assert.That(lo < hi && hi <= l.last()+1, "I4: slice outside the log")
-	if lo <= l.base {
+	if lo <= l.snapshotIndex {
 		return dst, wire.ErrCompacted
 	}
-	if lo <= l.anchor {
-		entries, err := l.reader.Entries(dst, lo, min(hi, l.anchor+1), maxBytes)
+	if lo <= l.tailOffset {
+		entries, err := l.reader.Entries(dst, lo, min(hi, l.tailOffset+1), maxBytes)
 		if err != nil {
-			return dst, fmt.Errorf("read entries [%d, %d): %w", lo, min(hi, l.anchor+1), err)
+			return dst, fmt.Errorf("read entries [%d, %d): %w", lo, min(hi, l.tailOffset+1), err)
 		}
 		assert.That(len(entries) > len(dst) && entries[len(dst)].Index == lo, "I4: reader answers other entries than asked for")
 		return entries, nil
 	}
-	part := l.tail[lo-l.anchor-1 : hi-l.anchor-1]
+	part := l.tail[lo-l.tailOffset-1 : hi-l.tailOffset-1]
 	n, bytes := 0, 0
 	for n < len(part) && (n == 0 || bytes+part[n].Size() <= maxBytes) {
 		bytes += part[n].Size()
@@ -168,7 +168,7 @@ func (l *raftLog) appendOne(e wire.Entry) {
 // grow moves the tail to a new array, with capacity for n more entries. A busy log gets larger arrays, unless they
 // would keep much data alive.
 func (l *raftLog) grow(n int) {
-	if l.spent+l.bytes > maxSpentBytes {
+	if l.releasedBytes+l.bytes > maxReleasedBytes {
 		l.arraySize /= 2
 	} else {
 		l.arraySize *= 2
@@ -176,14 +176,14 @@ func (l *raftLog) grow(n int) {
 	l.arraySize = min(max(l.arraySize, minTailEntries), maxTailEntries)
 	array := make([]wire.Entry, len(l.tail), len(l.tail)+max(l.arraySize, n))
 	copy(array, l.tail)
-	l.tail, l.spent = array, 0
+	l.tail, l.releasedBytes = array, 0
 }
 
 // shrink frees the array of an empty tail, once per tick. Even a small array keeps the data of released entries alive, and on a
 // follower the frames that carried them.
 func (l *raftLog) shrink() {
 	if len(l.tail) == 0 {
-		l.tail, l.spent, l.arraySize = nil, 0, 0
+		l.tail, l.releasedBytes, l.arraySize = nil, 0, 0
 	}
 }
 
@@ -192,22 +192,22 @@ func (l *raftLog) shrink() {
 func (l *raftLog) truncate(i wire.Index) error {
 	assert.That(i > 0 && i <= l.last(), "I4: truncation outside the log")
 	keep := i - 1
-	if keep < l.anchor {
+	if keep < l.tailOffset {
 		term, err := l.reader.Term(keep)
 		if err != nil {
 			return fmt.Errorf("term of entry %d, before a conflict: %w", keep, err)
 		}
-		l.tail, l.bytes, l.spent = nil, 0, 0
-		l.anchor, l.anchorTerm = keep, term
+		l.tail, l.bytes, l.releasedBytes = nil, 0, 0
+		l.tailOffset, l.tailOffsetTerm = keep, term
 	} else {
-		for j := keep - l.anchor; j < wire.Index(len(l.tail)); j++ {
+		for j := keep - l.tailOffset; j < wire.Index(len(l.tail)); j++ {
 			l.bytes -= l.tail[j].Size()
 		}
 		// A full slice expression, so that the next append moves to a new array.
-		n := keep - l.anchor
+		n := keep - l.tailOffset
 		l.tail = l.tail[:n:n]
 	}
-	l.durable, l.given = min(l.durable, keep), min(l.given, keep)
+	l.durable, l.submitted = min(l.durable, keep), min(l.submitted, keep)
 	for k := range l.batches {
 		l.batches[k].last = min(l.batches[k].last, keep)
 	}
@@ -216,10 +216,10 @@ func (l *raftLog) truncate(i wire.Index) error {
 
 // reset empties the log, which then starts after the entry of term t at i. Batches in flight no longer count.
 func (l *raftLog) reset(i wire.Index, t wire.Term) {
-	assert.That(i > l.base, "I18: the log goes back to an earlier snapshot")
-	l.tail, l.bytes, l.spent = nil, 0, 0
-	l.anchor, l.anchorTerm, l.base, l.moved = i, t, i, true
-	l.durable, l.given = 0, i
+	assert.That(i > l.snapshotIndex, "I18: the log goes back to an earlier snapshot")
+	l.tail, l.bytes, l.releasedBytes = nil, 0, 0
+	l.tailOffset, l.tailOffsetTerm, l.snapshotIndex, l.resetPending = i, t, i, true
+	l.durable, l.submitted = 0, i
 	for k := range l.batches {
 		l.batches[k].last = 0
 	}
@@ -227,15 +227,15 @@ func (l *raftLog) reset(i wire.Index, t wire.Term) {
 
 // unsaved returns the entries that no batch holds.
 func (l *raftLog) unsaved() []wire.Entry {
-	part := l.tail[l.given-l.anchor:]
+	part := l.tail[l.submitted-l.tailOffset:]
 	return part[:len(part):len(part)]
 }
 
 // issue records that the unsaved entries are being written under t.
 func (l *raftLog) issue(t Token) {
 	assert.That(len(l.batches) == 0 || l.batches[len(l.batches)-1].token < t, "I15: tokens do not rise")
-	l.given, l.moved = l.last(), false
-	l.batches = append(l.batches, logBatch{token: t, last: l.given})
+	l.submitted, l.resetPending = l.last(), false
+	l.batches = append(l.batches, logBatch{token: t, last: l.submitted})
 }
 
 // persisted says that every batch up to and including t is durable.
@@ -246,7 +246,7 @@ func (l *raftLog) persisted(t Token) {
 		n++
 	}
 	l.batches = append(l.batches[:0], l.batches[n:]...)
-	assert.That(l.anchor <= max(l.durable, l.base) && l.durable <= l.given && l.given <= l.last(), "I7: log marks out of order")
+	assert.That(l.tailOffset <= max(l.durable, l.snapshotIndex) && l.durable <= l.submitted && l.submitted <= l.last(), "I7: log marks out of order")
 }
 
 // tokenFor returns the token that makes the entry at i durable: 0 if it already is, next if it is in no batch yet.
@@ -264,17 +264,17 @@ func (l *raftLog) tokenFor(i wire.Index, next Token) Token {
 
 // release drops the entries up to i from memory.
 func (l *raftLog) release(i wire.Index) {
-	if i <= l.anchor {
+	if i <= l.tailOffset {
 		return
 	}
 	assert.That(i <= l.durable, "I7: entry released from memory before it is durable")
-	n := i - l.anchor
+	n := i - l.tailOffset
 	for j := range n {
 		size := l.tail[j].Size()
 		l.bytes -= size
-		l.spent += size
+		l.releasedBytes += size
 	}
-	l.anchorTerm = l.tail[n-1].Term
-	l.anchor = i
+	l.tailOffsetTerm = l.tail[n-1].Term
+	l.tailOffset = i
 	l.tail = l.tail[n:]
 }

@@ -150,8 +150,8 @@ func TestTruncateIntoDurablePart(t *testing.T) {
 	if err := l.truncate(2); err != nil {
 		t.Fatal(err)
 	}
-	if l.last() != 1 || l.lastTerm() != 1 || l.durable != 1 || l.given != 1 {
-		t.Fatalf("last %d@%d durable %d given %d", l.last(), l.lastTerm(), l.durable, l.given)
+	if l.last() != 1 || l.lastTerm() != 1 || l.durable != 1 || l.submitted != 1 {
+		t.Fatalf("last %d@%d durable %d given %d", l.last(), l.lastTerm(), l.durable, l.submitted)
 	}
 	l.append([]wire.Entry{entry(2, 3)})
 	if got := l.unsaved(); len(got) != 1 || got[0].Index != 2 {
@@ -175,8 +175,8 @@ func TestHandedOutEntriesNeverChange(t *testing.T) {
 		case 0, 1, 2:
 			l.append([]wire.Entry{entry(l.last()+1, term)})
 		case 3:
-			if l.last() > l.anchor {
-				part, err := l.slice(nil, l.anchor+1, l.last()+1, 1<<20)
+			if l.last() > l.tailOffset {
+				part, err := l.slice(nil, l.tailOffset+1, l.last()+1, 1<<20)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -11,8 +11,8 @@ import (
 type persistence struct {
 	// dirty: term or vote were changed since they were handed out last.
 	dirty bool
-	// hard is the token under which they were handed out last.
-	hard Token
+	// lastHardToken is the token under which they were handed out last.
+	lastHardToken Token
 	// issued is the last token handed out, done the last that is durable.
 	issued, done Token
 	// membership: the membership in effect has not been handed out.
@@ -23,8 +23,8 @@ type persistence struct {
 	compact wire.Index
 	// held are the messages that may leave only after a write, oldest first.
 	held []heldMessage
-	// waiting counts the ticks for which writes have been in flight without one completing.
-	waiting int
+	// stalledTicks counts the ticks for which writes have been in flight without one completing.
+	stalledTicks int
 }
 
 // heldMessage leaves when need is durable.
@@ -33,12 +33,12 @@ type heldMessage struct {
 	m    wire.Message
 }
 
-// needHard returns the token that makes the present term and vote durable; it may be durable already.
-func (p *persistence) needHard() Token {
+// hardStateToken returns the token that makes the present term and vote durable; it may be durable already.
+func (p *persistence) hardStateToken() Token {
 	if p.dirty {
 		return p.issued + 1
 	}
-	return p.hard
+	return p.lastHardToken
 }
 
 // hold keeps m until need is durable. Beyond maxHeld it drops m.
@@ -54,20 +54,20 @@ func (p *persistence) hold(m wire.Message, need Token) {
 }
 
 // drop forgets held messages that are no longer true or no longer of use.
-func (p *persistence) drop(gone func(m *wire.Message) bool) {
-	p.held = slices.DeleteFunc(p.held, func(h heldMessage) bool { return gone(&h.m) })
+func (p *persistence) drop(obsolete func(m *wire.Message) bool) {
+	p.held = slices.DeleteFunc(p.held, func(h heldMessage) bool { return obsolete(&h.m) })
 }
 
 func (p *persistence) tick() {
 	if p.done == p.issued {
-		p.waiting = 0
+		p.stalledTicks = 0
 		return
 	}
-	p.waiting++
+	p.stalledTicks++
 }
 
-// setHard changes term and vote. It drops the held messages of older terms.
-func (c *Core) setHard(term wire.Term, vote wire.NodeID) {
+// setTermAndVote changes term and vote. It drops the held messages of older terms.
+func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 	assert.That(term > c.term || (term == c.term && c.vote == wire.NoNode), "I16: term falls or vote changes within a term")
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
@@ -89,13 +89,13 @@ func (c *Core) StoreCommit() { c.persist.commit = true }
 
 // diskHangs reports whether nothing became durable for an election timeout although something is in flight.
 // Such a node neither leads nor tries to.
-func (c *Core) diskHangs() bool { return c.persist.waiting >= c.cfg.ElectionTicks }
+func (c *Core) diskHangs() bool { return c.persist.stalledTicks >= c.cfg.ElectionTicks }
 
 // takeUpdate hands out the next write under a new token. Entries always go with the current commit index, so a node that restarts
 // with a membership change in its log knows that the previous change is committed (change.go).
 func (c *Core) takeUpdate(rd *Ready) {
 	entries := c.log.unsaved()
-	if !c.persist.dirty && len(entries) == 0 && !c.log.moved && c.persist.compact == 0 && !c.persist.commit {
+	if !c.persist.dirty && len(entries) == 0 && !c.log.resetPending && c.persist.compact == 0 && !c.persist.commit {
 		return
 	}
 	c.persist.commit = false
@@ -103,8 +103,8 @@ func (c *Core) takeUpdate(rd *Ready) {
 	t := c.persist.issued
 	rd.Token = t
 	rd.Update = wire.LogUpdate{Group: c.group, SetHardState: true, HardState: c.hardState(), Entries: entries}
-	if c.log.moved {
-		rd.Update.ResetTo, rd.Update.ResetTerm = c.log.base, c.log.anchorTerm
+	if c.log.resetPending {
+		rd.Update.ResetTo, rd.Update.ResetTerm = c.log.snapshotIndex, c.log.tailOffsetTerm
 	}
 	rd.Update.CompactTo, c.persist.compact = c.persist.compact, 0
 	if c.persist.membership {
@@ -112,7 +112,7 @@ func (c *Core) takeUpdate(rd *Ready) {
 		c.persist.membership = false
 	}
 	if c.persist.dirty {
-		c.persist.dirty, c.persist.hard = false, t
+		c.persist.dirty, c.persist.lastHardToken = false, t
 	}
 	c.log.issue(t)
 }
@@ -125,13 +125,13 @@ func (c *Core) Persisted(t Token) {
 	if c.err != nil || t <= c.persist.done {
 		return
 	}
-	c.persist.done, c.persist.waiting = t, 0
+	c.persist.done, c.persist.stalledTicks = t, 0
 	c.log.persisted(t)
 	c.releaseHeld()
-	if c.votes.own != 0 && c.votes.own <= t {
-		c.votes.own = 0
+	if c.votes.ownVoteToken != 0 && c.votes.ownVoteToken <= t {
+		c.votes.ownVoteToken = 0
 		c.votes.tally.Grant(c.self)
-		c.decide()
+		c.decideElection()
 	}
 	if c.role == Leader {
 		c.advanceCommit()
@@ -161,12 +161,12 @@ func (c *Core) releaseHeld() {
 // trimLog drops handed-out entries from memory, and all durable ones if the tail exceeds maxTailBytes. A leader keeps uncommitted
 // entries, because releaseUncommitted needs their sizes.
 func (c *Core) trimLog() {
-	upTo := c.apply.handed
+	upTo := c.apply.handedOut
 	if c.log.bytes > maxTailBytes {
 		upTo = c.log.durable
 		if c.role == Leader {
 			upTo = min(upTo, c.commit)
 		}
 	}
-	c.log.release(min(max(upTo, c.apply.handed), c.log.durable))
+	c.log.release(min(max(upTo, c.apply.handedOut), c.log.durable))
 }

@@ -18,9 +18,9 @@ type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
 	started []readRequest // by rising round
-	// asked were sent to the leader by this follower.
-	asked []readRequest
-	// nonce numbers the asked reads. It starts at random, so that a reply from before a restart matches no new read.
+	// forwarded are the reads that were sent to the leader by this follower.
+	forwarded []readRequest
+	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart matches no new read.
 	nonce uint64
 	done  []Read
 }
@@ -29,12 +29,12 @@ type reads struct {
 type readRequest struct {
 	from    wire.NodeID // this node or a follower
 	context uint64      // its number there
-	round   uint64      // started: the round that confirms it; asked: the number sent
+	round   uint64      // started: the round that confirms it; forwarded: the number sent
 	index   wire.Index
 	since   uint64 // tick
 }
 
-func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.asked) }
+func (r *reads) waitingCount() int { return len(r.waiting) + len(r.started) + len(r.forwarded) }
 
 // ReadIndex asks for an index up to which everything acknowledged so far is applied. Exactly one Read with the
 // same context comes in Ready.Reads, with the index or with a *wire.Error: CodeNotLeader or CodeNoLeader (also
@@ -44,25 +44,25 @@ func (c *Core) ReadIndex(context uint64) {
 	req := readRequest{from: c.self, context: context, since: c.ticks}
 	switch {
 	case c.err != nil:
-		c.answer(req, 0, &wire.Error{Code: wire.CodeQuarantined, Group: c.group, Cause: c.err})
+		c.finishRead(req, 0, &wire.Error{Code: wire.CodeQuarantined, Group: c.group, Cause: c.err})
 	case c.reads.waitingCount() >= maxWaitingReads:
-		c.answer(req, 0, c.deny(wire.CodeOverloaded, "too many reads without an answer"))
+		c.finishRead(req, 0, c.deny(wire.CodeOverloaded, "too many reads without an answer"))
 	case c.role == Leader:
 		c.reads.waiting = append(c.reads.waiting, req)
 	case c.leader == wire.NoNode:
-		c.answer(req, 0, c.notLeader())
+		c.finishRead(req, 0, c.notLeader())
 	default:
 		c.reads.nonce++
 		req.round = c.reads.nonce
-		c.reads.asked = append(c.reads.asked, req)
-		m := to(c.leader, wire.MsgReadIndex)
+		c.reads.forwarded = append(c.reads.forwarded, req)
+		m := newMessage(c.leader, wire.MsgReadIndex)
 		m.Context = req.round
 		c.send(m)
 	}
 }
 
-// leadReadIndex handles a follower's read.
-func (c *Core) leadReadIndex(m wire.Message) error {
+// handleReadIndex handles a follower's read.
+func (c *Core) handleReadIndex(m wire.Message) error {
 	if c.reads.waitingCount() >= maxWaitingReads {
 		return c.refuseReadIndex(m)
 	}
@@ -72,34 +72,33 @@ func (c *Core) leadReadIndex(m wire.Message) error {
 
 // refuseReadIndex tells a follower to ask somebody else.
 func (c *Core) refuseReadIndex(m wire.Message) error {
-	c.answer(readRequest{from: m.From, context: m.Context}, 0, c.notLeader())
+	c.finishRead(readRequest{from: m.From, context: m.Context}, 0, c.notLeader())
 	return nil
 }
 
-// followReadIndex handles the leader's answer.
-func (c *Core) followReadIndex(m wire.Message) error {
-	i := slices.IndexFunc(c.reads.asked, func(req readRequest) bool { return req.round == m.Context })
+func (c *Core) handleReadIndexReply(m wire.Message) error {
+	i := slices.IndexFunc(c.reads.forwarded, func(req readRequest) bool { return req.round == m.Context })
 	if m.From != c.leader || i < 0 {
 		return nil
 	}
 	if m.Refused() {
-		c.answer(c.reads.asked[i], 0, c.notLeader())
+		c.finishRead(c.reads.forwarded[i], 0, c.notLeader())
 	} else {
-		c.answer(c.reads.asked[i], m.Index, nil)
+		c.finishRead(c.reads.forwarded[i], m.Index, nil)
 	}
-	c.reads.asked = slices.Delete(c.reads.asked, i, i+1)
+	c.reads.forwarded = slices.Delete(c.reads.forwarded, i, i+1)
 	return nil
 }
 
-// readsDue reports whether a round should begin: reads wait, and an entry of this term is committed, so that
+// shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term is committed, so that
 // the commit index covers everything any earlier leader acknowledged.
-func (c *Core) readsDue() bool {
-	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start
+func (c *Core) shouldStartReadRound() bool {
+	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart
 }
 
 // startReadRound begins one round for all waiting reads. A sole voter confirms them at once.
 func (c *Core) startReadRound() {
-	if !c.readsDue() {
+	if !c.shouldStartReadRound() {
 		return
 	}
 	c.reads.round++
@@ -120,12 +119,12 @@ func (c *Core) confirmReads() {
 	if len(c.reads.started) == 0 {
 		return
 	}
-	confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)
+	confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round)
 	n := 0
 	for n < len(c.reads.started) && c.reads.started[n].round <= confirmed {
 		req := c.reads.started[n]
-		assert.That(req.index >= c.lead.start, "I14: read index of an earlier term")
-		c.answer(req, req.index, nil)
+		assert.That(req.index >= c.lead.termStart, "I14: read index of an earlier term")
+		c.finishRead(req, req.index, nil)
 		n++
 	}
 	c.reads.started = append(c.reads.started[:0], c.reads.started[n:]...)
@@ -142,10 +141,10 @@ func (c *Core) Spare(m *wire.Message) bool {
 	return f != nil && f.Late && m.Context > f.Round()
 }
 
-// answer ends a read, here or at the follower that asked.
-func (c *Core) answer(req readRequest, i wire.Index, err *wire.Error) {
+// finishRead ends a read, here or at the follower that asked.
+func (c *Core) finishRead(req readRequest, i wire.Index, err *wire.Error) {
 	if req.from != c.self {
-		m := to(req.from, wire.MsgReadIndexReply)
+		m := newMessage(req.from, wire.MsgReadIndexReply)
 		m.Context, m.Index = req.context, i
 		m.SetRefused(err != nil)
 		c.send(m)
@@ -168,25 +167,25 @@ func (c *Core) refuseReads(err *wire.Error) {
 	if err == nil {
 		err = c.notLeader()
 	}
-	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.asked} {
+	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.forwarded} {
 		for _, req := range *list {
-			c.answer(req, 0, err)
+			c.finishRead(req, 0, err)
 		}
 		*list = (*list)[:0]
 	}
 }
 
-// expireReads ends reads that nobody has answered for an election timeout: the question or the answer was lost,
+// expireReads ends reads that nobody has answered for an election timeout: the request or the reply was lost,
 // or no majority is left.
 func (c *Core) expireReads() {
 	r := &c.reads
 	if r.waitingCount() == 0 {
 		return
 	}
-	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.asked} {
+	for _, list := range [...]*[]readRequest{&r.started, &r.waiting, &r.forwarded} {
 		n := 0
 		for n < len(*list) && c.ticks-(*list)[n].since >= uint64(c.cfg.ElectionTicks) {
-			c.answer((*list)[n], 0, c.deny(wire.CodeNoLeader, "no answer within an election timeout"))
+			c.finishRead((*list)[n], 0, c.deny(wire.CodeNoLeader, "no answer within an election timeout"))
 			n++
 		}
 		*list = append((*list)[:0], (*list)[n:]...)

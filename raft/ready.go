@@ -66,13 +66,14 @@ type Ready struct {
 // HasReady reports whether Ready would hand out anything. It is cheap.
 func (c *Core) HasReady() bool {
 	switch {
-	case len(c.reads.done) > 0, c.notified != c.soft():
+	case len(c.reads.done) > 0, c.prevSoftState != c.soft():
 		return true
 	case c.err != nil:
 		return false
 	}
-	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.moved || c.persist.compact > 0 || c.log.given < c.log.last() || c.hasCommitted() ||
-		c.lead.dirty || len(c.lead.snapshots) > 0 || c.readsDue() || c.leaveDue()
+	return len(c.out) > 0 || c.persist.dirty || c.persist.commit || c.log.resetPending || c.persist.compact > 0 ||
+		c.log.submitted < c.log.last() || c.hasCommitted() ||
+		c.lead.dirty || len(c.lead.snapshots) > 0 || c.shouldStartReadRound() || c.shouldLeaveJoint()
 }
 
 // Ready fills rd with the core's pending work, reusing rd's slices. The core never modifies Update.Entries or the entries of
@@ -87,7 +88,7 @@ func (c *Core) Ready(rd *Ready) {
 		c.leaveJoint()
 		c.startReadRound()
 		c.replicate()
-		c.takeLearners(rd)
+		c.takeFollowerNeeds(rd)
 	}
 	if c.err == nil {
 		c.takeUpdate(rd)
@@ -100,16 +101,16 @@ func (c *Core) Ready(rd *Ready) {
 	clear(c.reads.done)
 	c.reads.done = c.reads.done[:0]
 	rd.Role, rd.Term, rd.Leader = c.role, c.term, c.leader
-	c.notified = c.soft()
+	c.prevSoftState = c.soft()
 }
 
 func (c *Core) soft() softState { return softState{role: c.role, term: c.term, leader: c.leader} }
 
-// takeLearners hands out the followers that need a snapshot and the learners that may be promoted.
-func (c *Core) takeLearners(rd *Ready) {
+// takeFollowerNeeds hands out the followers that need a snapshot and the learners that may be promoted.
+func (c *Core) takeFollowerNeeds(rd *Ready) {
 	rd.NeedSnapshot = append(rd.NeedSnapshot, c.lead.snapshots...)
 	c.lead.snapshots = c.lead.snapshots[:0]
-	if len(c.membership.Learners) == 0 || c.membership.Joint() || c.changeGuard() != "" {
+	if len(c.membership.Learners) == 0 || c.membership.Joint() || c.whyChangeMustWait() != "" {
 		return
 	}
 	for i := range c.lead.followers {

@@ -13,17 +13,19 @@ import "flotilla/raft/wire"
 // only for nodes whose commit index has reached that change. Such a node no longer counts the former member, and every leader of a
 // later term holds the change too. docs/internals/adr/0006 has the full argument.
 
-// mayBeMistaken reports whether another node might mistake this replica for the former member with its id.
-func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since }
+// mayPassForFormerMember reports whether another node might mistake this replica for the former member with its id.
+func (c *Core) mayPassForFormerMember() bool { return c.commit < c.cfg.Since }
 
-// mayElect reports whether this replica may help the candidate that sent m.
-func (c *Core) mayElect(m *wire.Message) bool { return !c.mayBeMistaken() || m.Commit >= c.cfg.Since }
+// mayVoteFor reports whether this replica may help the candidate that sent m.
+func (c *Core) mayVoteFor(m *wire.Message) bool {
+	return !c.mayPassForFormerMember() || m.Commit >= c.cfg.Since
+}
 
 // mayFollow reports whether this replica may help the current leader, which sent m. Once one leader has shown that the change at
 // Config.Since is committed, every later leader holds it.
 func (c *Core) mayFollow(m *wire.Message) bool {
-	if c.mayBeMistaken() && m.Commit >= c.cfg.Since {
-		c.assured = true
+	if c.mayPassForFormerMember() && m.Commit >= c.cfg.Since {
+		c.leaderKnowsSince = true
 	}
-	return c.assured || !c.mayBeMistaken()
+	return c.leaderKnowsSince || !c.mayPassForFormerMember()
 }

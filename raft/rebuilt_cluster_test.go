@@ -17,16 +17,16 @@ import (
 type exploredCluster struct {
 	t     testing.TB
 	nodes map[wire.NodeID]*testCore
-	// late are delayed messages, by receiver and sender.
-	late map[[2]wire.NodeID][]wire.Message
-	// gone: the disk of rebuiltNode is lost. since is what its replica was made with.
-	gone  bool
-	since wire.Index
+	// delayed are delayed messages, by receiver and sender.
+	delayed map[[2]wire.NodeID][]wire.Message
+	// diskLost: the disk of rebuiltNode is lost. since is what its replica was made with.
+	diskLost bool
+	since    wire.Index
 
-	// decided is what was committed anywhere, as it was applied first; leaders records who was elected in each term.
-	decided []wire.Entry
-	leaders map[wire.Term]wire.NodeID
-	broken  string
+	// committed is what was committed anywhere, as it was applied first; leaders records who was elected in each term.
+	committed []wire.Entry
+	leaders   map[wire.Term]wire.NodeID
+	violation string
 
 	losses, cuts, restarts int
 	// campaigned says that node 2 has campaigned. Node 3 takes no part before that, because the two are symmetric.
@@ -40,7 +40,7 @@ var initialMembership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
 func newExploredCluster(t testing.TB) *exploredCluster {
 	w := &exploredCluster{
-		t: t, nodes: map[wire.NodeID]*testCore{}, late: map[[2]wire.NodeID][]wire.Message{}, leaders: map[wire.Term]wire.NodeID{},
+		t: t, nodes: map[wire.NodeID]*testCore{}, delayed: map[[2]wire.NodeID][]wire.Message{}, leaders: map[wire.Term]wire.NodeID{},
 	}
 	for _, n := range initialMembership.Voters {
 		w.open(n, newMemoryLog(), Config{Membership: initialMembership})
@@ -63,63 +63,63 @@ func (w *exploredCluster) settle(n wire.NodeID) {
 			b.cfg.Membership = u.Membership
 		}
 	}
-	b.updates, b.promote, b.snapshot = nil, nil, nil
+	b.updates, b.promotable, b.snapshotNeeds = nil, nil, nil
 	for _, e := range b.applied {
 		switch at := int(e.Index) - 1; {
-		case at >= len(w.decided):
-			w.decided = append(slices.Clip(w.decided), e)
-		case w.decided[at].Term != e.Term:
-			w.broken = fmt.Sprintf("Agreement: node %d applies the entry of term %d at %d, another one has applied that of term %d", n, e.Term, e.Index, w.decided[at].Term)
+		case at >= len(w.committed):
+			w.committed = append(slices.Clip(w.committed), e)
+		case w.committed[at].Term != e.Term:
+			w.violation = fmt.Sprintf("Agreement: node %d applies the entry of term %d at %d, another one has applied that of term %d", n, e.Term, e.Index, w.committed[at].Term)
 		}
 	}
 	b.applied = nil
 	for _, r := range b.reads {
 		if r.Err == nil && r.Index < wire.Index(r.Context) {
-			w.broken = fmt.Sprintf("NoStaleRead: node %d confirms a read at %d that began when %d was committed", n, r.Index, r.Context)
+			w.violation = fmt.Sprintf("NoStaleRead: node %d confirms a read at %d that began when %d was committed", n, r.Index, r.Context)
 		}
 	}
 	b.reads = nil
 	if c := b.core; c.role == Leader {
 		if other, led := w.leaders[c.term]; led && other != n {
-			w.broken = fmt.Sprintf("OneLeaderPerTerm: nodes %d and %d lead term %d", other, n, c.term)
+			w.violation = fmt.Sprintf("OneLeaderPerTerm: nodes %d and %d lead term %d", other, n, c.term)
 		}
 		w.leaders[c.term] = n
 	}
 }
 
 // alive reports whether node n is there.
-func (w *exploredCluster) alive(n wire.NodeID) bool { return n != rebuiltNode || !w.gone }
+func (w *exploredCluster) alive(n wire.NodeID) bool { return n != rebuiltNode || !w.diskLost }
 
-// exchange carries messages between two nodes, the late ones first, until they fall silent or maxMessages have arrived. Of those
+// exchange carries messages between two nodes, the late ones first, until they stop sending or maxMessages have arrived. Of those
 // that are left then, the ones between the two are late, the others lost.
 func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 	for {
 		var m wire.Message
-		for _, way := range [...][2]wire.NodeID{{a, b}, {b, a}} {
-			from, to := w.nodes[way[0]], way[1]
-			if w.alive(way[0]) {
+		for _, link := range [...][2]wire.NodeID{{a, b}, {b, a}} {
+			from, to := w.nodes[link[0]], link[1]
+			if w.alive(link[0]) {
 				for _, m := range from.out {
 					if m.To == to {
-						w.late[way] = append(slices.Clip(w.late[way]), m)
+						w.delayed[link] = append(slices.Clip(w.delayed[link]), m)
 					}
 				}
 				from.out = nil
 			}
-			if list := w.late[way]; m.To == wire.NoNode && len(list) > 0 && w.alive(to) {
-				m, w.late[way] = list[0], list[1:]
+			if list := w.delayed[link]; m.To == wire.NoNode && len(list) > 0 && w.alive(to) {
+				m, w.delayed[link] = list[0], list[1:]
 			}
 		}
 		if m.To == wire.NoNode {
 			return
 		}
 		if maxMessages == 0 {
-			way := [2]wire.NodeID{m.From, m.To}
-			w.late[way] = append([]wire.Message{m}, w.late[way]...)
+			link := [2]wire.NodeID{m.From, m.To}
+			w.delayed[link] = append([]wire.Message{m}, w.delayed[link]...)
 			return
 		}
 		maxMessages--
-		if err := w.nodes[m.To].core.Step(m); err != nil && w.broken == "" {
-			w.broken = "Agreement: " + err.Error()
+		if err := w.nodes[m.To].core.Step(m); err != nil && w.violation == "" {
+			w.violation = "Agreement: " + err.Error()
 		}
 		w.settle(m.To)
 	}
@@ -128,7 +128,7 @@ func (w *exploredCluster) exchange(a, b wire.NodeID, maxMessages int) {
 // forgetLeader makes node n give up its leader, or step down if it leads.
 func (w *exploredCluster) forgetLeader(n wire.NodeID) {
 	if c := w.nodes[n].core; c.leader != wire.NoNode {
-		c.become(c.term, wire.NoNode)
+		c.becomeFollower(c.term, wire.NoNode)
 		w.settle(n)
 	}
 	w.nodes[n].out = nil
@@ -137,14 +137,14 @@ func (w *exploredCluster) forgetLeader(n wire.NodeID) {
 // clone returns an independent copy of the cluster.
 func (w *exploredCluster) clone() *exploredCluster {
 	n := *w
-	n.nodes, n.late, n.leaders = map[wire.NodeID]*testCore{}, map[[2]wire.NodeID][]wire.Message{}, map[wire.Term]wire.NodeID{}
-	n.decided = slices.Clone(w.decided)
+	n.nodes, n.delayed, n.leaders = map[wire.NodeID]*testCore{}, map[[2]wire.NodeID][]wire.Message{}, map[wire.Term]wire.NodeID{}
+	n.committed = slices.Clone(w.committed)
 	for id, b := range w.nodes {
 		n.nodes[id] = b.clone()
 	}
-	for way, list := range w.late {
+	for link, list := range w.delayed {
 		if len(list) > 0 {
-			n.late[way] = slices.Clone(list)
+			n.delayed[link] = slices.Clone(list)
 		}
 	}
 	maps.Copy(n.leaders, w.leaders)
@@ -200,7 +200,7 @@ func (w *exploredCluster) key() []byte {
 			k = append(k, byte(n)) // all are small
 		}
 	}
-	truth := map[bool]uint64{true: 1}
+	bit := map[bool]uint64{true: 1}
 	for _, n := range initialMembership.Voters {
 		b := w.nodes[n]
 		if !w.alive(n) {
@@ -208,11 +208,12 @@ func (w *exploredCluster) key() []byte {
 			continue
 		}
 		c := b.core
-		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified), truth[c.assured], c.incarnation, uint64(c.membership.Index))
+		add(uint64(c.term), uint64(c.vote), uint64(c.role), uint64(c.leader), uint64(c.commit), uint64(c.verified),
+			bit[c.leaderKnowsSince], c.incarnation, uint64(c.membership.Index))
 		if c.role == PreCandidate || c.role == Candidate {
 			k = fmt.Appendf(k, "%v", c.votes.tally)
 		}
-		for _, n := range c.lead.left {
+		for _, n := range c.lead.removed {
 			add(uint64(n))
 		}
 		for _, r := range c.reads.started {
@@ -231,11 +232,11 @@ func (w *exploredCluster) key() []byte {
 	}
 	for _, a := range initialMembership.Voters {
 		for _, b := range initialMembership.Voters {
-			for _, m := range w.late[[2]wire.NodeID{a, b}] {
-				add(uint64(a), uint64(b), uint64(m.Type), uint64(m.Term), uint64(m.Index), uint64(m.LogTerm), uint64(m.Commit), m.Context, truth[m.Reject], uint64(len(m.Entries)))
+			for _, m := range w.delayed[[2]wire.NodeID{a, b}] {
+				add(uint64(a), uint64(b), uint64(m.Type), uint64(m.Term), uint64(m.Index), uint64(m.LogTerm), uint64(m.Commit), m.Context, bit[m.Reject], uint64(len(m.Entries)))
 			}
 		}
 	}
-	add(uint64(w.since), uint64(w.losses), uint64(w.cuts), uint64(w.restarts), uint64(len(w.decided)), truth[w.campaigned])
+	add(uint64(w.since), uint64(w.losses), uint64(w.cuts), uint64(w.restarts), uint64(len(w.committed)), bit[w.campaigned])
 	return k
 }

@@ -30,9 +30,9 @@ type exploreStep struct {
 	do   func(*exploredCluster) bool
 }
 
-// possible returns the steps that may be taken in w. What a leader appends is always sent to some follower at once, because it
+// possibleSteps returns the steps that may be taken in w. What a leader appends is always sent to some follower at once, because it
 // has no effect before that.
-func (bounds *exploreBounds) possible(w *exploredCluster) (list []exploreStep) {
+func (bounds *exploreBounds) possibleSteps(w *exploredCluster) (list []exploreStep) {
 	add := func(do func(*exploredCluster) bool, format string, args ...any) {
 		list = append(list, exploreStep{func() string { return fmt.Sprintf(format, args...) }, do})
 	}
@@ -61,8 +61,8 @@ func (bounds *exploreBounds) possible(w *exploredCluster) (list []exploreStep) {
 			add(func(w *exploredCluster) bool { return w.restart(a) }, "%d starts again", a)
 		}
 	}
-	if w.gone {
-		add((*exploredCluster).comeBack, "%d comes back", rebuiltNode)
+	if w.diskLost {
+		add((*exploredCluster).rebuild, "%d comes back", rebuiltNode)
 	}
 	return list
 }
@@ -86,14 +86,14 @@ func upTo(maxMessages int) string {
 func (bounds *exploreBounds) leaderSteps(w *exploredCluster, a, b wire.NodeID, maxMessages int, add func(func(*exploredCluster) bool, string, ...any)) {
 	c := w.nodes[a].core
 	add(func(w *exploredCluster) bool { return w.lead(a, b, maxMessages) }, "%d talks with its follower %d%s", a, b, upTo(maxMessages))
-	if maxMessages < 0 && c.commit < wire.Index(len(w.decided)) && c.commit >= c.lead.start {
+	if maxMessages < 0 && c.commit < wire.Index(len(w.committed)) && c.commit >= c.lead.termStart {
 		add(func(w *exploredCluster) bool { return w.read(a, b) }, "%d is asked for a read, and talks with %d", a, b)
 	}
 	if c.log.last() == bounds.entries {
 		return
 	}
 	add(func(w *exploredCluster) bool { return w.propose(a) && w.lead(a, b, maxMessages) }, "%d accepts a write, and talks with %d%s", a, b, upTo(maxMessages))
-	if c.changeGuard() != "" {
+	if c.whyChangeMustWait() != "" {
 		return
 	}
 	change := func(kind wire.ChangeKind, verb string, n wire.NodeID) {
@@ -140,7 +140,7 @@ func (w *exploredCluster) lead(a, b wire.NodeID, maxMessages int) bool {
 // read has a leader ask b for a round, for a read that has to see all that is committed.
 func (w *exploredCluster) read(a, b wire.NodeID) bool {
 	c := w.nodes[a].core
-	c.ReadIndex(uint64(len(w.decided)))
+	c.ReadIndex(uint64(len(w.committed)))
 	w.settle(a)
 	w.addExchange(a, b, -1)
 	return true
@@ -166,7 +166,7 @@ func (w *exploredCluster) propose(a wire.NodeID) bool {
 // change has a propose a change. Node rebuiltNode is added only after its disk is gone (catalog, Group.Left). The time of that loss
 // does not matter, because a paused node loses nothing.
 func (w *exploredCluster) change(a wire.NodeID, kind wire.ChangeKind, n wire.NodeID) bool {
-	if kind == wire.ChangeAddLearner && (a == n || !w.lose() && !w.gone) {
+	if kind == wire.ChangeAddLearner && (a == n || !w.loseDisk() && !w.diskLost) {
 		return false
 	}
 	err := w.nodes[a].proposeChange(kind, n)
@@ -184,20 +184,20 @@ func (w *exploredCluster) restart(n wire.NodeID) bool {
 	return true
 }
 
-func (w *exploredCluster) lose() bool {
-	if w.gone || w.losses > 0 {
+func (w *exploredCluster) loseDisk() bool {
+	if w.diskLost || w.losses > 0 {
 		return false
 	}
-	w.gone = true
+	w.diskLost = true
 	w.losses++
 	w.nodes[rebuiltNode].out = nil
 	return true
 }
 
-// comeBack rebuilds the replica, once the committed log has made it a member again.
-func (w *exploredCluster) comeBack() bool {
+// rebuild rebuilds the replica, once the committed log has made it a member again.
+func (w *exploredCluster) rebuild() bool {
 	var since wire.Index
-	for _, e := range w.decided {
+	for _, e := range w.committed {
 		if e.Kind != wire.EntryChange {
 			continue
 		}
@@ -210,10 +210,10 @@ func (w *exploredCluster) comeBack() bool {
 			since = 0
 		}
 	}
-	if !w.gone || since == 0 {
+	if !w.diskLost || since == 0 {
 		return false
 	}
-	w.gone, w.since = false, since
+	w.diskLost, w.since = false, since
 	w.open(rebuiltNode, newMemoryLog(), Config{Membership: initialMembership, Since: since})
 	w.nodes[rebuiltNode].out = nil
 	return true
@@ -225,7 +225,7 @@ type exploreOrigin struct {
 	step string
 }
 
-func (a *exploreOrigin) way() string {
+func (a *exploreOrigin) path() string {
 	var steps []string
 	for ; a.from != nil; a = a.from {
 		steps = append([]string{a.step}, steps...)
@@ -234,10 +234,10 @@ func (a *exploreOrigin) way() string {
 }
 
 // explore visits every state within the bounds that is reachable from start, breadth first, until an invariant is violated.
-func (bounds *exploreBounds) explore(start *exploredCluster) (states int, broken string) {
+func (bounds *exploreBounds) explore(start *exploredCluster) (states int, violation string) {
 	type visit struct {
-		w   *exploredCluster
-		way *exploreOrigin
+		w    *exploredCluster
+		path *exploreOrigin
 	}
 	seed := maphash.MakeSeed()
 	seen := map[uint64]bool{maphash.Bytes(seed, start.key()): true}
@@ -245,20 +245,20 @@ func (bounds *exploreBounds) explore(start *exploredCluster) (states int, broken
 	for range bounds.steps {
 		var next []visit
 		for _, v := range level {
-			for _, s := range bounds.possible(v.w) {
+			for _, s := range bounds.possibleSteps(v.w) {
 				w := v.w.clone()
 				if !s.do(w) {
 					continue
 				}
-				way := &exploreOrigin{from: v.way}
-				if w.broken != "" {
-					way.step = s.name()
-					return len(seen), w.broken + ", after:\n  " + way.way()
+				path := &exploreOrigin{from: v.path}
+				if w.violation != "" {
+					path.step = s.name()
+					return len(seen), w.violation + ", after:\n  " + path.path()
 				}
 				if k := maphash.Bytes(seed, w.key()); !seen[k] {
 					seen[k] = true
-					way.step = s.name()
-					next = append(next, visit{w, way})
+					path.step = s.name()
+					next = append(next, visit{w, path})
 				}
 			}
 		}
@@ -279,9 +279,9 @@ func exploreStarts(t *testing.T) map[string]*exploredCluster {
 			ok = w.elect(2, 1, -1)
 		}
 		ok = ok && w.change(2, wire.ChangeRemove, 3) && w.lead(2, 1, -1) &&
-			w.change(2, wire.ChangeRemove, 1) && w.lead(2, 1, -1) && w.change(2, wire.ChangeAddLearner, 1) && w.comeBack()
-		if !ok || w.broken != "" {
-			t.Fatalf("%s: %v %s", name, ok, w.broken)
+			w.change(2, wire.ChangeRemove, 1) && w.lead(2, 1, -1) && w.change(2, wire.ChangeAddLearner, 1) && w.rebuild()
+		if !ok || w.violation != "" {
+			t.Fatalf("%s: %v %s", name, ok, w.violation)
 		}
 		w.cuts, w.campaigned = 0, true
 		starts[name] = w
@@ -303,18 +303,18 @@ func TestEveryStateOfARebuiltReplica(t *testing.T) {
 		"one is cut off":      {steps: steps(3), terms: 3, entries: 5, cuts: 1},
 		"one node restarts":   {steps: steps(4), terms: 3, entries: 5, restarts: 1},
 	} {
-		t.Run(name, func(t *testing.T) { bounds.hold(t, newExploredCluster(t)) })
+		t.Run(name, func(t *testing.T) { bounds.check(t, newExploredCluster(t)) })
 	}
 	for name, start := range exploreStarts(t) {
 		bounds := exploreBounds{steps: steps(3), terms: 4, entries: 8, cuts: 1, restarts: 1}
-		t.Run(name, func(t *testing.T) { bounds.hold(t, start) })
+		t.Run(name, func(t *testing.T) { bounds.check(t, start) })
 	}
 }
 
-func (bounds *exploreBounds) hold(t *testing.T, start *exploredCluster) {
-	states, broken := bounds.explore(start)
-	if broken != "" {
-		t.Error(broken)
+func (bounds *exploreBounds) check(t *testing.T, start *exploredCluster) {
+	states, violation := bounds.explore(start)
+	if violation != "" {
+		t.Error(violation)
 	}
 	if states < 50 {
 		t.Errorf("%d states only: the exploration makes no progress", states)

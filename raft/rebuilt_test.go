@@ -14,19 +14,19 @@ func openRebuilt(t *testing.T, disk *memoryLog, hard wire.HardState) *testCore {
 	return openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 3, 4}}, Since: rebuiltSince, HardState: hard}, disk)
 }
 
-// exchange carries messages between two cores, and loses those to anybody else, until they fall silent.
+// exchange carries messages between two cores, and loses those to anybody else, until they stop sending.
 func exchange(t *testing.T, a, b *testCore) {
 	t.Helper()
 	for range 100 {
 		silent := true
-		for _, way := range [...]struct{ from, to *testCore }{{a, b}, {b, a}} {
-			way.from.sync()
-			out := way.from.out
-			way.from.out = nil
+		for _, link := range [...]struct{ from, to *testCore }{{a, b}, {b, a}} {
+			link.from.sync()
+			out := link.from.out
+			link.from.out = nil
 			for _, m := range out {
-				if m.To == way.to.cfg.Self {
+				if m.To == link.to.cfg.Self {
 					silent = false
-					way.to.step(m)
+					link.to.step(m)
 				}
 			}
 		}
@@ -59,7 +59,7 @@ func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 				t.Errorf("the old leader has confirmed %+v, and may have missed a later write", old.reads[0])
 			}
 
-			old.core.become(old.core.term, wire.NoNode)
+			old.core.becomeFollower(old.core.term, wire.NoNode)
 			for range 4 {
 				rebuilt.core.LeaderGone(3)
 				old.core.Campaign()
@@ -71,8 +71,8 @@ func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 				rebuilt.tick(2 * DefaultElectionTicks)
 			}
 			// Nor may a node to which it sends MsgTimeoutNow be elected.
-			order := wire.Message{Type: wire.MsgVote, From: 4, Term: 9, Index: 5, LogTerm: 1, Commit: 4, HintTerm: 1, Context: byOrder}
-			if m := rebuilt.clear().step(order).sync().one(wire.MsgVoteReply, 4); !m.Reject {
+			order := wire.Message{Type: wire.MsgVote, From: 4, Term: 9, Index: 5, LogTerm: 1, Commit: 4, HintTerm: 1, Context: transferContext}
+			if m := rebuilt.clear().step(order).sync().sentOne(wire.MsgVoteReply, 4); !m.Reject {
 				t.Errorf("%+v", m)
 			}
 		})
@@ -83,44 +83,44 @@ func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 // replica can catch up. Once the replica knows that change itself, it behaves like any other.
 func TestRebuiltReplicaHelpsNodesThatKnowOfIt(t *testing.T) {
 	b := openRebuilt(t, newMemoryLog(), wire.HardState{})
-	beat := func(context uint64, want uint64) {
+	heartbeat := func(context uint64, want uint64) {
 		t.Helper()
 		b.clear().step(wire.Message{Type: wire.MsgHeartbeat, From: 4, Term: 3, Context: context}).sync()
-		if m := b.one(wire.MsgHeartbeatReply, 4); m.Context != want {
+		if m := b.sentOne(wire.MsgHeartbeatReply, 4); m.Context != want {
 			t.Errorf("round %d was answered with %d, want %d", context, m.Context, want)
 		}
 	}
 	entries := []wire.Entry{entry(1, 1), entry(2, 1), entry(3, 1)}
-	beat(7, 0) // the leader learns that it is alive, and repeats its probe
+	heartbeat(7, 0) // the leader learns that it is alive, and repeats its probe
 	b.clear().step(wire.Message{Type: wire.MsgAppend, From: 4, Term: 3, Commit: rebuiltSince - 1, Entries: entries}).sync()
 	if len(b.sent(wire.MsgAppendReply)) != 0 || b.core.log.last() != 0 {
 		t.Errorf("helped a leader that has not said what it knows: %+v", b.out)
 	}
 	b.clear().step(wire.Message{Type: wire.MsgAppend, From: 4, Term: 3, Commit: rebuiltSince, Entries: entries}).sync()
-	if m := b.one(wire.MsgAppendReply, 4); m.Reject || m.Index != 3 {
+	if m := b.sentOne(wire.MsgAppendReply, 4); m.Reject || m.Index != 3 {
 		t.Errorf("%+v", m)
 	}
-	beat(8, 8)
+	heartbeat(8, 8)
 
 	// Restarted before it has the change: it forgets the leader's proof, but keeps the entries.
 	b = openRebuilt(t, b.disk, b.hard)
-	beat(9, 0)
+	heartbeat(9, 0)
 	vote := wire.Message{Type: wire.MsgVote, From: 4, Term: 4, Index: 9, LogTerm: 3, Commit: rebuiltSince - 1, HintTerm: 1}
-	asks := func(grants bool) {
+	wantVote := func(grants bool) {
 		t.Helper()
 		pre := vote
 		pre.Type = wire.MsgPreVote
 		b.tick(DefaultElectionTicks).clear().step(pre).step(vote).sync()
-		if m := b.one(wire.MsgPreVoteReply, 4); m.Reject == grants {
+		if m := b.sentOne(wire.MsgPreVoteReply, 4); m.Reject == grants {
 			t.Errorf("%+v is answered with %+v", pre, m)
 		}
-		if m := b.one(wire.MsgVoteReply, 4); m.Reject == grants {
+		if m := b.sentOne(wire.MsgVoteReply, 4); m.Reject == grants {
 			t.Errorf("%+v is answered with %+v", vote, m)
 		}
 	}
-	asks(false)
+	wantVote(false)
 	vote.Term, vote.Commit = 5, rebuiltSince
-	asks(true)
+	wantVote(true)
 
 	b.clear().step(wire.Message{Type: wire.MsgAppend, From: 4, Term: 5, Index: 3, LogTerm: 1, Commit: 9, Entries: []wire.Entry{
 		entry(4, 1), entry(5, 1), change(rebuiltSince, 1, wire.ChangeAddLearner, 7), entry(7, 5),
@@ -129,9 +129,9 @@ func TestRebuiltReplicaHelpsNodesThatKnowOfIt(t *testing.T) {
 	b.tick(1).sync() // its commit index reaches the disk with the change
 	b = openRebuilt(t, b.disk, b.hard)
 	b.clear().step(wire.Message{Type: wire.MsgHeartbeat, From: 4, Term: 6, Context: 10}).sync()
-	if m := b.one(wire.MsgHeartbeatReply, 4); m.Context != 10 {
+	if m := b.sentOne(wire.MsgHeartbeatReply, 4); m.Context != 10 {
 		t.Errorf("a replica that knows of its change confirms no reads: %+v", m)
 	}
 	vote.Term, vote.LogTerm, vote.Commit, vote.HintTerm = 7, 5, 0, 0
-	asks(true)
+	wantVote(true)
 }

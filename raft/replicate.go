@@ -28,7 +28,7 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		c.sendEmpty(f) // the entries of the last probe may be on their way to a slow disk
 		return
 	case f.Probing():
-		c.sendAppend(f, f.Room())
+		c.sendAppend(f, f.Room()) // Room is the free space in the window, in bytes
 		return
 	}
 	for f.State() == progress.Replicate && f.Next() <= c.log.last() {
@@ -37,8 +37,8 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		}
 	}
 	// Everything is sent; does the follower know what of it is committed?
-	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
-		notice := to(f.Node(), wire.MsgAppend)
+	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) { // Told is the last commit index sent
+		notice := newMessage(f.Node(), wire.MsgAppend)
 		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
 	}
@@ -50,14 +50,14 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
 	if err != nil {
-		c.cannotSend(f, err)
+		c.handleLogReadError(f, err)
 		return false
 	}
 	var entries []wire.Entry
 	if prev < c.log.last() {
 		entries, err = c.log.slice(nil, prev+1, c.log.last()+1, min(c.cfg.MaxAppendBytes, maxBytes))
 		if err != nil {
-			c.cannotSend(f, err)
+			c.handleLogReadError(f, err)
 			return false
 		}
 	}
@@ -69,8 +69,8 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 		return false // one large entry: it waits until nothing else is in flight
 	}
 	last := prev + wire.Index(len(entries))
-	m := to(f.Node(), wire.MsgAppend)
-	m.Index, m.LogTerm, m.Commit, m.Entries, m.Context = prev, term, c.commit, entries, f.Life()
+	m := newMessage(f.Node(), wire.MsgAppend)
+	m.Index, m.LogTerm, m.Commit, m.Entries, m.Context = prev, term, c.commit, entries, f.Life() // Life is its incarnation
 	c.send(m)
 	f.Sent(last, bytes, min(c.commit, last))
 	return true
@@ -78,14 +78,16 @@ func (c *Core) sendAppend(f *progress.Follower, maxBytes int) bool {
 
 // sendEmpty sends f an append without entries, at the probed index or after the last entry sent. It carries the commit index, and
 // the reply shows whether f's log matches up to there.
-func (c *Core) sendEmpty(f *progress.Follower) { c.sendEmptyAs(f, to(f.Node(), wire.MsgAppend)) }
+func (c *Core) sendEmpty(f *progress.Follower) {
+	c.sendEmptyAs(f, newMessage(f.Node(), wire.MsgAppend))
+}
 
 // sendEmptyAs is sendEmpty with a message that the caller has begun.
 func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
 	if err != nil {
-		c.cannotSend(f, err)
+		c.handleLogReadError(f, err)
 		return
 	}
 	m.Index, m.LogTerm, m.Commit, m.Context = prev, term, c.commit, f.Life()
@@ -93,8 +95,8 @@ func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	f.Sent(prev, 0, min(c.commit, prev))
 }
 
-// cannotSend handles a failed read of the log: f needs a snapshot if the entry is compacted, otherwise the core stops.
-func (c *Core) cannotSend(f *progress.Follower, err error) {
+// handleLogReadError handles a failed read of the log: f needs a snapshot if the entry is compacted, otherwise the core stops.
+func (c *Core) handleLogReadError(f *progress.Follower, err error) {
 	if !errors.Is(err, wire.ErrCompacted) {
 		c.fail(err)
 		return
@@ -103,8 +105,8 @@ func (c *Core) cannotSend(f *progress.Follower, err error) {
 	c.needSnapshot(f.Node())
 }
 
-// leadAppendReply: a follower acknowledges or refuses an append of this term.
-func (c *Core) leadAppendReply(m wire.Message) error {
+// handleAppendReply: a follower acknowledges or refuses an append of this term.
+func (c *Core) handleAppendReply(m wire.Message) error {
 	f := c.lead.follower(m.From)
 	if f == nil || m.Context != f.Life() {
 		return nil // a removed replica's reply says nothing about its replacement
@@ -113,7 +115,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of commits by a later leader
 		// without raising its term. We may lack those entries, unless we have committed in our own term.
 		const what = "acknowledges what was never sent"
-		if c.commit < c.lead.start {
+		if c.commit < c.lead.termStart {
 			return refuse(&m, ErrMalformed, what)
 		}
 		return diverged(&m, ErrMalformed, what)
@@ -150,7 +152,7 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 		switch {
 		case err == nil:
 			candidate = at
-		case !readable(err):
+		case !isBenignReadError(err):
 			c.fail(err)
 			return nil
 		}
@@ -163,13 +165,13 @@ func (c *Core) nextProbe(f *progress.Follower, m *wire.Message) error {
 
 // caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an entry of this term.
 func (c *Core) caughtUp(f *progress.Follower) bool {
-	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.start &&
-		c.isNear(f) && f.Quiet() < c.cfg.ElectionTicks
+	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.termStart &&
+		c.isNearlyCaughtUp(f) && f.Quiet() < c.cfg.ElectionTicks
 }
 
-// isNear reports whether f lacks only the last few entries, or those of the last moment.
-func (c *Core) isNear(f *progress.Follower) bool {
-	return f.Match()+promotableDistance >= c.log.last() || c.lead.recent != 0 && f.Match() >= c.lead.recent
+// isNearlyCaughtUp reports whether f lacks only the last few entries, or those of the last moment.
+func (c *Core) isNearlyCaughtUp(f *progress.Follower) bool {
+	return f.Match()+promotableDistance >= c.log.last() || c.lead.recentCommit != 0 && f.Match() >= c.lead.recentCommit
 }
 
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats

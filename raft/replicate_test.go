@@ -12,22 +12,22 @@ import (
 // No acknowledgement before the entries are on disk, and none beyond what is on disk.
 func TestAcknowledgementsWaitForTheDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
-	b.append(2, 0, 0, 0, entry(1, 1)).take()
+	b.append(2, 0, 0, 0, entry(1, 1)).drain()
 	first := b.token
-	b.append(2, 1, 1, 0, entry(2, 1)).append(2, 2, 1, 0, entry(3, 1)).take()
+	b.append(2, 1, 1, 0, entry(2, 1)).append(2, 2, 1, 0, entry(3, 1)).drain()
 	if len(b.sent(wire.MsgAppendReply)) != 0 {
 		t.Fatal("acknowledged before anything was on disk")
 	}
 	b.core.Persisted(first)
-	if m := b.take().one(wire.MsgAppendReply, 2); m.Index != 1 {
+	if m := b.drain().sentOne(wire.MsgAppendReply, 2); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
 	b.clear().core.Persisted(b.token)
-	if m := b.take().one(wire.MsgAppendReply, 2); m.Index != 3 || m.Reject {
+	if m := b.drain().sentOne(wire.MsgAppendReply, 2); m.Index != 3 || m.Reject {
 		t.Fatalf("%+v", m) // two appends, one answer
 	}
 	// A repeated append of what is on disk is answered at once.
-	if m := b.clear().append(2, 0, 0, 0, entry(1, 1)).take().one(wire.MsgAppendReply, 2); m.Index != 1 {
+	if m := b.clear().append(2, 0, 0, 0, entry(1, 1)).drain().sentOne(wire.MsgAppendReply, 2); m.Index != 1 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -37,13 +37,13 @@ func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1, 1, 1, 1, 1))
 	b.follow(2, 2)
 	b.append(2, 1, 1, 5, entry(2, 1)).sync()
-	if m := b.one(wire.MsgAppendReply, 2); m.Index != 2 {
+	if m := b.sentOne(wire.MsgAppendReply, 2); m.Index != 2 {
 		t.Fatalf("%+v", m)
 	}
 	b.wantCommit(2)
 	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Commit: 5}).sync()
 	b.wantCommit(2)
-	if m := b.one(wire.MsgHeartbeatReply, 2); m.Index != 2 {
+	if m := b.sentOne(wire.MsgHeartbeatReply, 2); m.Index != 2 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -51,13 +51,13 @@ func TestOnlyVerifiedIsAcknowledged(t *testing.T) {
 // A conflicting suffix is discarded whole, and so are the held acknowledgements of it.
 func TestConflictTruncates(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
-	b.append(2, 0, 0, 1, entry(1, 1), entry(2, 1), entry(3, 1)).take()
-	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Entries: []wire.Entry{entry(2, 2)}}).take()
+	b.append(2, 0, 0, 1, entry(1, 1), entry(2, 1), entry(3, 1)).drain()
+	b.step(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 1, LogTerm: 1, Entries: []wire.Entry{entry(2, 2)}}).drain()
 	if s := b.core.Status(); s.Last != 2 || s.Leader != 3 {
 		t.Fatalf("%+v", s)
 	}
 	b.sync()
-	if m := b.one(wire.MsgAppendReply, 3); m.Index != 2 || m.Term != 2 {
+	if m := b.sentOne(wire.MsgAppendReply, 3); m.Index != 2 || m.Term != 2 {
 		t.Fatalf("%+v", m)
 	}
 	if len(b.sent(wire.MsgAppendReply)) != 1 {
@@ -77,13 +77,13 @@ func TestLateAppendTakesNothingAway(t *testing.T) {
 	}
 }
 
-// Hostile leader: it takes back what it sent in the same term, while that is on its way to the disk. The held
+// Hostile leader: it overwrites what it sent in the same term, while that is on its way to the disk. The held
 // acknowledgement of it is dropped.
 func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 2)
-	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).take()
+	b.append(2, 0, 0, 0, entry(1, 1), entry(2, 1), entry(3, 1)).drain()
 	b.append(2, 1, 1, 0, entry(2, 2)).sync()
-	if m := b.one(wire.MsgAppendReply, 2); m.Index != 2 {
+	if m := b.sentOne(wire.MsgAppendReply, 2); m.Index != 2 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -92,7 +92,7 @@ func TestAcknowledgementOfWhatIsGoneIsDropped(t *testing.T) {
 func TestCommittedEntriesStay(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).follow(2, 1)
 	b.append(2, 0, 0, 2, entry(1, 1), entry(2, 1)).sync().wantCommit(2)
-	err := b.try(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 0, Entries: []wire.Entry{entry(1, 2), entry(2, 2)}})
+	err := b.tryStep(wire.Message{Type: wire.MsgAppend, From: 3, Term: 2, Index: 0, Entries: []wire.Entry{entry(1, 2), entry(2, 2)}})
 	if !errors.Is(err, ErrMalformed) {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestNothingIsSentTwice(t *testing.T) {
 	for range 5 {
 		b.propose("a")
 		b.propose("b")
-		b.take()
+		b.drain()
 	}
 	sent := map[wire.NodeID][]wire.Index{}
 	for _, m := range b.sent(wire.MsgAppend) {
@@ -131,7 +131,7 @@ func TestNothingIsSentTwice(t *testing.T) {
 func TestLeaderWithASlowDisk(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
-	b.take()
+	b.drain()
 	if len(b.sent(wire.MsgAppend)) != 2 {
 		t.Fatalf("sent %+v", b.out)
 	}
@@ -155,7 +155,7 @@ func TestAppendsAreBounded(t *testing.T) {
 	b.propose(strings.Repeat("x", 5000))
 	b.propose("y")
 	sizes := func() (total int) {
-		for _, m := range b.take().sent(wire.MsgAppend) {
+		for _, m := range b.drain().sent(wire.MsgAppend) {
 			bytes := 0
 			for i := range m.Entries {
 				bytes += m.Entries[i].Size()
@@ -191,13 +191,13 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 	leader := openTestCore(t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...)).lead()
 	follower := openTestCore(t, Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(theirs...))
-	leader.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).take()
+	leader.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).drain()
 	trips := 0
 	for ; leader.core.lead.follower(2).Match() < 200; trips++ {
 		if trips > 5 {
 			t.Fatalf("%d round trips and still at %+v", trips, leader.core.lead.follower(2))
 		}
-		leader.take()
+		leader.drain()
 		for _, m := range leader.sent(wire.MsgAppend) {
 			if m.To == 2 {
 				follower.step(m)
@@ -218,14 +218,14 @@ func TestLostAppendIsSentAgain(t *testing.T) {
 	i := b.propose("x")
 	b.sync().clear() // lost
 	for range 3 {
-		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Index: i - 1}).take()
+		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Index: i - 1}).drain()
 	}
 	probe := b.sent(wire.MsgAppend)
 	if len(probe) == 0 || probe[0].Index != i || len(probe[0].Entries) != 0 {
 		t.Fatalf("sent %+v", probe)
 	}
-	b.clear().step(wire.Message{Type: wire.MsgAppendReply, From: 2, Reject: true, Index: i, Hint: i - 1, HintTerm: 1}).take()
-	if m := b.one(wire.MsgAppend, 2); m.Index != i-1 || len(m.Entries) != 1 {
+	b.clear().step(wire.Message{Type: wire.MsgAppendReply, From: 2, Reject: true, Index: i, Hint: i - 1, HintTerm: 1}).drain()
+	if m := b.sentOne(wire.MsgAppend, 2); m.Index != i-1 || len(m.Entries) != 1 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -241,12 +241,12 @@ func TestUnreachable(t *testing.T) {
 			t.Fatalf("sent %+v", m)
 		}
 	}
-	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).take()
-	if m := b.one(wire.MsgAppend, 2); len(m.Entries) != 0 || m.Index != 1 {
+	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2}).drain()
+	if m := b.sentOne(wire.MsgAppend, 2); len(m.Entries) != 0 || m.Index != 1 {
 		t.Fatalf("probe %+v", m)
 	}
 	b.clear().ack(2, 1)
-	if m := b.one(wire.MsgAppend, 2); len(m.Entries) != 1 {
+	if m := b.sentOne(wire.MsgAppend, 2); len(m.Entries) != 1 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -263,12 +263,12 @@ func TestNeedSnapshot(t *testing.T) {
 	b.clear().core.Unreachable(3)
 	alive := func() {
 		for n := wire.NodeID(2); n < 4; n++ {
-			b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Index: 1}).take()
+			b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Index: 1}).drain()
 		}
 	}
 	alive()
-	if len(b.snapshot) != 1 || b.snapshot[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || b.core.lead.follower(3).State() != progress.Snapshot {
-		t.Fatalf("snapshots %v, %+v", b.snapshot, b.core.lead.follower(3))
+	if len(b.snapshotNeeds) != 1 || b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || b.core.lead.follower(3).State() != progress.Snapshot {
+		t.Fatalf("snapshots %v, %+v", b.snapshotNeeds, b.core.lead.follower(3))
 	}
 	b.clear().propose("y")
 	for range b.core.cfg.ElectionTicks {
@@ -280,11 +280,11 @@ func TestNeedSnapshot(t *testing.T) {
 			t.Fatalf("sent %+v", m)
 		}
 	}
-	if len(b.snapshot) != 1 {
-		t.Fatalf("named %d times in an election timeout", len(b.snapshot))
+	if len(b.snapshotNeeds) != 1 {
+		t.Fatalf("named %d times in an election timeout", len(b.snapshotNeeds))
 	}
-	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Index: 17}).take()
-	if m := b.one(wire.MsgAppend, 3); m.Index != 17 || len(m.Entries) == 0 {
+	b.clear().step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Index: 17}).drain()
+	if m := b.sentOne(wire.MsgAppend, 3); m.Index != 17 || len(m.Entries) == 0 {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -301,7 +301,7 @@ func TestCommittedIsBounded(t *testing.T) {
 	b.core.Ready(&b.rd)
 	b.disk.write(b.rd.Update.Entries)
 	b.core.Persisted(b.rd.Token)
-	next, turns := b.core.apply.handed+1, 0
+	next, turns := b.core.apply.handedOut+1, 0
 	for ; b.core.HasReady(); turns++ {
 		b.core.Ready(&b.rd)
 		if n := len(b.rd.Committed); n == 0 || n > 5 {
@@ -360,7 +360,7 @@ func TestLeaderRefusesImpossibleReplies(t *testing.T) {
 		{Type: wire.MsgHeartbeatReply, From: 2, Context: 99},
 		{Type: wire.MsgAppendReply, From: 2, Reject: true},
 	} {
-		if err := b.try(m); !errors.Is(err, ErrMalformed) {
+		if err := b.tryStep(m); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: %v", m, err)
 		}
 	}

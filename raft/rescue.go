@@ -34,11 +34,11 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
 	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
 	default:
-		c.setHard(c.term+rescueTermLeap, c.self)
+		c.setTermAndVote(c.term+rescueTermLeap, c.self)
 		c.setRole(Candidate, wire.NoNode)
-		c.rescue, c.votes.own = &rescue{survivors, first}, c.persist.issued+1
+		c.rescue, c.votes.ownVoteToken = &rescue{survivors, first}, c.persist.issued+1
 		m := c.voteRequest(wire.MsgVote)
-		m.Context = byOrder
+		m.Context = transferContext
 		for _, m.To = range survivors {
 			if m.To != c.self {
 				c.send(m)
@@ -57,7 +57,7 @@ func (c *Core) installsBeyond(m *wire.Message) bool {
 	return s != nil && (m.LogTerm < s.Term || m.Index < s.Index)
 }
 
-// decideRescue is decide for a rescue. One refusal loses the election, because that survivor may have a longer log.
+// decideRescue is decideElection for a rescue. One refusal loses the election, because that survivor may have a longer log.
 func (c *Core) decideRescue() {
 	won := true
 	for i := range c.rescue.survivors {
@@ -75,11 +75,11 @@ func (c *Core) decideRescue() {
 	}
 }
 
-// agreedBySurvivors is agreed for a rescue. A survivor that is no member gets no entries, and is in no majority either.
-func (c *Core) agreedBySurvivors(own uint64, mark func(*progress.Follower) uint64) uint64 {
+// survivorsValue is quorumValue for a rescue. A survivor that is no member gets no entries, and is in no majority either.
+func (c *Core) survivorsValue(own uint64, valueOf func(*progress.Follower) uint64) uint64 {
 	for _, n := range c.rescue.survivors {
 		if f := c.lead.follower(n); f != nil {
-			own = min(own, mark(f))
+			own = min(own, valueOf(f))
 		}
 	}
 	return own
@@ -96,7 +96,7 @@ func (c *Core) tickRescue() {
 		if c.elapsed >= c.electionTimeout {
 			c.setRole(Follower, wire.NoNode)
 		}
-	case c.membership.Joint(), c.changeGuard() != "": // the last step is in progress
+	case c.membership.Joint(), c.whyChangeMustWait() != "": // the last step is in progress
 	default:
 		if set := c.rescueChanges(); len(set.Changes) > 0 {
 			c.appendChange(&set)

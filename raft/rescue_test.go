@@ -14,7 +14,7 @@ func rescuer(t *testing.T) *testCore {
 	m := wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}
 	b := openTestCore(t, Config{Self: 4, Membership: m, HardState: wire.HardState{Term: 1}}, newMemoryLog(1, 1))
 	b.core.Rescue([]wire.NodeID{3, 4, 5}, []byte("first"))
-	return b.take().sync().step(wire.Message{Type: wire.MsgVoteReply, From: 3})
+	return b.drain().sync().step(wire.Message{Type: wire.MsgVoteReply, From: 3})
 }
 
 func TestRescueNeedsEverySurvivor(t *testing.T) {
@@ -24,31 +24,31 @@ func TestRescueNeedsEverySurvivor(t *testing.T) {
 
 	b := rescuer(t)
 	b.wantRole(Candidate, term, wire.NoNode)
-	b.step(wire.Message{Type: wire.MsgVoteReply, From: 5}).take().sync().wantRole(Leader, term, 4)
+	b.step(wire.Message{Type: wire.MsgVoteReply, From: 5}).drain().sync().wantRole(Leader, term, 4)
 	b.ack(3, 3).wantCommit(0)
-	b.ack(5, 3).take().wantCommit(3)
+	b.ack(5, 3).drain().wantCommit(3)
 	if e := b.applied[len(b.applied)-1]; string(e.Data) != "first" {
 		t.Errorf("the term begins with %+v", e)
 	}
 	for range 4 {
-		last := b.tick(1).take().sync().core.log.last()
-		b.ack(3, last).ack(5, last).take().sync()
+		last := b.tick(1).drain().sync().core.log.last()
+		b.ack(3, last).ack(5, last).drain().sync()
 	}
 	if m := b.core.membership; m.Joint() || !slices.Equal(m.Voters, []wire.NodeID{3, 4, 5}) {
 		t.Fatalf("the rescue ends with %+v", m)
 	}
 	i := b.propose("a majority is enough again")
-	b.take().sync().ack(3, i).wantCommit(i)
+	b.drain().sync().ack(3, i).wantCommit(i)
 }
 
 // A snapshot from a lost leader must not be installed on top of a rescue that lacks its entries.
 func TestRescueAndASnapshotUnderWay(t *testing.T) {
-	vote := wire.Message{Type: wire.MsgVote, From: 3, Term: 4 + rescueTermLeap, Index: 8, LogTerm: 2, Context: byOrder}
-	installing := laggingFollower(t).step(announce(20, 3)).begin(snapshotAt(20, 3))
-	if !installing.step(vote).take().sync().one(wire.MsgVoteReply, 3).Reject {
+	vote := wire.Message{Type: wire.MsgVote, From: 3, Term: 4 + rescueTermLeap, Index: 8, LogTerm: 2, Context: transferContext}
+	installing := laggingFollower(t).step(snapshotMsg(20, 3)).beginInstall(snapshotAt(20, 3))
+	if !installing.step(vote).drain().sync().sentOne(wire.MsgVoteReply, 3).Reject {
 		t.Error("a replica votes for a log that is shorter than the snapshot which it installs")
 	}
-	if err := laggingFollower(t).step(announce(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
+	if err := laggingFollower(t).step(snapshotMsg(20, 3)).step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
 		t.Errorf("an install after the vote: %v", err)
 	}
 }

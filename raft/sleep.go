@@ -39,13 +39,13 @@ func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
 // canSleep holds if this leader has nothing left to do, and nothing left to tell any follower that it can reach.
 func (c *Core) canSleep(presence func(wire.NodeID, int) Presence) bool {
 	return c.isAwakeLeader() && c.allCommitted() && c.allDurable() && c.allHandedOut() && c.nothingInProgress() &&
-		c.followersCaughtUp(presence) && c.majorityHeard()
+		c.followersCaughtUp(presence) && c.quorumActive()
 }
 
 func (c *Core) isAwakeLeader() bool { return c.err == nil && c.role == Leader && !c.asleep }
 
 // allCommitted reports whether the leader's whole log is committed, including the entry that began its term.
-func (c *Core) allCommitted() bool { return c.commit >= c.lead.start && c.commit == c.log.last() }
+func (c *Core) allCommitted() bool { return c.commit >= c.lead.termStart && c.commit == c.log.last() }
 
 // allDurable reports whether no write is in flight, and no term, vote or compaction waits to be written.
 func (c *Core) allDurable() bool {
@@ -55,7 +55,7 @@ func (c *Core) allDurable() bool {
 
 // allHandedOut reports whether the host has been given every committed entry and every message, and no append is due.
 func (c *Core) allHandedOut() bool {
-	return c.apply.handed == c.commit && len(c.out) == 0 && !c.lead.dirty
+	return c.apply.handedOut == c.commit && len(c.out) == 0 && !c.lead.dirty
 }
 
 // nothingInProgress reports whether no membership change, read or leadership transfer is unfinished.
@@ -69,7 +69,7 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
 		is := presence(f.Node(), f.Quiet())
-		if is == Absent && c.silent(f) && f.Sending() == 0 {
+		if is == Absent && c.isInactive(f) && f.Sending() == 0 {
 			continue
 		}
 		if is != Present {
@@ -82,8 +82,8 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 	return true
 }
 
-// silent reports whether f was not heard for an election timeout.
-func (c *Core) silent(f *progress.Follower) bool { return f.Quiet() >= c.cfg.ElectionTicks }
+// isInactive reports whether f was not heard for an election timeout.
+func (c *Core) isInactive(f *progress.Follower) bool { return f.Quiet() >= c.cfg.ElectionTicks }
 
 // Sleep puts the group to sleep if it may, and reports whether it does. From then on the core need not be ticked, and a
 // tick only frees its buffers.
@@ -97,10 +97,10 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 	}
 	for i := range c.lead.followers {
 		f := &c.lead.followers[i]
-		if c.silent(f) {
+		if c.isInactive(f) {
 			continue
 		}
-		m := to(f.Node(), wire.MsgSleep)
+		m := newMessage(f.Node(), wire.MsgSleep)
 		m.Commit = c.commit
 		m.SetReceiverDeclined(f.Unfit)
 		c.send(m)
@@ -124,7 +124,7 @@ func (c *Core) Wake() {
 	}
 	c.asleep, c.woken, c.elapsed = false, true, 0
 	for i := range c.lead.followers {
-		if f := &c.lead.followers[i]; !c.silent(f) {
+		if f := &c.lead.followers[i]; !c.isInactive(f) {
 			f.Heard()
 		}
 	}
@@ -154,7 +154,7 @@ func (c *Core) freeBuffers() {
 	freeIfEmpty(&c.persist.held)
 	freeIfEmpty(&c.reads.waiting)
 	freeIfEmpty(&c.reads.started)
-	freeIfEmpty(&c.reads.asked)
+	freeIfEmpty(&c.reads.forwarded)
 	freeIfEmpty(&c.reads.done)
 }
 
@@ -179,7 +179,7 @@ func (c *Core) wakeFor(m *wire.Message) {
 // wakingReply returns the message with which a follower wakes its leader: a heartbeat reply with our commit index. Hint 1 tells
 // it from a late answer to a real heartbeat, which the host may drop.
 func (c *Core) wakingReply() wire.Message {
-	m := to(c.leader, wire.MsgHeartbeatReply)
+	m := newMessage(c.leader, wire.MsgHeartbeatReply)
 	m.Index, m.Hint = c.commit, 1
 	m.SetDeclinesLeadership(c.unfit)
 	return m
@@ -192,7 +192,7 @@ func (c *Core) PeerLost(n wire.NodeID) {
 	switch f := c.lead.follower(n); {
 	case c.err != nil:
 	case f != nil && c.asleep:
-		if f.Unheard(c.cfg.ElectionTicks); !c.majorityHeard() {
+		if f.Unheard(c.cfg.ElectionTicks); !c.quorumActive() { // marks f as inactive
 			c.Wake()
 		}
 	case c.role == Follower && c.leader == n && (c.asleep || c.woken):
@@ -216,15 +216,15 @@ func (c *Core) successionDelay() int {
 	return int(delay)
 }
 
-// followSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly consider us
+// handleSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly consider us
 // unfit. Otherwise it wakes the leader.
-func (c *Core) followSleep(m wire.Message) error {
-	if err := c.followLeader(&m); err != nil {
+func (c *Core) handleSleep(m wire.Message) error {
+	if err := c.recordLeader(&m); err != nil {
 		return err
 	}
 	p := &c.persist
 	caughtUp := m.Commit == c.commit && c.verified >= c.commit
-	pending := p.done != p.issued || p.dirty || len(c.reads.asked) > 0 || c.install.active
+	pending := p.done != p.issued || p.dirty || len(c.reads.forwarded) > 0 || c.install.active
 	misjudged := m.ReceiverDeclined() && !c.unfit
 	if caughtUp && !pending && !misjudged {
 		c.asleep = true

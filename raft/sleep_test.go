@@ -6,26 +6,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// idle is a leader of 1, 2, 3 whose followers hold the whole log and have reported that.
-func idle(t *testing.T) *testCore {
+// idleLeader is a leader of 1, 2, 3 whose followers hold the whole log and have reported that.
+func idleLeader(t *testing.T) *testCore {
 	t.Helper()
-	return newTestCore(t, 1, 2, 3).leadAndCommit().tick(1).answer(2, 3).clear()
+	return newTestCore(t, 1, 2, 3).leadAndCommit().tick(1).ackHeartbeat(2, 3).clear()
 }
 
 // What keeps a group awake, one thing at a time; and what wakes its leader.
 func TestCanSleep(t *testing.T) {
-	if b := idle(t); !b.core.CanSleep() || !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
+	if b := idleLeader(t); !b.core.CanSleep() || !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
 		t.Fatal("an idle group does not sleep, or twice")
 	}
 	for name, disturb := range map[string]func(b *testCore){
 		"a proposal":                  func(b *testCore) { b.propose("x") },
 		"a proposal not acknowledged": func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).sync() },
 		"a commit not told":           func(b *testCore) { b.propose("x"); b.sync().ack(2, 2).ack(3, 2).sync() },
-		"a read":                      func(b *testCore) { b.core.ReadIndex(1); b.take() },
-		"a transfer":                  func(b *testCore) { _ = b.core.TransferTo(2); b.take() },
+		"a read":                      func(b *testCore) { b.core.ReadIndex(1); b.drain() },
+		"a transfer":                  func(b *testCore) { _ = b.core.TransferTo(2); b.drain() },
 		"a silent follower": func(b *testCore) {
 			for range b.core.cfg.ElectionTicks {
-				b.tick(1).answer(2)
+				b.tick(1).ackHeartbeat(2)
 			}
 		},
 		"a follower that was lost": func(b *testCore) { b.core.Unreachable(3) },
@@ -33,7 +33,7 @@ func TestCanSleep(t *testing.T) {
 		"a compaction":             func(b *testCore) { b.core.Compact(1, 1); b.core.persist.compact = 1 },
 		"following":                func(b *testCore) { b.follow(2, 5) },
 	} {
-		b := idle(t)
+		b := idleLeader(t)
 		disturb(b)
 		if b.core.CanSleep() || b.core.Sleep() {
 			t.Errorf("sleeps with %s", name)
@@ -52,16 +52,16 @@ func (b *testCore) changeMembership(set wire.ChangeSet) {
 // Time does not pass for a node that sleeps, and messages, proposals, reads and the host wake.
 func TestWhatWakes(t *testing.T) {
 	for name, wake := range map[string]func(b *testCore){
-		"a message":  func(b *testCore) { b.answer(2) },
+		"a message":  func(b *testCore) { b.ackHeartbeat(2) },
 		"a proposal": func(b *testCore) { b.propose("x") },
 		"a read":     func(b *testCore) { b.core.ReadIndex(1) },
 		"a transfer": func(b *testCore) { _ = b.core.TransferTo(3) },
 		"the host":   func(b *testCore) { b.core.Wake() },
 		"a change":   func(b *testCore) { _, _, _ = b.core.ProposeChange(wire.OneChange(wire.ChangeRemove, 3)) },
 	} {
-		b := idle(t)
+		b := idleLeader(t)
 		b.core.Sleep()
-		if b.take(); len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
+		if b.drain(); len(b.sent(wire.MsgSleep)) != 2 || b.core.HasReady() {
 			t.Fatalf("said %+v", b.out)
 		}
 		b.clear().tick(5 * b.core.cfg.ElectionTicks)
@@ -76,7 +76,7 @@ func TestWhatWakes(t *testing.T) {
 		if wake(b); b.core.Asleep() {
 			t.Errorf("%s does not wake", name)
 		}
-		if b.take().clear().tick(1); len(b.sent(wire.MsgHeartbeat)) != 2 {
+		if b.drain().clear().tick(1); len(b.sent(wire.MsgHeartbeat)) != 2 {
 			t.Errorf("%s: the others are not woken at the next tick: %+v", name, b.out)
 		}
 	}
@@ -92,21 +92,21 @@ func TestFollowerSleeps(t *testing.T) {
 		b := newTestCore(t, 1, 2, 3).follow(2, 5)
 		return b.append(2, 0, 0, 2, entry(1, 5), entry(2, 5)).sync().clear()
 	}
-	b := follower().step(sleep(2)).take()
+	b := follower().step(sleep(2)).drain()
 	if !b.core.Asleep() || len(b.out) != 0 {
 		t.Fatalf("awake, said %+v", b.out)
 	}
 	b.tick(50).wantRole(Follower, 5, 2)
-	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 6, Index: 2, LogTerm: 5}).take()
-	if b.core.Asleep() || b.one(wire.MsgHeartbeatReply, 2).Index != 2 || len(b.sent(wire.MsgPreVoteReply)) != 0 {
+	b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 6, Index: 2, LogTerm: 5}).drain()
+	if b.core.Asleep() || b.sentOne(wire.MsgHeartbeatReply, 2).Index != 2 || len(b.sent(wire.MsgPreVoteReply)) != 0 {
 		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.out)
 	}
 	for name, b := range map[string]*testCore{
 		"less":           follower().step(sleep(1)),
 		"more":           follower().step(sleep(3)),
-		"not yet stored": follower().append(2, 2, 5, 2, entry(3, 5)).take().step(sleep(2)),
+		"not yet stored": follower().append(2, 2, 5, 2, entry(3, 5)).drain().step(sleep(2)),
 	} {
-		if b.take(); b.core.Asleep() || len(b.sent(wire.MsgHeartbeatReply)) != 1 {
+		if b.drain(); b.core.Asleep() || len(b.sent(wire.MsgHeartbeatReply)) != 1 {
 			t.Errorf("%s: asleep %v, said %+v", name, b.core.Asleep(), b.out)
 		}
 	}
@@ -123,7 +123,7 @@ func TestPeerLost(t *testing.T) {
 		var ticks [2]int
 		for i, leader := range []wire.NodeID{2, 3} {
 			b := newTestCore(t, 1, 2, 3).follow(leader, term)
-			b.step(wire.Message{Type: wire.MsgSleep, From: leader, Term: term}).take()
+			b.step(wire.Message{Type: wire.MsgSleep, From: leader, Term: term}).drain()
 			if b.core.PeerLost(5 - leader); !b.core.Asleep() {
 				t.Fatal("woken by the loss of a node that leads nothing")
 			}
@@ -150,14 +150,14 @@ func TestSleepWithoutAMinority(t *testing.T) {
 	third := func(is Presence) func(wire.NodeID, int) Presence {
 		return func(n wire.NodeID, _ int) Presence { return map[wire.NodeID]Presence{2: Present, 3: is}[n] }
 	}
-	b := idle(t)
+	b := idleLeader(t)
 	if b.core.SleepAmong(third(Absent)) || b.core.SleepAmong(third(Doubtful)) {
 		t.Fatal("sleeps although a follower answers that the host does not watch")
 	}
 	for range b.core.cfg.ElectionTicks {
-		b.tick(1).answer(2)
+		b.tick(1).ackHeartbeat(2)
 	}
-	if b.core.SleepAmong(third(Doubtful)) || !b.core.SleepAmong(third(Absent)) || len(b.take().sent(wire.MsgSleep)) != 1 {
+	if b.core.SleepAmong(third(Doubtful)) || !b.core.SleepAmong(third(Absent)) || len(b.drain().sent(wire.MsgSleep)) != 1 {
 		t.Fatalf("asleep %v, said %+v", b.core.Asleep(), b.sent(wire.MsgSleep))
 	}
 	b.core.PeerLost(2)
@@ -167,18 +167,18 @@ func TestSleepWithoutAMinority(t *testing.T) {
 // A follower that learned the commit index only from a heartbeat is told it again by an append. That must not come after
 // MsgSleep, or it would end the sleep.
 func TestNothingIsSentAfterSleep(t *testing.T) {
-	b := idle(t)
+	b := idleLeader(t)
 	b.propose("x")
 	b.sync().step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 2})
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 3, Index: 2}).core.Unreachable(3)
-	b.take().tick(1).answer(2).clear()
+	b.drain().tick(1).ackHeartbeat(2).clear()
 	b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 3, Index: 2})
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 3, Index: 2})
 	if b.core.Sleep() {
-		b.take()
+		b.drain()
 		t.Fatalf("asleep, and said %+v", b.out)
 	}
-	if b.take().tick(1).answer(2, 3); !b.core.Sleep() {
+	if b.drain().tick(1).ackHeartbeat(2, 3); !b.core.Sleep() {
 		t.Fatal("stays awake")
 	}
 }

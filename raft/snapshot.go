@@ -64,9 +64,9 @@ func (c *Core) SendSnapshot(n wire.NodeID, s wire.Snapshot) (wire.Message, error
 		return wire.Message{}, fmt.Errorf("send snapshot %d to node %d: %w", s.Index, n, err)
 	}
 	c.lead.follower(n).SendsSnapshot(s.Index)
-	m := to(n, wire.MsgSnapshot)
+	m := newMessage(n, wire.MsgSnapshot)
 	m.Group, m.From, m.Term, m.Index, m.LogTerm = c.group, c.self, c.term, s.Index, s.Term
-	m.Context = c.lead.follower(n).Life()
+	m.Context = c.lead.follower(n).Life() // the follower's incarnation
 	return m, nil
 }
 
@@ -75,7 +75,7 @@ func (c *Core) sendable(n wire.NodeID, s *wire.Snapshot) error {
 	switch {
 	case f == nil || f.State() != progress.Snapshot:
 		return ErrNoSnapshotNeeded
-	case c.sending(f):
+	case c.isSendingSnapshot(f):
 		return ErrSnapshotUnderWay
 	case s.Index+1 < c.log.first() || s.Index > c.apply.applied:
 		return ErrSnapshotUseless
@@ -100,14 +100,14 @@ func (c *Core) ReportSnapshot(n wire.NodeID, term wire.Term, r SnapshotReport) {
 }
 
 // AwaitsSnapshot reports whether the transfer to n that began in term is still useful. It is false once this node no longer leads
-// that term, or n has caught up, left the group, or fallen silent after a failed transfer. The host then releases the stream and
+// that term, or n has caught up, left the group, or stopped responding after a failed transfer. The host then releases the stream and
 // the log kept for it. Until then it may resume a failed transfer.
 func (c *Core) AwaitsSnapshot(n wire.NodeID, term wire.Term) bool {
 	if c.err != nil || c.role != Leader || term != c.term {
 		return false
 	}
 	f := c.lead.follower(n)
-	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || !c.silent(f))
+	return f != nil && f.State() == progress.Snapshot && (f.Sending() != 0 || !c.isInactive(f))
 }
 
 // needSnapshot lists n in the next Ready.NeedSnapshot.
@@ -123,18 +123,18 @@ func (c *Core) needSnapshot(n wire.NodeID) {
 	c.lead.snapshots = append(c.lead.snapshots, need)
 }
 
-// remindSnapshots lists again the responsive followers that need a snapshot and have no transfer in progress.
-func (c *Core) remindSnapshots() {
+// repeatSnapshotNeeds lists again the responsive followers that need a snapshot and have no transfer in progress.
+func (c *Core) repeatSnapshotNeeds() {
 	for i := range c.lead.followers {
-		if f := &c.lead.followers[i]; f.State() == progress.Snapshot && !c.silent(f) && !c.sending(f) {
+		if f := &c.lead.followers[i]; f.State() == progress.Snapshot && !c.isInactive(f) && !c.isSendingSnapshot(f) {
 			c.needSnapshot(f.Node())
 		}
 	}
 }
 
-// sending reports whether a transfer to f is in progress. After snapshotTimeout without a report it is false, so that a new
+// isSendingSnapshot reports whether a transfer to f is in progress. After snapshotTimeout without a report it is false, so that a new
 // transfer may start. The old one is awaited until then, because the follower may just be slow.
-func (c *Core) sending(f *progress.Follower) bool {
+func (c *Core) isSendingSnapshot(f *progress.Follower) bool {
 	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }
 

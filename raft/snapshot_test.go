@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lagging is a leader of 1, 2, 3 whose log begins after 15, with a follower 3 that holds entry 1 only, and the
+// leaderWithLaggingFollower is a leader of 1, 2, 3 whose log begins after 15, with a follower 3 that holds entry 1 only, and the
 // snapshot it needs.
-func lagging(t *testing.T) (*testCore, wire.Snapshot) {
+func leaderWithLaggingFollower(t *testing.T) (*testCore, wire.Snapshot) {
 	t.Helper()
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	for range 20 {
@@ -29,14 +29,14 @@ func lagging(t *testing.T) (*testCore, wire.Snapshot) {
 	if got := b.core.Compact(15, 15); got != 15 {
 		t.Fatalf("compacted to %d", got)
 	}
-	return b.sync().alive(3).clear(), s
+	return b.sync().ackHeartbeatAt1(3).clear(), s
 }
 
-// alive lets a follower answer a heartbeat, with nothing but its first entry committed.
-func (b *testCore) alive(nodes ...wire.NodeID) *testCore {
+// ackHeartbeatAt1 lets a follower answer a heartbeat, with nothing but its first entry committed.
+func (b *testCore) ackHeartbeatAt1(nodes ...wire.NodeID) *testCore {
 	b.t.Helper()
 	for _, n := range nodes {
-		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Index: 1}).take()
+		b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: n, Index: 1}).drain()
 	}
 	return b
 }
@@ -53,7 +53,7 @@ func (b *testCore) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 // One transfer at a time for a follower. While it makes progress, the follower is not named again. After a
 // failure, or without any report, it is.
 func TestOneSnapshotAtATime(t *testing.T) {
-	b, s := lagging(t)
+	b, s := leaderWithLaggingFollower(t)
 	m := b.mustSend(3, s)
 	if m.Type != wire.MsgSnapshot || m.To != 3 || m.From != 1 || m.Term != 1 || m.Index != 15 || m.LogTerm != 1 || m.Group != testGroup {
 		t.Fatalf("%+v", m)
@@ -64,24 +64,24 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	timeout := func(report SnapshotReport) {
 		for range b.core.cfg.ElectionTicks {
 			b.core.ReportSnapshot(3, 1, report)
-			b.tick(1).alive(2, 3)
+			b.tick(1).ackHeartbeatAt1(2, 3)
 		}
 	}
 	for range 3 * snapshotTimeout {
 		timeout(SnapshotProgress)
 	}
-	if len(b.snapshot) != 0 {
-		t.Fatalf("named %v while its snapshot gets on", b.snapshot)
+	if len(b.snapshotNeeds) != 0 {
+		t.Fatalf("named %v while its snapshot gets on", b.snapshotNeeds)
 	}
 	timeout(SnapshotFailed)
-	if len(b.snapshot) != 1 || b.snapshot[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || !b.core.AwaitsSnapshot(3, 1) {
-		t.Fatalf("named %v after a failed transfer", b.snapshot)
+	if len(b.snapshotNeeds) != 1 || b.snapshotNeeds[0] != (SnapshotNeed{Node: 3, Term: 1, Index: 15}) || !b.core.AwaitsSnapshot(3, 1) {
+		t.Fatalf("named %v after a failed transfer", b.snapshotNeeds)
 	}
 	b.clear().mustSend(3, s)
 	for range snapshotTimeout + 1 {
 		timeout(0)
 	}
-	if len(b.snapshot) == 0 {
+	if len(b.snapshotNeeds) == 0 {
 		t.Fatal("a transfer without reports is waited for for ever")
 	}
 	if !b.core.AwaitsSnapshot(3, 1) {
@@ -93,7 +93,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	}
 	b.core.ReportSnapshot(3, 1, SnapshotFailed)
 	for range b.core.cfg.ElectionTicks {
-		b.tick(1).alive(2)
+		b.tick(1).ackHeartbeatAt1(2)
 	}
 	if b.core.AwaitsSnapshot(3, 1) {
 		t.Fatal("the log is kept for one that failed to a node that is silent")
@@ -102,29 +102,29 @@ func TestOneSnapshotAtATime(t *testing.T) {
 
 // A node that is silent is sent no snapshot; it would be the same one for ever.
 func TestNoSnapshotForTheSilent(t *testing.T) {
-	b, _ := lagging(t)
+	b, _ := leaderWithLaggingFollower(t)
 	for range 5 * b.core.cfg.ElectionTicks {
-		b.tick(1).alive(2)
+		b.tick(1).ackHeartbeatAt1(2)
 	}
-	if len(b.snapshot) != 0 {
-		t.Fatalf("silent follower named: %v", b.snapshot)
+	if len(b.snapshotNeeds) != 0 {
+		t.Fatalf("silent follower named: %v", b.snapshotNeeds)
 	}
 	for range b.core.cfg.ElectionTicks {
-		b.tick(1).alive(2, 3)
+		b.tick(1).ackHeartbeatAt1(2, 3)
 	}
-	if len(b.snapshot) != 1 {
-		t.Fatalf("follower that answers again: %v", b.snapshot)
+	if len(b.snapshotNeeds) != 1 {
+		t.Fatalf("follower that answers again: %v", b.snapshotNeeds)
 	}
 }
 
 // Only the follower's acknowledgement, which is durable, ends the need for a snapshot. Replication continues from
 // there, wherever the commit index is by then.
 func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
-	b, s := lagging(t)
+	b, s := leaderWithLaggingFollower(t)
 	b.mustSend(3, s)
 	b.core.ReportSnapshot(3, 1, SnapshotSent)
-	b.take().propose("y")
-	b.sync().alive(3)
+	b.drain().propose("y")
+	b.sync().ackHeartbeatAt1(3)
 	if f := b.core.lead.follower(3); f.State() != progress.Snapshot || f.Match() != 1 || len(b.sent(wire.MsgAppend)) != 1 {
 		t.Fatalf("%s, match %d, sent %v", f.State(), f.Match(), b.sent(wire.MsgAppend))
 	}
@@ -143,7 +143,7 @@ func TestOnlyTheFollowerEndsASnapshot(t *testing.T) {
 
 // A node sends and accepts reports on snapshots only in the term that it leads.
 func TestSnapshotsOfAnotherTerm(t *testing.T) {
-	b, s := lagging(t)
+	b, s := leaderWithLaggingFollower(t)
 	b.mustSend(3, s)
 	b.core.ReportSnapshot(3, 2, SnapshotFailed)
 	if !b.core.AwaitsSnapshot(3, 1) || b.core.AwaitsSnapshot(3, 2) {
@@ -159,13 +159,13 @@ func TestSnapshotsOfAnotherTerm(t *testing.T) {
 		wantCode(t, err, wire.CodeNotLeader)
 	}
 	b.core.ReportSnapshot(3, 1, SnapshotFailed)
-	if b.take(); len(b.snapshot) != 0 {
-		t.Fatalf("a follower needs %v", b.snapshot)
+	if b.drain(); len(b.snapshotNeeds) != 0 {
+		t.Fatalf("a follower needs %v", b.snapshotNeeds)
 	}
 }
 
 func TestSendSnapshotRefusals(t *testing.T) {
-	b, s := lagging(t)
+	b, s := leaderWithLaggingFollower(t)
 	for name, c := range map[string]struct {
 		n    wire.NodeID
 		s    wire.Snapshot

@@ -62,7 +62,7 @@ type FollowerStatus struct {
 func (c *Core) Status() Status {
 	s := Status{
 		Group: c.group, Self: c.self, Role: c.role, Term: c.term, Vote: c.vote, Leader: c.leader,
-		Commit: c.commit, Handed: c.apply.handed, Applied: c.apply.applied,
+		Commit: c.commit, Handed: c.apply.handedOut, Applied: c.apply.applied,
 		Last: c.log.last(), Durable: c.log.durable, Membership: c.membership,
 		Transferee: c.lead.transfer.to, Asleep: c.asleep, WaitingReads: c.reads.waitingCount(), Err: c.err,
 	}

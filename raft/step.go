@@ -13,39 +13,39 @@ type handler func(*Core, wire.Message) error
 var handlers = [...][wire.MsgSleep + 1]handler{
 	Follower: {
 		wire.MsgVote:           (*Core).handleVote,
-		wire.MsgAppend:         (*Core).followAppend,
-		wire.MsgHeartbeat:      (*Core).followHeartbeat,
+		wire.MsgAppend:         (*Core).handleAppend,
+		wire.MsgHeartbeat:      (*Core).handleHeartbeat,
 		wire.MsgReadIndex:      (*Core).refuseReadIndex,
-		wire.MsgReadIndexReply: (*Core).followReadIndex,
-		wire.MsgTimeoutNow:     (*Core).followTimeoutNow,
-		wire.MsgSnapshot:       (*Core).followSnapshot,
-		wire.MsgSleep:          (*Core).followSleep,
+		wire.MsgReadIndexReply: (*Core).handleReadIndexReply,
+		wire.MsgTimeoutNow:     (*Core).handleTimeoutNow,
+		wire.MsgSnapshot:       (*Core).handleSnapshot,
+		wire.MsgSleep:          (*Core).handleSleep,
 	},
 	PreCandidate: {
 		wire.MsgPreVoteReply: (*Core).countVote,
 		wire.MsgVote:         (*Core).handleVote,
-		wire.MsgAppend:       (*Core).followAppend,
-		wire.MsgHeartbeat:    (*Core).followHeartbeat,
-		wire.MsgSnapshot:     (*Core).followSnapshot,
-		wire.MsgSleep:        (*Core).followSleep,
+		wire.MsgAppend:       (*Core).handleAppend,
+		wire.MsgHeartbeat:    (*Core).handleHeartbeat,
+		wire.MsgSnapshot:     (*Core).handleSnapshot,
+		wire.MsgSleep:        (*Core).handleSleep,
 		wire.MsgReadIndex:    (*Core).refuseReadIndex,
 	},
 	Candidate: {
 		wire.MsgVote:      (*Core).handleVote,
 		wire.MsgVoteReply: (*Core).countVote,
-		wire.MsgAppend:    (*Core).followAppend,
-		wire.MsgHeartbeat: (*Core).followHeartbeat,
-		wire.MsgSnapshot:  (*Core).followSnapshot,
-		wire.MsgSleep:     (*Core).followSleep,
+		wire.MsgAppend:    (*Core).handleAppend,
+		wire.MsgHeartbeat: (*Core).handleHeartbeat,
+		wire.MsgSnapshot:  (*Core).handleSnapshot,
+		wire.MsgSleep:     (*Core).handleSleep,
 		wire.MsgReadIndex: (*Core).refuseReadIndex,
 	},
 	Leader: {
 		wire.MsgVote:           (*Core).handleVote,
 		wire.MsgAppend:         (*Core).handleSecondLeader,
-		wire.MsgAppendReply:    (*Core).leadAppendReply,
+		wire.MsgAppendReply:    (*Core).handleAppendReply,
 		wire.MsgHeartbeat:      (*Core).handleSecondLeader,
-		wire.MsgHeartbeatReply: (*Core).leadHeartbeatReply,
-		wire.MsgReadIndex:      (*Core).leadReadIndex,
+		wire.MsgHeartbeatReply: (*Core).handleHeartbeatReply,
+		wire.MsgReadIndex:      (*Core).handleReadIndex,
 		wire.MsgSnapshot:       (*Core).handleSecondLeader,
 		wire.MsgSleep:          (*Core).handleSecondLeader,
 	},
@@ -58,7 +58,7 @@ func (c *Core) Step(m wire.Message) error {
 	if c.err != nil {
 		return c.err
 	}
-	if err := c.admit(&m); err != nil {
+	if err := c.validateMessage(&m); err != nil {
 		return err
 	}
 	c.wakeFor(&m)
@@ -79,9 +79,9 @@ func (c *Core) dispatch(m wire.Message) error {
 		}
 		return nil
 	case m.Term > c.term:
-		return c.stepHigher(m)
+		return c.stepHigherTerm(m)
 	case m.Term < c.term:
-		return c.stepLower(m)
+		return c.stepLowerTerm(m)
 	}
 	if h := handlers[c.role][m.Type]; h != nil {
 		return h(c, m)
@@ -89,8 +89,8 @@ func (c *Core) dispatch(m wire.Message) error {
 	return nil
 }
 
-// admit validates m without looking at the log. An admitted message has no numbers that could overflow and no gaps in its entries.
-func (c *Core) admit(m *wire.Message) error {
+// validateMessage validates m without looking at the log. An admitted message has no numbers that could overflow and no gaps in its entries.
+func (c *Core) validateMessage(m *wire.Message) error {
 	switch {
 	case m.Group != c.group || m.To != c.self:
 		return refuse(m, ErrMisdirected, "wrong group or node")
@@ -120,25 +120,24 @@ func (c *Core) admit(m *wire.Message) error {
 	return nil
 }
 
-// stepHigher deals with a message of a higher term.
-func (c *Core) stepHigher(m wire.Message) error {
+func (c *Core) stepHigherTerm(m wire.Message) error {
 	switch m.Type {
 	case wire.MsgAppend, wire.MsgHeartbeat, wire.MsgSnapshot, wire.MsgSleep:
-		c.become(m.Term, m.From)
+		c.becomeFollower(m.Term, m.From)
 		return handlers[Follower][m.Type](c, m)
 	case wire.MsgVote:
-		if c.leaderAlive() && m.Context != byOrder {
+		if c.leaderAlive() && m.Context != transferContext {
 			return nil // thesis section 4.2.3: a node that hears a leader does not help to depose it
 		}
-		c.become(m.Term, wire.NoNode)
-		c.ordered = m.Context == byOrder
+		c.becomeFollower(m.Term, wire.NoNode)
+		c.transferElection = m.Context == transferContext
 		return c.handleVote(m)
 	case wire.MsgPreVoteReply, wire.MsgVoteReply, wire.MsgAppendReply, wire.MsgHeartbeatReply, wire.MsgReadIndexReply:
 		// Only members were asked, and a removed node must not raise our term.
 		if c.membership.Contains(m.From) {
 			ordered := c.leaderAlive() // hardly anything else deposes a live leader, and the vote request may come second
-			c.become(m.Term, wire.NoNode)
-			c.ordered = ordered
+			c.becomeFollower(m.Term, wire.NoNode)
+			c.transferElection = ordered
 		}
 	case wire.MsgReadIndex:
 		return c.refuseReadIndex(m)
@@ -146,14 +145,14 @@ func (c *Core) stepHigher(m wire.Message) error {
 	return nil
 }
 
-// stepLower handles a message of a lower term. Replies are ignored. A request is answered with our term, so that an old leader
+// stepLowerTerm handles a message of a lower term. Replies are ignored. A request is answered with our term, so that an old leader
 // steps down and a stale candidate catches up. The answer is a heartbeat reply, because the sender may be leader or candidate of
 // our term by the time it arrives, and would misread a refused append or vote.
-func (c *Core) stepLower(m wire.Message) error {
+func (c *Core) stepLowerTerm(m wire.Message) error {
 	assert.That(m.Term < c.term, "I16: not a lower term")
 	switch m.Type {
 	case wire.MsgAppend, wire.MsgHeartbeat, wire.MsgSnapshot, wire.MsgSleep, wire.MsgVote:
-		notice := to(m.From, wire.MsgHeartbeatReply)
+		notice := newMessage(m.From, wire.MsgHeartbeatReply)
 		notice.Index = c.commit
 		c.send(notice)
 	case wire.MsgReadIndex:

@@ -11,7 +11,7 @@ import (
 func TestNoticeOfAHigherTermMeansNothingElse(t *testing.T) {
 	voter := openTestCore(t, Config{Self: 2, HardState: wire.HardState{Term: 2, Vote: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog())
 	for _, typ := range []wire.MessageType{wire.MsgAppend, wire.MsgHeartbeat} {
-		voter.step(wire.Message{Type: typ, From: 1, Term: 1}).take()
+		voter.step(wire.Message{Type: typ, From: 1, Term: 1}).drain()
 	}
 	b := openTestCore(t, Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(1)).leadAndCommit()
 	before := *b.core.lead.follower(2)

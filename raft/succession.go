@@ -28,7 +28,7 @@ func (c *Core) LeaderDied(peer wire.NodeID) {
 	if c.asleep || c.woken {
 		delay = c.successionDelay()
 	}
-	c.become(c.term, wire.NoNode)
+	c.becomeFollower(c.term, wire.NoNode)
 	if c.electable() && !c.unfit {
 		c.expediteTicks = uint8(min(c.cfg.ElectionTicks/2, maxExpediteTicks))
 		c.campaign(byTimeout)
@@ -45,18 +45,18 @@ func (c *Core) tickExpedited() {
 	if c.expediteTicks == 0 {
 		return
 	}
-	if c.expediteTicks--; c.role == Follower || c.votes.own != 0 {
+	if c.expediteTicks--; c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
-			c.askAgain(n)
+			c.resendVoteRequest(n)
 		}
 	}
 }
 
-// askAgain repeats the request of a candidate or pre-candidate to n.
-func (c *Core) askAgain(n wire.NodeID) {
+// resendVoteRequest repeats the request of a candidate or pre-candidate to n.
+func (c *Core) resendVoteRequest(n wire.NodeID) {
 	m := c.voteRequest(wire.MsgVote)
 	if m.To = n; c.role == Candidate {
 		c.send(m)
@@ -74,7 +74,7 @@ func (c *Core) outranks(m *wire.Message) (first bool) {
 	}
 	order := cmp.Or(cmp.Compare(c.log.lastTerm(), m.LogTerm), cmp.Compare(c.log.last(), m.Index), cmp.Compare(c.tieBreaker(c.self), c.tieBreaker(m.From)))
 	if order > 0 && c.electable() {
-		c.askAgain(m.From)
+		c.resendVoteRequest(m.From)
 		return true
 	}
 	elapsed, timeout := c.elapsed, c.electionTimeout

@@ -80,9 +80,9 @@ func TestFalseDeathDeposesNobody(t *testing.T) {
 func TestExpeditedRequestsAreRepeated(t *testing.T) {
 	b := survivors(t, 1, 0)[2]
 	b.core.LeaderDied(1)
-	b.take().clear().tick(1).one(wire.MsgPreVote, 3)
+	b.drain().clear().tick(1).sentOne(wire.MsgPreVote, 3)
 	b.step(wire.Message{Type: wire.MsgPreVoteReply, From: 3, Term: 2}).sync()
-	b.clear().tick(1).one(wire.MsgVote, 3)
+	b.clear().tick(1).sentOne(wire.MsgVote, 3)
 }
 
 // A replica that ranks first may be unable to win. It must not stand in the way of a node that campaigns by its timeout.
@@ -90,8 +90,8 @@ func TestExpeditedElectionEnds(t *testing.T) {
 	for term := wire.Term(1); term <= 10; term++ {
 		b := survivors(t, term, 0)[2]
 		b.core.LeaderDied(1)
-		b.tick(DefaultElectionTicks / 2).clear().tick(1).step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: term + 1}).take()
-		if b.one(wire.MsgPreVoteReply, 3).Reject || len(b.out) != 1 {
+		b.tick(DefaultElectionTicks / 2).clear().tick(1).step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: term + 1}).drain()
+		if b.sentOne(wire.MsgPreVoteReply, 3).Reject || len(b.out) != 1 {
 			t.Fatalf("term %d: sent %+v", term, b.out)
 		}
 	}

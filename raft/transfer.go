@@ -10,8 +10,8 @@ import (
 type transfer struct {
 	to    wire.NodeID
 	ticks int
-	// ordered: it was told to campaign.
-	ordered bool
+	// timeoutNowSent: it was told to campaign.
+	timeoutNowSent bool
 }
 
 // TransferTo hands leadership to a voter, which is told to campaign as soon as it holds the whole log. Meanwhile proposals are
@@ -24,7 +24,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	if c.err == nil && c.role == Leader && to == c.self {
 		return nil
 	}
-	if err := c.refusal(); err != nil {
+	if err := c.checkCanPropose(); err != nil {
 		return err
 	}
 	f := c.lead.follower(to)
@@ -33,7 +33,7 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 		return c.deny(wire.CodeOverloaded, duringRescue)
 	case f == nil || f.Kind() != voter:
 		return c.deny(wire.CodeBadRequest, "leadership goes to voters only")
-	case c.silent(f) || f.State() == progress.Snapshot:
+	case c.isInactive(f) || f.State() == progress.Snapshot:
 		return c.deny(wire.CodeUnreachable, "the voter was not heard lately, or needs a snapshot")
 	}
 	c.lead.transfer = transfer{to: to}
@@ -45,21 +45,21 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 // continueTransfer tells the transferee to campaign as soon as it holds the whole log.
 func (c *Core) continueTransfer(f *progress.Follower) {
 	t := &c.lead.transfer
-	if t.to != f.Node() || t.ordered || f.Match() < c.log.last() {
+	if t.to != f.Node() || t.timeoutNowSent || f.Match() < c.log.last() {
 		return
 	}
 	assert.That(f.Kind() == voter, "I13: leadership handed to who does not vote")
-	t.ordered = true
-	order := to(t.to, wire.MsgTimeoutNow)
+	t.timeoutNowSent = true
+	timeoutNow := newMessage(t.to, wire.MsgTimeoutNow)
 	if c.unfit {
-		order.Context = byUnfitLeader
+		timeoutNow.Context = byUnfitLeader
 	}
-	c.send(order)
+	c.send(timeoutNow)
 }
 
 // HandingOver reports whether the leadership is changing hands by plan, as far as this replica knows: it is the leader and has
 // begun a transfer, or it takes part in the election that was ordered. Each of the two lasts an election timeout at most.
-func (c *Core) HandingOver() bool { return c.lead.transfer.to != wire.NoNode || c.ordered }
+func (c *Core) HandingOver() bool { return c.lead.transfer.to != wire.NoNode || c.transferElection }
 
 // AbortTransfer gives up a leadership transfer, and proposals are accepted again. A voter already told to campaign may still win.
 func (c *Core) AbortTransfer() { c.lead.transfer = transfer{} }
@@ -82,13 +82,13 @@ func (c *Core) tickTransfer() {
 	}
 }
 
-// followTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should not, declines.
-func (c *Core) followTimeoutNow(m wire.Message) error {
+// handleTimeoutNow obeys the leader's order to campaign. A node that may not campaign, or should not, declines.
+func (c *Core) handleTimeoutNow(m wire.Message) error {
 	if m.From != c.leader {
 		return nil
 	}
 	if !c.electable() || c.unfit && m.Context != byUnfitLeader {
-		reply := to(m.From, wire.MsgHeartbeatReply)
+		reply := newMessage(m.From, wire.MsgHeartbeatReply)
 		reply.Index = c.commit
 		reply.SetDeclinesLeadership(true)
 		c.send(reply)

@@ -14,14 +14,14 @@ func TestTransfer(t *testing.T) {
 	if err := b.core.TransferTo(3); err != nil {
 		t.Fatal(err)
 	}
-	if b.take(); len(b.sent(wire.MsgTimeoutNow)) != 0 {
+	if b.drain(); len(b.sent(wire.MsgTimeoutNow)) != 0 {
 		t.Fatal("ordered to campaign without the whole log")
 	}
 	_, _, err := b.core.Propose(nil)
 	wantCode(t, err, wire.CodeNoLeader)
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 4), wire.CodeNoLeader)
-	b.ack(3, i).ack(3, i).one(wire.MsgTimeoutNow, 3) // once
-	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 2, Index: i, LogTerm: 1, Context: byOrder}).sync()
+	b.ack(3, i).ack(3, i).sentOne(wire.MsgTimeoutNow, 3) // once
+	b.step(wire.Message{Type: wire.MsgVote, From: 3, Term: 2, Index: i, LogTerm: 1, Context: transferContext}).sync()
 	b.wantRole(Follower, 2, wire.NoNode)
 }
 
@@ -76,7 +76,7 @@ func TestTimeoutNow(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 3}).wantRole(Follower, 1, 2)
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2, Term: 9}).wantRole(Follower, 1, 2)
 	b.step(wire.Message{Type: wire.MsgTimeoutNow, From: 2}).wantRole(Candidate, 2, wire.NoNode)
-	if m := b.sync().one(wire.MsgVote, 3); m.Context != byOrder {
+	if m := b.sync().sentOne(wire.MsgVote, 3); m.Context != transferContext {
 		t.Fatalf("%+v", m)
 	}
 }
@@ -88,7 +88,9 @@ func TestTransferIsAborted(t *testing.T) {
 		"the target is gone":  func(b *testCore) { b.core.Unreachable(2) },
 		"it needs a snapshot": func(b *testCore) { b.core.lead.follower(2).NeedsSnapshot(); b.core.needSnapshot(2) },
 		"it declines":         func(b *testCore) { b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true}) },
-		"nothing came of it":  func(b *testCore) { b.tick(b.core.cfg.ElectionTicks/2).answer(2, 3).tick(b.core.cfg.ElectionTicks / 2) },
+		"nothing came of it": func(b *testCore) {
+			b.tick(b.core.cfg.ElectionTicks/2).ackHeartbeat(2, 3).tick(b.core.cfg.ElectionTicks / 2)
+		},
 	} {
 		b := newTestCore(t, 1, 2, 3).leadAndCommit()
 		if err := b.core.TransferTo(2); err != nil {

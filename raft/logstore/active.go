@@ -23,14 +23,14 @@ import (
 // activeSegment is a segment that this process writes. A blob goes to its journal, and waits in memory until it is flushed
 // to bbolt. The journal keeps each waiting blob, so its size bounds that memory.
 type activeSegment struct {
-	num   uint32
-	path  string
-	files fileSystem
-	stats *counters
-	db    *bolt.DB
-	pages *os.File        // db's file, for checkMeta
-	file  *os.File        // the journal's
-	ring  *journal.Writer // belongs to the committing goroutine
+	num           uint32
+	path          string
+	files         fileSystem
+	stats         *counters
+	db            *bolt.DB
+	boltFile      *os.File        // db's file, for checkMeta
+	file          *os.File        // the journal's
+	journalWriter *journal.Writer // belongs to the committing goroutine
 
 	// txToken holds a token during a transaction. queued is set while one runs in the background or is about to.
 	txToken chan struct{}
@@ -72,7 +72,7 @@ func (a *activeSegment) size() int64 {
 }
 
 func (a *activeSegment) close() error {
-	return errors.Join(a.db.Close(), a.pages.Close(), a.file.Close())
+	return errors.Join(a.db.Close(), a.boltFile.Close(), a.file.Close())
 }
 
 // checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would panic with its locks held, and
@@ -80,7 +80,7 @@ func (a *activeSegment) close() error {
 func (a *activeSegment) checkMeta() (err error) {
 	var failed error
 	for page := range int64(2) {
-		if _, err = boltfile.ReadMeta(a.pages, page*boltfile.PageSize); err == nil {
+		if _, err = boltfile.ReadMeta(a.boltFile, page*boltfile.PageSize); err == nil {
 			return nil
 		}
 		if !errors.Is(err, boltfile.ErrBadMeta) && !errors.Is(err, io.EOF) {
@@ -115,11 +115,11 @@ func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) erro
 }
 
 // append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written. If
-// abandoning is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
-func (a *activeSegment) append(seq uint64, blob []byte, abandoning bool) error {
+// treeSuspect is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
+func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
 	// An empty journal takes even a large blob. Its record, unlike the trace that bypassJournal leaves, is sure to survive a power
 	// cut, and tells a start that a missing bbolt file was in use (checkOrphanJournal).
-	if len(blob) >= directBytes && !abandoning && a.backlog().cursor.Seq != 0 {
+	if len(blob) >= directBytes && !treeSuspect && a.backlog().cursor.Seq != 0 {
 		// If bbolt lacks space, the journal may still have space. The votes of many groups need that.
 		if err := a.bypassJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
@@ -142,13 +142,13 @@ func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
 	if err := a.flush(txExtras{blob: blob}); err != nil {
 		return err
 	}
-	a.ring.Trace(seq)
+	a.journalWriter.Trace(seq)
 	return nil
 }
 
 func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
-	a.ring.Release(a.backlog().next)
-	cursor, err := a.ring.Append(seq, blob)
+	a.journalWriter.Release(a.backlog().next)
+	cursor, err := a.journalWriter.Append(seq, blob)
 	if err != nil {
 		return err
 	}
@@ -159,8 +159,8 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	defer a.mu.Unlock()
 	a.mu.blobs, a.mu.cursor = append(a.mu.blobs, blob), cursor
 	a.mu.bytes += int64(len(blob))
-	a.mu.journalSpace += journal.Room(len(blob))
-	a.mu.journalBytes = a.ring.Size()
+	a.mu.journalSpace += journal.Room(len(blob)) // the size of its record in the file
+	a.mu.journalBytes = a.journalWriter.Size()
 	return nil
 }
 
@@ -225,7 +225,7 @@ func (a *activeSegment) flush(x txExtras) error {
 // A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then untouched, and another try is safe.
 func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	var tx *bolt.Tx
-	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), abandon(tx)) })()
+	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), rollbackAfterPanic(tx)) })()
 	if err := a.checkMeta(); err != nil {
 		return 0, err
 	}
@@ -310,7 +310,7 @@ func (a *activeSegment) failedRead(v any, mapped uintptr) error {
 	if !ok || mapped == 0 || fault.Addr() < mapped {
 		return nil
 	}
-	info, err := a.pages.Stat()
+	info, err := a.boltFile.Stat()
 	if err != nil {
 		return err
 	}
@@ -349,8 +349,8 @@ func getBlob(blobs *bolt.Bucket, seq uint64) []byte {
 	return nil
 }
 
-// abandon rolls tx back after a panic in it, so that the file can be closed.
-func abandon(tx *bolt.Tx) (err error) {
+// rollbackAfterPanic rolls tx back after a panic in it, so that the file can be closed.
+func rollbackAfterPanic(tx *bolt.Tx) (err error) {
 	if tx == nil {
 		return nil
 	}

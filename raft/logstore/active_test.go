@@ -130,7 +130,7 @@ func TestQuota(t *testing.T) {
 		for _, heals := range []bool{true, false} {
 			s, files := openHooked(t, func(tx *bolt.Tx) error { return errors.Join(errno, tx.Rollback()) })
 			n, err := appendUpTo(s, 100)
-			if !errors.Is(err, wire.ErrNoSpace) || s.Fenced() != nil {
+			if !errors.Is(err, wire.ErrNoSpace) || s.Fenced() != nil { // Fenced means halted
 				t.Fatalf("%v: %v", errno, err)
 			}
 			s.rotateEarly() // a rotation that fails must not hold up the vote

@@ -10,9 +10,9 @@ import (
 
 // benchCommits commits one 128-byte entry for each of `groups` groups, perCommit groups a commit.
 func benchCommits(b *testing.B, groups, perCommit int) {
-	s := opened(b, logstore.Options{Dir: b.TempDir()})
+	s := openStore(b, logstore.Options{Dir: b.TempDir()})
 	for g := range wire.GroupID(groups) {
-		do(b, s, made(g))
+		mustCommit(b, s, newGroup(g))
 	}
 	data := make([]byte, 128)
 	batch := make([]wire.LogUpdate, groups)
@@ -58,10 +58,10 @@ func BenchmarkEntries(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			o.Dir = b.TempDir()
-			s := opened(b, o)
-			do(b, s, made(1))
+			s := openStore(b, o)
+			mustCommit(b, s, newGroup(1))
 			for i := range wire.Index(200) {
-				do(b, s, grow(1, i+1, 128))
+				mustCommit(b, s, appendEntry(1, i+1, 128))
 			}
 			s.Quiesce()
 			dst := make([]wire.Entry, 0, 64)
@@ -80,19 +80,19 @@ func BenchmarkEntries(b *testing.B) {
 // BenchmarkOpen: the start of a node with ten thousand groups.
 func BenchmarkOpen(b *testing.B) {
 	dir := b.TempDir()
-	s := opened(b, logstore.Options{Dir: dir})
+	s := openStore(b, logstore.Options{Dir: dir})
 	const groups = 10_000
 	batch := make([]wire.LogUpdate, 0, groups)
 	for g := range wire.GroupID(groups) {
-		batch = append(batch, made(g))
+		batch = append(batch, newGroup(g))
 	}
-	do(b, s, batch...)
+	mustCommit(b, s, batch...)
 	for i := range wire.Index(20) {
 		batch = batch[:0]
 		for g := range wire.GroupID(groups) {
-			batch = append(batch, grow(g, i+1, 128))
+			batch = append(batch, appendEntry(g, i+1, 128))
 		}
-		do(b, s, batch...)
+		mustCommit(b, s, batch...)
 	}
 	s.Close()
 	b.ReportAllocs()

@@ -17,7 +17,7 @@ import (
 //
 // Each record carries its own checksum, so a flipped bit concerns one group; lengths are stored twice, so
 // no flipped bit makes the others unfindable. The scope of a record's checksum begins with segment,
-// sequence and offset: a record found at another place than it was written to is not valid.
+// sequence and offset: a record found at another position than it was written to is not valid.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
 	blobVersion     = 1
@@ -52,13 +52,13 @@ type record struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// recordSum is the checksum of a record's payload at its place.
-func recordSum(ed uint32, seq uint64, off uint32, payload []byte) uint32 {
-	var place [20]byte
-	binary.BigEndian.PutUint64(place[0:], uint64(ed))
-	binary.BigEndian.PutUint64(place[8:], seq)
-	binary.BigEndian.PutUint32(place[16:], off)
-	return crc32.Update(crc32.Update(0, castagnoli, place[:]), castagnoli, payload)
+// recordSum is the checksum of a record's payload at its position.
+func recordSum(seg uint32, seq uint64, off uint32, payload []byte) uint32 {
+	var position [20]byte
+	binary.BigEndian.PutUint64(position[0:], uint64(seg))
+	binary.BigEndian.PutUint64(position[8:], seq)
+	binary.BigEndian.PutUint32(position[16:], off)
+	return crc32.Update(crc32.Update(0, castagnoli, position[:]), castagnoli, payload)
 }
 
 // headerSum is the checksum of header and directory.
@@ -67,7 +67,7 @@ func headerSum(header, directory []byte) uint32 {
 }
 
 // appendBlob appends the blob of recs to dst, which must be empty, and sets each record's offset.
-func appendBlob(dst []byte, ed uint32, seq uint64, recs []record) []byte {
+func appendBlob(dst []byte, seg uint32, seq uint64, recs []record) []byte {
 	body := blobHeaderBytes + len(recs)*dirEntryBytes
 	dst = slices.Grow(dst, body)[:body]
 	for i := range recs {
@@ -78,14 +78,14 @@ func appendBlob(dst []byte, ed uint32, seq uint64, recs []record) []byte {
 		dst = appendPayload(dst, rec)
 		payload := dst[start+recHeaderBytes:]
 		binary.BigEndian.PutUint32(dst[start:], uint32(len(payload)))
-		binary.BigEndian.PutUint32(dst[start+4:], recordSum(ed, seq, rec.off, payload))
+		binary.BigEndian.PutUint32(dst[start+4:], recordSum(seg, seq, rec.off, payload))
 		dir := dst[blobHeaderBytes+i*dirEntryBytes:]
 		binary.BigEndian.PutUint64(dir, uint64(rec.update.Group))
 		binary.BigEndian.PutUint32(dir[8:], uint32(len(payload)))
 	}
 	binary.BigEndian.PutUint32(dst[0:], blobMagic)
 	binary.BigEndian.PutUint32(dst[4:], blobVersion)
-	binary.BigEndian.PutUint64(dst[8:], uint64(ed))
+	binary.BigEndian.PutUint64(dst[8:], uint64(seg))
 	binary.BigEndian.PutUint64(dst[16:], seq)
 	binary.BigEndian.PutUint32(dst[24:], uint32(len(recs)))
 	binary.BigEndian.PutUint32(dst[28:], headerSum(dst, dst[blobHeaderBytes:body]))
@@ -94,7 +94,7 @@ func appendBlob(dst []byte, ed uint32, seq uint64, recs []record) []byte {
 
 func appendPayload(dst []byte, rec *record) []byte {
 	u := &rec.update
-	dst = wire.AppendUint(dst, parts(rec))
+	dst = wire.AppendUint(dst, partFlags(rec))
 	dst = wire.AppendUint(dst, uint64(u.Group))
 	if u.SetHardState {
 		dst = wire.AppendHardState(dst, u.HardState)
@@ -118,7 +118,7 @@ func appendPayload(dst []byte, rec *record) []byte {
 	return dst
 }
 
-func parts(rec *record) uint64 {
+func partFlags(rec *record) uint64 {
 	u := &rec.update
 	var p uint64
 	for _, c := range [...]struct {
@@ -199,11 +199,11 @@ type blobDamage struct {
 
 // readBlob hands each intact record of the blob under seq to use, in order, and returns the damage that it
 // found. Entries alias b.
-func readBlob(b []byte, ed uint32, seq uint64, use func(record)) []blobDamage {
-	dir, bad := readDirectory(b, ed, seq)
+func readBlob(b []byte, seg uint32, seq uint64, use func(record)) []blobDamage {
+	dir, bad := readDirectory(b, seg, seq)
 	if bad != nil {
 		if bad.version == 0 {
-			for _, rec := range findRecords(b, ed, seq) {
+			for _, rec := range findRecords(b, seg, seq) {
 				bad.harmless, bad.whole = true, false
 				use(rec)
 			}
@@ -216,7 +216,7 @@ func readBlob(b []byte, ed uint32, seq uint64, use func(record)) []blobDamage {
 		group := wire.GroupID(binary.BigEndian.Uint64(dir))
 		length := int(binary.BigEndian.Uint32(dir[8:]))
 		raw := b[off : off+recHeaderBytes+length]
-		if rec, d := checkRecord(raw, ed, seq, uint32(off), group); d != nil {
+		if rec, d := checkRecord(raw, seg, seq, uint32(off), group); d != nil {
 			damage = append(damage, *d)
 		} else {
 			use(rec)
@@ -227,10 +227,10 @@ func readBlob(b []byte, ed uint32, seq uint64, use func(record)) []blobDamage {
 }
 
 // checkRecord verifies one record, header included, and decodes it.
-func checkRecord(raw []byte, ed uint32, seq uint64, off uint32, group wire.GroupID) (record, *blobDamage) {
+func checkRecord(raw []byte, seg uint32, seq uint64, off uint32, group wire.GroupID) (record, *blobDamage) {
 	want := binary.BigEndian.Uint32(raw[4:])
 	payload := raw[recHeaderBytes:]
-	got := recordSum(ed, seq, off, payload)
+	got := recordSum(seg, seq, off, payload)
 	d := &blobDamage{group: group, want: want, got: got}
 	if want != got {
 		d.what = "record"
@@ -250,7 +250,7 @@ func checkRecord(raw []byte, ed uint32, seq uint64, off uint32, group wire.Group
 }
 
 // readDirectory verifies header and directory and returns the latter.
-func readDirectory(b []byte, ed uint32, seq uint64) ([]byte, *blobDamage) {
+func readDirectory(b []byte, seg uint32, seq uint64) ([]byte, *blobDamage) {
 	if len(b) < blobHeaderBytes {
 		return nil, &blobDamage{what: "blob shorter than its header", whole: true}
 	}
@@ -269,7 +269,7 @@ func readDirectory(b []byte, ed uint32, seq uint64) ([]byte, *blobDamage) {
 		return nil, &blobDamage{what: "no blob", whole: true}
 	case version != blobVersion:
 		return nil, &blobDamage{what: fmt.Sprintf("blob version %d", version), whole: true, version: version}
-	case binary.BigEndian.Uint64(b[8:]) != uint64(ed) || binary.BigEndian.Uint64(b[16:]) != seq:
+	case binary.BigEndian.Uint64(b[8:]) != uint64(seg) || binary.BigEndian.Uint64(b[16:]) != seq:
 		return nil, &blobDamage{what: "blob of another edition or sequence", whole: true}
 	}
 	total := uint64(blobHeaderBytes + len(dir))
@@ -284,12 +284,12 @@ func readDirectory(b []byte, ed uint32, seq uint64) ([]byte, *blobDamage) {
 
 // findRecords finds the records when header or directory is damaged. It tries each directory size until that many valid records
 // fill the rest of the blob exactly. If none does, it returns nil.
-func findRecords(b []byte, ed uint32, seq uint64) []record {
+func findRecords(b []byte, seg uint32, seq uint64) []record {
 	for off := blobHeaderBytes + dirEntryBytes; off < len(b); off += dirEntryBytes {
 		if countRecords(b[off:]) != (off-blobHeaderBytes)/dirEntryBytes {
 			continue
 		}
-		if recs := intactRecords(b, off, ed, seq); recs != nil {
+		if recs := intactRecords(b, off, seg, seq); recs != nil {
 			return recs
 		}
 	}
@@ -297,10 +297,10 @@ func findRecords(b []byte, ed uint32, seq uint64) []record {
 }
 
 // intactRecords decodes the records from off on, whose lengths must fit b. It returns nil if one is damaged.
-func intactRecords(b []byte, off int, ed uint32, seq uint64) (recs []record) {
+func intactRecords(b []byte, off int, seg uint32, seq uint64) (recs []record) {
 	for off < len(b) {
 		payload := b[off+recHeaderBytes:][:binary.BigEndian.Uint32(b[off:])]
-		if recordSum(ed, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
+		if recordSum(seg, seq, uint32(off), payload) != binary.BigEndian.Uint32(b[off+4:]) {
 			return nil
 		}
 		rec, err := decodePayload(payload, nil)

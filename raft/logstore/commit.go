@@ -44,11 +44,11 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 		err = s.commit(batch)
 	}
 	switch w := &s.writer; {
-	case !w.low && errors.Is(err, wire.ErrNoSpace):
-		w.low = true
+	case !w.lowSpace && errors.Is(err, wire.ErrNoSpace):
+		w.lowSpace = true
 		s.opts.Events(space)
-	case w.low && err == nil && size > 0 && reserve == s.opts.ReserveBytes:
-		w.low = false
+	case w.lowSpace && err == nil && size > 0 && reserve == s.opts.ReserveBytes:
+		w.lowSpace = false
 		s.opts.Events(SpaceBack{FreeBytes: space.FreeBytes})
 	}
 	return err
@@ -175,9 +175,9 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 	s.apply(w.segment)
 	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
-		s.clearAside()
+		s.removeDamagedLinks()
 	}
-	if gone := s.unlinkUnneeded(); gone > 0 || next != nil {
+	if unlinked := s.unlinkUnneeded(); unlinked > 0 || next != nil {
 		s.chooseDrain()
 	}
 	return nil
@@ -191,21 +191,21 @@ func (s *Store) halt(cause error) error {
 	return err
 }
 
-// write makes the writer's records durable as the next blob of ed.
-func (s *Store) write(ed *segment) (err error) {
-	w, a := &s.writer, ed.source.active
-	w.buf = appendBlob(w.buf[:0], ed.num, w.next, w.recs)
+// write makes the writer's records durable as the next blob of seg.
+func (s *Store) write(seg *segment) (err error) {
+	w, a := &s.writer, seg.source.active
+	w.buf = appendBlob(w.buf[:0], seg.num, w.next, w.recs)
 	if len(w.buf) > maxBlobBytes {
 		w.buf = nil
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
-	if ed == w.segment {
+	if seg == w.segment {
 		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
 	} else {
-		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, ed) })
+		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, seg) })
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
-		return s.halt(fmt.Errorf("commit blob %d to %s: %w", w.next, ed.path, err))
+		return s.halt(fmt.Errorf("commit blob %d to %s: %w", w.next, seg.path, err))
 	}
 	return err
 }
@@ -226,15 +226,15 @@ func (s *Store) flushIfDue() {
 }
 
 // writeState writes the state of every group as it is before the blob.
-func (s *Store) writeState(tx *bolt.Tx, ed *segment) error {
+func (s *Store) writeState(tx *bolt.Tx, seg *segment) error {
 	b := tx.Bucket(bucketState)
 	b.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
-	ed.base = s.writer.next
-	m := marker{version: formatVersion, segment: ed.num, base: ed.base, tx: uint64(tx.ID()), groups: ids}
+	seg.base = s.writer.next
+	m := marker{version: formatVersion, segment: seg.num, base: seg.base, tx: uint64(tx.ID()), groups: ids}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
-		if err := b.Put(groupKey(id), appendGroupRecord(ed.num, &rec)); err != nil {
+		if err := b.Put(groupKey(id), appendGroupRecord(seg.num, &rec)); err != nil {
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (s *Store) writeState(tx *bolt.Tx, ed *segment) error {
 
 // record returns the state record of g. For a quarantined group it holds only the reason.
 func (g *group) record() groupRecord {
-	if fault := g.fault(); fault != nil {
+	if fault := g.quarantineErr(); fault != nil {
 		reason := fault.Error()
 		if q, ok := errors.AsType[*QuarantineError](fault); ok {
 			reason = q.Reason
@@ -256,14 +256,14 @@ func (g *group) record() groupRecord {
 }
 
 // apply makes the committed records visible. The index changes only after the disk has, so readers see only durable data.
-func (s *Store) apply(ed *segment) {
+func (s *Store) apply(seg *segment) {
 	w := &s.writer
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range w.recs {
-		s.applyRecord(&w.recs[i], ed)
+		s.applyRecord(&w.recs[i], seg)
 	}
-	ed.data += int64(len(w.buf))
+	seg.blobBytes += int64(len(w.buf))
 	s.stats.commits.Add(1)
 	s.stats.blobBytes.Add(uint64(len(w.buf)))
 	s.commits.Store(w.next)
@@ -271,13 +271,13 @@ func (s *Store) apply(ed *segment) {
 }
 
 // applyRecord makes one record part of the index. The caller holds mu.
-func (s *Store) applyRecord(rec *record, ed *segment) {
+func (s *Store) applyRecord(rec *record, seg *segment) {
 	w := &s.writer
 	u := &rec.update
 	g := s.mu.groups[u.Group]
 	switch {
 	case rec.moved:
-		g.place(rec.span(ed.num, w.next), w.counts)
+		g.relocate(rec.span(seg.num, w.next), w.counts)
 		return
 	case u.Drop:
 		g.drop(w.counts)
@@ -287,5 +287,5 @@ func (s *Store) applyRecord(rec *record, ed *segment) {
 		g = newGroup(u.Group, u.Membership)
 		s.mu.groups[u.Group] = g
 	}
-	g.apply(rec, ed.num, w.next, w.counts)
+	g.apply(rec, seg.num, w.next, w.counts)
 }

@@ -134,9 +134,9 @@ func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
 	var u wire.LogUpdate
 	switch {
 	case step == 0:
-		u = made(group)
+		u = newGroup(group)
 	case mixedSteps[step] == 'L':
-		u = grow(group, wire.Index(strings.Count(mixedSteps[:step+1], "L")), logstore.DirectBytes)
+		u = appendEntry(group, wire.Index(strings.Count(mixedSteps[:step+1], "L")), logstore.DirectBytes)
 	default:
 		return batch
 	}
@@ -154,33 +154,33 @@ func TestKillBeforePowerCut(t *testing.T) {
 	dir, after := t.TempDir(), t.TempDir()
 	files := logstore.NewForgetfulFiles()
 	o := logstore.Options{Dir: dir, RotateBytes: 32 << 10}.WithFiles(files)
-	s := opened(t, o)
-	do(t, s, made(1), grow(1, 1, 100))
+	s := openStore(t, o)
+	mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100))
 	path := s.ActivePath()
 	before, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	u := grow(1, 2, 100)
+	u := appendEntry(1, 2, 100)
 	u.HardState.Term, u.HardState.Vote = 2, 3
-	do(t, s, u)
+	mustCommit(t, s, u)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
 	_, meta := logstore.BlobsRoot(t, path)
 	files.Unsynced(path, meta, before[meta:meta+4096])
 
-	s = opened(t, o)
+	s = openStore(t, o)
 	reported, _ := s.State(1)
 	if reported.Last != 2 || reported.HardState.Vote != 3 {
 		t.Fatalf("after the kill: %+v", reported)
 	}
-	for name, b := range survivors(t, files, dir) {
+	for name, b := range filesAfterPowerCut(t, files, dir) {
 		if err := os.WriteFile(filepath.Join(after, name), b, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s = opened(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
+	s = openStore(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
 	if left, _ := s.State(1); left.Err != nil || left.Last != reported.Last || left.HardState != reported.HardState {
 		t.Errorf("the start reported %+v, the power cut leaves %+v", reported, left)
 	}
@@ -190,23 +190,23 @@ func TestKillBeforePowerCut(t *testing.T) {
 func TestFailedSyncBeforePowerCut(t *testing.T) {
 	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
 	o := logstore.Options{Dir: dir, RotateBytes: 1 << 20}.WithFiles(files)
-	s := opened(t, o)
-	do(t, s, model.Batch(5)...)
+	s := openStore(t, o)
+	mustCommit(t, s, model.Batch(5)...)
 	files.SyncErr = syscall.EIO
 	if err := s.Commit(model.Batch(5)); !errors.Is(err, wire.ErrFenced) || s.Commits() != 1 {
 		t.Fatalf("%v, with %d commits", err, s.Commits())
 	}
 	s.Close()
 	files.SyncErr = nil
-	if s = opened(t, o); s.Commits() != 2 {
+	if s = openStore(t, o); s.Commits() != 2 {
 		t.Fatalf("the start finds %d commits", s.Commits())
 	}
-	if err := recoversTo(t, survivors(t, files, dir), 2, 2); err != nil {
+	if err := recoversTo(t, filesAfterPowerCut(t, files, dir), 2, 2); err != nil {
 		t.Error(err)
 	}
 }
 
-func survivors(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[string][]byte {
+func filesAfterPowerCut(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[string][]byte {
 	t.Helper()
 	image, err := files.Survivors(dir)
 	if err != nil {
@@ -215,9 +215,9 @@ func survivors(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[str
 	return image
 }
 
-// tear returns before with those sectors of after's data pages that rng picks, all of them without rng; the
+// tornImage returns before with those sectors of after's data pages that rng picks, all of them without rng; the
 // meta pages stay as they were before.
-func tear(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
+func tornImage(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 	const metaPages, sector = 2 * 4096, 512
 	image := map[string][]byte{}
 	for name, old := range before {
@@ -242,7 +242,7 @@ func recoversTo(t *testing.T, image map[string][]byte, minBatches, maxBatches in
 	return recoversToFrom(t, image, minBatches, maxBatches, func(m *logstoretest.Model, _ int) []wire.LogUpdate { return m.Batch(5) })
 }
 
-// recoversToFrom is recovered for a model whose batches come from draw.
+// recoversToFrom is recoversTo for a model whose batches come from draw.
 func recoversToFrom(t *testing.T, image map[string][]byte, minBatches, maxBatches int, draw func(*logstoretest.Model, int) []wire.LogUpdate) error {
 	dir := t.TempDir()
 	for name, b := range image {

@@ -59,11 +59,11 @@ func quarantined(t *testing.T, s *logstore.Store) func(wire.GroupState) bool {
 	}
 }
 
-// tally counts what became of damaged stores.
-type tally struct{ refused, quarantined, silent, harmless int }
+// outcomeCounts counts what became of damaged stores.
+type outcomeCounts struct{ refused, quarantined, silent, harmless int }
 
 // checkDamagedCopy opens a damaged copy: what is served must be right, whatever else happens.
-func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *tally) error {
+func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *outcomeCounts) error {
 	t.Helper()
 	seen := false
 	s, err := logstore.Open(logstore.Options{Dir: dir, Events: func(e logstore.Event) {
@@ -73,14 +73,14 @@ func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *tally)
 	}})
 	if err != nil {
 		n.refused++
-		return typed(err)
+		return checkTypedError(err)
 	}
 	defer s.Close()
 	bad := 0
 	for _, st := range s.Groups() {
 		if st.Err != nil {
 			bad++
-			if err := typed(st.Err); err != nil {
+			if err := checkTypedError(st.Err); err != nil {
 				return err
 			}
 		}
@@ -99,8 +99,8 @@ func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *tally)
 	return m.Diff(s, quarantined(t, s))
 }
 
-// typed returns nil for an error that says what is corrupt.
-func typed(err error) error {
+// checkTypedError returns nil for an error that says what is corrupt.
+func checkTypedError(err error) error {
 	var damage *logstore.CorruptionError
 	var format *logstore.FormatError
 	if errors.As(err, &damage) || errors.As(err, &format) {
@@ -130,7 +130,7 @@ func TestBitFlips(t *testing.T) {
 	if testenv.Quick() {
 		flips = 60
 	}
-	var n tally
+	var n outcomeCounts
 	for i := range flips {
 		name := names[rng.IntN(len(names))]
 		damage := t.TempDir()
@@ -183,7 +183,7 @@ func TestFlipWhileOpen(t *testing.T) {
 		what := flip(t, filepath.Join(damage, filepath.Base(names[rng.IntN(len(names))])), rng, i)
 		if err := m.Diff(s, logstoretest.Strict); err != nil {
 			found++
-			if err := typed(err); err != nil {
+			if err := checkTypedError(err); err != nil {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
@@ -201,7 +201,7 @@ func TestTruncatedFiles(t *testing.T) {
 	dir := t.TempDir()
 	m := sampleLog(t, dir)
 	rng := rand.New(rand.NewPCG(8, 10))
-	var n tally
+	var n outcomeCounts
 	for _, name := range segmentFiles(t, dir) {
 		used := usedBytes(t, name)
 		cuts := []int64{0, 1, 4095, 4096, 8191, 8192, used - 1, used - 4096}
@@ -281,7 +281,7 @@ func TestGarbageFiles(t *testing.T) {
 	for i := range noise {
 		noise[i] = byte(rng.Uint32())
 	}
-	var n tally
+	var n outcomeCounts
 	for _, name := range segmentFiles(t, dir) {
 		for at := range 3 { // all of it, the second half, one page
 			damage := t.TempDir()
@@ -372,7 +372,7 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 	for name, find := range map[string]func(*logstore.Store, logstore.Options) *logstore.Store{
 		"start": func(s *logstore.Store, o logstore.Options) *logstore.Store {
 			s.Close()
-			return opened(t, o)
+			return openStore(t, o)
 		},
 		"scrub": func(s *logstore.Store, _ logstore.Options) *logstore.Store {
 			if res, err := s.Scrub(t.Context(), unpaced); err != nil || res.Damaged[1] == nil {
@@ -384,30 +384,30 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			o := logstore.Options{Dir: dir, RotateBytes: 64 << 10}
-			s := opened(t, o)
-			do(t, s, made(1), made(2))
+			s := openStore(t, o)
+			mustCommit(t, s, newGroup(1), newGroup(2))
 			for i := range wire.Index(40) {
-				do(t, s, grow(1, i+1, 5000))
+				mustCommit(t, s, appendEntry(1, i+1, 5000))
 				s.Quiesce()
 			}
-			corrupt(t, dir, grow(1, 20, 5000).Entries[0].Data)
+			corrupt(t, dir, appendEntry(1, 20, 5000).Entries[0].Data)
 			s = find(s, o)
 			if st, _ := s.State(1); st.Err == nil {
 				t.Fatal("the group is served")
 			}
 			for i := range wire.Index(40) {
-				u := grow(2, i+1, 4000)
+				u := appendEntry(2, i+1, 4000)
 				u.CompactTo = i
-				do(t, s, u)
+				mustCommit(t, s, u)
 				s.Quiesce()
 			}
 			s.Close()
-			s = opened(t, o)
+			s = openStore(t, o)
 			s.Quiesce() // a file that is being prepared changes its name
 			if n := entriesIn(t, dir, 40); n != 39 {
 				t.Errorf("%d entries of 39 are left", n)
 			}
-			do(t, s, wire.LogUpdate{Group: 1, Drop: true})
+			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
 			if names, err := filepath.Glob(filepath.Join(dir, "*.bad")); len(names) != 0 {
 				t.Errorf("the group was dropped, and there is %v, %v", names, err)
 			}
@@ -428,7 +428,7 @@ func entriesIn(t *testing.T, dir string, n wire.Index) (found int) {
 		all = append(all, b...)
 	}
 	for i := range n {
-		if bytes.Contains(all, grow(1, i+1, 5000).Entries[0].Data) {
+		if bytes.Contains(all, appendEntry(1, i+1, 5000).Entries[0].Data) {
 			found++
 		}
 	}
@@ -462,12 +462,12 @@ func corruptText(t *testing.T, name string, text []byte) {
 // created one, which could otherwise be created again and vote twice.
 func TestLostEnd(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
 	for i := range wire.Index(3) {
-		do(t, s, grow(1, i+1, 500))
+		mustCommit(t, s, appendEntry(1, i+1, 500))
 	}
-	do(t, s, made(2))
+	mustCommit(t, s, newGroup(2))
 	s.Close()
 	name := segmentFiles(t, dir)[0]
 	root, meta := logstore.BlobsRoot(t, name)
@@ -500,11 +500,11 @@ func TestLostEnd(t *testing.T) {
 // is reported as damaged. If it were taken for one that never existed, it would be created again and could vote twice.
 func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
-	do(t, s, grow(1, 1, 100))
-	do(t, s, made(2))
-	do(t, s, grow(2, 1, 100))
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
+	mustCommit(t, s, appendEntry(1, 1, 100))
+	mustCommit(t, s, newGroup(2))
+	mustCommit(t, s, appendEntry(2, 1, 100))
 	s.Close()
 	name := segmentFiles(t, dir)[0]
 	root, _ := logstore.BlobsRoot(t, name)

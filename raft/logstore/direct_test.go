@@ -94,8 +94,8 @@ func TestLargeCommitAvoidsADamagedTree(t *testing.T) {
 	wantEntries(t, reopen(t, s), 202)
 }
 
-// TestBboltPutBackBeforeALargeCommit: the copy lacks only commits that were never in the journal.
-func TestBboltPutBackBeforeALargeCommit(t *testing.T) {
+// TestBboltRolledBackBeforeALargeCommit: the copy lacks only commits that were never in the journal.
+func TestBboltRolledBackBeforeALargeCommit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rotateBytes int64
 		small       int
@@ -111,7 +111,7 @@ func TestBboltPutBackBeforeALargeCommit(t *testing.T) {
 			older := killedAfter(t, s, tc.small)
 			commit(t, s, appendUpdate(2, 1, entriesOf(2, 1, 1, directBytes)))
 			dir := killedAfter(t, s, 0)
-			if n := findings(t, dir); n > 0 {
+			if n := countFindings(t, dir); n > 0 {
 				t.Fatalf("%d findings in the whole log", n)
 			}
 			must(t, os.Rename(filepath.Join(older, firstFile), filepath.Join(dir, firstFile)))

@@ -20,17 +20,17 @@ type drainState struct {
 // three files. This bounds the space used, and copies about one byte per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
-	w.moving = nil
-	if len(w.order) == 0 || w.order[0] == w.segment {
+	w.drain = nil
+	if len(w.oldestFirst) == 0 || w.oldestFirst[0] == w.segment {
 		return
 	}
-	oldest := w.order[0]
+	oldest := w.oldestFirst[0]
 	live, inOldest, total, groups := s.measureUsage()
-	if !w.reclaiming && inOldest > s.opts.RotateBytes/16 && inOldest > oldest.data/4 && total <= 2*live+3*s.opts.RotateBytes {
+	if !w.reclaiming && inOldest > s.opts.RotateBytes/16 && inOldest > oldest.blobBytes/4 && total <= 2*live+3*s.opts.RotateBytes {
 		return
 	}
 	slices.Sort(groups)
-	w.moving = &drainState{segment: oldest, groups: groups}
+	w.drain = &drainState{segment: oldest, groups: groups}
 	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
 }
 
@@ -43,7 +43,7 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 		for i := range g.spans {
 			n := int64(g.spans[i].bytes)
 			live += n
-			if g.spans[i].segment == w.order[0].num {
+			if g.spans[i].segment == w.oldestFirst[0].num {
 				inOldest += n
 				here = true
 			}
@@ -52,16 +52,16 @@ func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.Group
 			groups = append(groups, id)
 		}
 	}
-	for _, g := range w.order {
-		total += g.data
+	for _, g := range w.oldestFirst {
+		total += g.blobBytes
 	}
 	return live, inOldest, total, groups
 }
 
 // appendDrained appends records for the next moveBytesPerCommit of the segment being drained.
 func (s *Store) appendDrained(recs []record) []record {
-	m := s.writer.moving
-	if m == nil || s.writer.low && !s.writer.reclaiming {
+	m := s.writer.drain
+	if m == nil || s.writer.lowSpace && !s.writer.reclaiming {
 		return recs
 	}
 	budget := moveBytesPerCommit
@@ -70,7 +70,7 @@ func (s *Store) appendDrained(recs []record) []record {
 			var err error
 			if recs, err = s.moveGroup(recs, g, m.segment, &budget); err != nil {
 				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
-				s.writer.moving = nil
+				s.writer.drain = nil
 				return recs
 			}
 		}
@@ -85,11 +85,11 @@ func (s *Store) appendDrained(recs []record) []record {
 	return recs
 }
 
-// moveGroup appends records with g's entries in ed until the budget is used up.
-func (s *Store) moveGroup(recs []record, g *group, ed *segment, budget *int) ([]record, error) {
+// moveGroup appends records with g's entries in seg until the budget is used up.
+func (s *Store) moveGroup(recs []record, g *group, seg *segment, budget *int) ([]record, error) {
 	for i := range g.spans {
 		sp := g.spans[i]
-		if sp.segment != ed.num {
+		if sp.segment != seg.num {
 			continue
 		}
 		if *budget <= 0 {
@@ -97,7 +97,7 @@ func (s *Store) moveGroup(recs []record, g *group, ed *segment, budget *int) ([]
 		}
 		entries, err := s.spanEntries(g.id, sp)
 		if err != nil {
-			return recs, s.readFault(g.id, sp.first, err)
+			return recs, s.wrapReadError(g.id, sp.first, err)
 		}
 		n := 0
 		for n < len(entries) && (n == 0 || *budget > 0) {

@@ -24,7 +24,7 @@ type endRecord struct {
 // endRecordScope puts the transaction under the checksum, so that a stale page cannot pass for the last one.
 func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
 
-func appendEndRecord(ed uint32, tx uint64, e endRecord) []byte {
+func appendEndRecord(seg uint32, tx uint64, e endRecord) []byte {
 	var final uint64
 	if e.final {
 		final = 1
@@ -33,25 +33,25 @@ func appendEndRecord(ed uint32, tx uint64, e endRecord) []byte {
 	for _, n := range [...]uint64{e.next, e.cursor.Seq, uint64(e.cursor.End), final} {
 		dst = wire.AppendUint(dst, n)
 	}
-	return seal(dst, ed, endRecordScope(tx))
+	return addChecksum(dst, seg, endRecordScope(tx))
 }
 
-// decodeEndRecord reads what transaction tx wrote to ed. The error is a *CorruptionError.
-func decodeEndRecord(value []byte, ed *segment, tx uint64) (endRecord, error) {
-	payload, bad := unseal(value, ed.num, endRecordScope(tx))
+// decodeEndRecord reads what transaction tx wrote to seg. The error is a *CorruptionError.
+func decodeEndRecord(value []byte, seg *segment, tx uint64) (endRecord, error) {
+	payload, bad := verifyChecksum(value, seg.num, endRecordScope(tx))
 	if bad != nil {
-		return endRecord{}, &CorruptionError{File: ed.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
+		return endRecord{}, &CorruptionError{File: seg.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
 	}
 	r := wire.NewReader(payload)
 	e := endRecord{next: r.Uint(), cursor: journal.Cursor{Seq: r.Uint(), End: int64(r.UintMax(maxJournalBytes))}, final: r.UintMax(1) == 1}
 	if err := r.Done(); err != nil {
-		return endRecord{}, &CorruptionError{File: ed.path, Key: "e", Detail: err.Error()}
+		return endRecord{}, &CorruptionError{File: seg.path, Key: "e", Detail: err.Error()}
 	}
 	return e, nil
 }
 
-// endRecord reads the end record of ed, whose marker is m.
-func (s *sealed) endRecord(ed *segment, m *marker) (endRecord, error) {
+// endRecord reads the end record of seg, whose marker is m.
+func (s *sealed) endRecord(seg *segment, m *marker) (endRecord, error) {
 	if m.version == formatWithoutJournal { // one blob in each transaction
 		return endRecord{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
 	}
@@ -67,5 +67,5 @@ func (s *sealed) endRecord(ed *segment, m *marker) (endRecord, error) {
 	if err != nil {
 		return endRecord{}, corruption(err)
 	}
-	return decodeEndRecord(value, ed, s.LastTx())
+	return decodeEndRecord(value, seg, s.LastTx())
 }

@@ -29,7 +29,7 @@ type ForgetfulFiles struct {
 	unsynced map[string]unsyncedPage
 	// journals holds each journal as it was last synced.
 	journals map[string][]byte
-	// Synced, if set, gets the survivors from before and after each sync of a journal and each transaction.
+	// Synced, if set, gets the files that a power cut would leave, before and after each sync of a journal and each transaction.
 	Synced func(before, after map[string][]byte)
 	// SyncErr, if set, fails the syncs of journals.
 	SyncErr error
@@ -239,7 +239,7 @@ func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 // SwapMetaFile has the meta pages of the active file checked through f, until restore is called.
 func (s *Store) SwapMetaFile(f *os.File) (restore func()) {
 	a := s.writer.segment.source.active
-	was := a.pages
-	a.pages = f
-	return func() { a.pages = was }
+	was := a.boltFile
+	a.boltFile = f
+	return func() { a.boltFile = was }
 }

@@ -22,18 +22,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-func grow(g wire.GroupID, i wire.Index, size int) wire.LogUpdate {
+func appendEntry(g wire.GroupID, i wire.Index, size int) wire.LogUpdate {
 	return wire.LogUpdate{
 		Group: g, SetHardState: true, HardState: wire.HardState{Term: 1},
 		Entries: []wire.Entry{{Term: 1, Index: i, Kind: wire.EntryData, Data: bytes.Repeat([]byte{byte(i)}, size)}},
 	}
 }
 
-func made(g wire.GroupID) wire.LogUpdate {
+func newGroup(g wire.GroupID) wire.LogUpdate {
 	return wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
 }
 
-func opened(t testing.TB, o logstore.Options) *logstore.Store {
+func openStore(t testing.TB, o logstore.Options) *logstore.Store {
 	t.Helper()
 	s, err := logstore.Open(o)
 	if err != nil {
@@ -43,7 +43,7 @@ func opened(t testing.TB, o logstore.Options) *logstore.Store {
 	return s
 }
 
-func do(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
+func mustCommit(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
 	t.Helper()
 	if err := s.Commit(batch); err != nil {
 		t.Fatal(err)
@@ -90,10 +90,10 @@ func failWrites(t *testing.T, path string) (repair func()) {
 func TestFailedCommitHaltsTheStore(t *testing.T) {
 	var events []logstore.Event
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, Events: func(e logstore.Event) { events = append(events, e) }})
-	do(t, s, made(1), grow(1, 1, 100))
+	s := openStore(t, logstore.Options{Dir: dir, Events: func(e logstore.Event) { events = append(events, e) }})
+	mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100))
 	repair := failWrites(t, s.JournalPath())
-	err := s.Commit([]wire.LogUpdate{grow(1, 2, 100)})
+	err := s.Commit([]wire.LogUpdate{appendEntry(1, 2, 100)})
 	repair()
 	if !errors.Is(err, wire.ErrFenced) || !errors.Is(err, syscall.ENOSPC) || errors.Is(err, wire.ErrNoSpace) {
 		t.Fatalf("failed commit: %v", err)
@@ -102,7 +102,7 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 		t.Errorf("failed commit is visible: last index %d", last)
 	}
 	for range 3 {
-		if err := s.Commit([]wire.LogUpdate{grow(1, 2, 100)}); !errors.Is(err, wire.ErrFenced) {
+		if err := s.Commit([]wire.LogUpdate{appendEntry(1, 2, 100)}); !errors.Is(err, wire.ErrFenced) {
 			t.Errorf("commit after a failed one: %v", err)
 		}
 	}
@@ -115,7 +115,7 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	s = opened(t, logstore.Options{Dir: dir}) // the outcome was unknown: either is right
+	s = openStore(t, logstore.Options{Dir: dir}) // the outcome was unknown: either is right
 	if _, last := s.Bounds(1); last != 1 && last != 2 {
 		t.Errorf("last index %d after the restart", last)
 	}
@@ -129,15 +129,15 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 	free := int64(1 << 40)
 	var events []logstore.Event
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{
+	s := openStore(t, logstore.Options{
 		Dir: dir, ReserveBytes: 1 << 20,
 		FreeBytes: func(string) (int64, error) { return free, nil },
 		Events:    func(e logstore.Event) { events = append(events, e) },
 	})
-	do(t, s, made(1), grow(1, 1, 100), grow(1, 2, 100))
+	mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100), appendEntry(1, 2, 100))
 	free = 1 << 19
 	for range 3 {
-		err := s.Commit([]wire.LogUpdate{grow(1, 3, 100)})
+		err := s.Commit([]wire.LogUpdate{appendEntry(1, 3, 100)})
 		if !errors.Is(err, wire.ErrNoSpace) || errors.Is(err, wire.ErrFenced) {
 			t.Fatalf("commit on a full disk: %v", err)
 		}
@@ -145,13 +145,13 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 	if es, err := s.Entries(1, nil, 1, 3, 1<<20); err != nil || len(es) != 2 {
 		t.Errorf("read on a full disk: %v", err)
 	}
-	do(t, s, wire.LogUpdate{Group: 1, CompactTo: 1})
+	mustCommit(t, s, wire.LogUpdate{Group: 1, CompactTo: 1})
 	free = 1 << 17
 	if err := s.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 2}}); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("commit on a disk that is full to the last: %v", err)
 	}
 	free = 1 << 40
-	do(t, s, grow(1, 3, 100))
+	mustCommit(t, s, appendEntry(1, 3, 100))
 	var low, back int
 	for _, e := range events {
 		switch e.(type) {
@@ -171,7 +171,7 @@ func TestFullDiskRefusesEntriesAndRecovers(t *testing.T) {
 // Only one store can have a directory open, even within one process. Close releases it.
 func TestDirectoryIsLockedUntilClose(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir})
+	s := openStore(t, logstore.Options{Dir: dir})
 	if _, err := logstore.Open(logstore.Options{Dir: dir, LockTimeout: 50 * time.Millisecond}); !errors.Is(err, logstore.ErrInUse) {
 		t.Errorf("second open: %v", err)
 	}
@@ -179,14 +179,14 @@ func TestDirectoryIsLockedUntilClose(t *testing.T) {
 		t.Errorf("verify of a log in use: %v", err)
 	}
 	s.Close()
-	opened(t, logstore.Options{Dir: dir, LockTimeout: time.Nanosecond}).Close()
+	openStore(t, logstore.Options{Dir: dir, LockTimeout: time.Nanosecond}).Close()
 }
 
 // Verify must work on a disk that is mounted read-only. Here the lock file is replaced by a directory, which even root can open
 // only for reading.
 func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	dir := t.TempDir()
-	opened(t, logstore.Options{Dir: dir}).Close()
+	openStore(t, logstore.Options{Dir: dir}).Close()
 	lock := filepath.Join(dir, "lock")
 	if err := errors.Join(os.Remove(lock), os.Mkdir(lock, 0o700)); err != nil {
 		t.Fatal(err)
@@ -200,8 +200,8 @@ func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 // file is left over.
 func TestReopenLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
 	s.Close()
 	before := leak.Open(t)
 	for i := range wire.Index(100) {
@@ -210,7 +210,7 @@ func TestReopenLeavesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%2 == 0 {
-			do(t, s, grow(1, i/2+1, 10))
+			mustCommit(t, s, appendEntry(1, i/2+1, 10))
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -226,8 +226,8 @@ func TestReopenLeavesNothing(t *testing.T) {
 // Only the owner can read the log, and files in the directory that are not the store's are left alone.
 func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deep", "log")
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
 	stray := filepath.Join(dir, "README")
 	if err := os.WriteFile(stray, nil, 0o644); err != nil {
 		t.Fatal(err)
@@ -240,7 +240,7 @@ func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 		}
 	}
 	s.Close()
-	opened(t, logstore.Options{Dir: dir}).Close()
+	openStore(t, logstore.Options{Dir: dir}).Close()
 	if _, err := os.Stat(stray); err != nil {
 		t.Error(err)
 	}
@@ -249,8 +249,8 @@ func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 // TestNewerFormat: a file of a later version is refused by a *FormatError, not taken for damage.
 func TestNewerFormat(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
 	s.Close()
 	logstore.RewriteMarker(t, segmentFiles(t, dir)[0], 3)
 	var format *logstore.FormatError
@@ -263,8 +263,8 @@ func TestNewerFormat(t *testing.T) {
 // size does not hold a commit up: the map never has to move.
 func TestLongReaderDelaysNobody(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 20})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 20})
+	mustCommit(t, s, newGroup(1))
 	entered, leave := make(chan struct{}), make(chan struct{})
 	done := make(chan error, 1)
 	go func() {
@@ -276,7 +276,7 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 	}()
 	<-entered
 	for i := range wire.Index(40) {
-		do(t, s, grow(1, i+1, 1<<20))
+		mustCommit(t, s, appendEntry(1, i+1, 1<<20))
 	}
 	close(leave)
 	if err := <-done; err != nil {
@@ -290,17 +290,17 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 // that must be carried along.
 func TestSpaceReturns(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 256 << 10})
-	do(t, s, made(1), made(2), grow(2, 1, 1000))
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 256 << 10})
+	mustCommit(t, s, newGroup(1), newGroup(2), appendEntry(2, 1, 1000))
 	for i := range wire.Index(400) {
-		u := grow(1, i+1, 10_000)
+		u := appendEntry(1, i+1, 10_000)
 		if i > 10 {
 			u.CompactTo = i - 5
 		}
-		do(t, s, u)
+		mustCommit(t, s, u)
 		s.Quiesce()
 	}
-	if n := s.Stats().Generations; n > 4 {
+	if n := s.Stats().Generations; n > 4 { // the number of segments
 		t.Errorf("%d editions hold ten entries", n)
 	}
 	if es, err := s.Entries(2, nil, 1, 2, 1); err != nil || len(es[0].Data) != 1000 {
@@ -313,11 +313,11 @@ func TestSpaceReturns(t *testing.T) {
 // TestNeverUnsynced: bbolt is configured to sync every transaction of every file. Without strace, TestSyncs cannot run, and this
 // is the only check of that.
 func TestNeverUnsynced(t *testing.T) {
-	s := opened(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 10})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 10})
+	mustCommit(t, s, newGroup(1))
 	files := map[string]bool{}
 	for i := wire.Index(1); len(files) < 3 && i < 200; i++ {
-		do(t, s, grow(1, i, 4<<10))
+		mustCommit(t, s, appendEntry(1, i, 4<<10))
 		files[s.ActivePath()] = true
 		if db := logstore.ActiveDB(s); db.NoSync || db.NoGrowSync {
 			t.Fatalf("commits to %s are not synced", s.ActivePath())
@@ -336,12 +336,12 @@ func TestSyncs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		do(t, s, made(1))
+		mustCommit(t, s, newGroup(1))
 		for i := range 7 { // these make the journal grow
-			do(t, s, grow(1, wire.Index(i+1), 80<<10))
+			mustCommit(t, s, appendEntry(1, wire.Index(i+1), 80<<10))
 		}
 		for i := range n {
-			do(t, s, grow(1, wire.Index(i+8), 128))
+			mustCommit(t, s, appendEntry(1, wire.Index(i+8), 128))
 		}
 		return
 	}
@@ -369,10 +369,10 @@ func TestSyncs(t *testing.T) {
 func TestFailedRotationLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	before := leak.Open(t)
-	s := opened(t, logstore.Options{Dir: dir})
+	s := openStore(t, logstore.Options{Dir: dir})
 	s.Quiesce()
 	repair := failWrites(t, segmentFiles(t, dir)[0])
-	err := s.Commit([]wire.LogUpdate{made(1)})
+	err := s.Commit([]wire.LogUpdate{newGroup(1)})
 	repair()
 	if !errors.Is(err, wire.ErrNoSpace) {
 		t.Fatalf("failed commit: %v", err)
@@ -386,17 +386,17 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 // TestStoreKeepsNoFrames: entries of followers alias the frame they came in, which many groups share. The store must
 // not keep the frame alive for the sake of a small entry.
 func TestStoreKeepsNoFrames(t *testing.T) {
-	s := opened(t, logstore.Options{Dir: t.TempDir()})
-	do(t, s, made(1), made(2))
+	s := openStore(t, logstore.Options{Dir: t.TempDir()})
+	mustCommit(t, s, newGroup(1), newGroup(2))
 	commit := func() weak.Pointer[byte] {
 		frame := make([]byte, 1<<20)
-		u := grow(1, 1, 0)
+		u := appendEntry(1, 1, 0)
 		u.Entries[0].Data = frame[100:200:200]
-		do(t, s, u)
+		mustCommit(t, s, u)
 		return weak.Make(&frame[0])
 	}
 	frame := commit()
-	do(t, s, grow(2, 1, 10)) // the buffers of a commit live until the next one
+	mustCommit(t, s, appendEntry(2, 1, 10)) // the buffers of a commit live until the next one
 	runtime.GC()
 	if frame.Value() != nil {
 		t.Error("an entry of 100 bytes keeps its frame of 1 MiB")
@@ -407,16 +407,16 @@ func TestStoreKeepsNoFrames(t *testing.T) {
 // would meet that page in a goroutine of bbolt's, and end the process.
 func TestFailedWriteScansNothing(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
-	first := grow(1, 1, 40<<10)
-	do(t, s, made(1), first)
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
+	first := appendEntry(1, 1, 40<<10)
+	mustCommit(t, s, newGroup(1), first)
 	b, err := os.ReadFile(s.ActivePath())
 	if err != nil {
 		t.Fatal(err)
 	}
 	corrupt(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
 	defer failWrites(t, s.ActivePath())()
-	if err := s.Commit([]wire.LogUpdate{grow(1, 2, 200<<10)}); err == nil {
+	if err := s.Commit([]wire.LogUpdate{appendEntry(1, 2, 200<<10)}); err == nil {
 		t.Error("a commit too large for the journal did not go to bbolt")
 	}
 }
@@ -424,10 +424,10 @@ func TestFailedWriteScansNothing(t *testing.T) {
 // TestFlushAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its free pages stay intact.
 func TestFlushAfterFailedWrites(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
+	mustCommit(t, s, newGroup(1))
 	for i := range wire.Index(6) {
-		do(t, s, grow(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
+		mustCommit(t, s, appendEntry(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
 		repair := failWrites(t, s.ActivePath())
 		err := s.TryFlush()
 		if repair(); !errors.Is(err, wire.ErrNoSpace) {
@@ -436,7 +436,7 @@ func TestFlushAfterFailedWrites(t *testing.T) {
 	}
 	s.Close()
 	checkFiles(t, dir)
-	if _, last := opened(t, logstore.Options{Dir: dir}).Bounds(1); last != 6 {
+	if _, last := openStore(t, logstore.Options{Dir: dir}).Bounds(1); last != 6 {
 		t.Errorf("last index %d", last)
 	}
 }

@@ -61,7 +61,7 @@ func FuzzState(f *testing.F) {
 	f.Add(appendMarker(&marker{version: stateVersion, segment: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		value := append(make([]byte, 4), payload...)
-		if rec, bad := decodeGroupRecord(seal(value, 3, groupKey(7)), 3, 7); bad == nil {
+		if rec, bad := decodeGroupRecord(addChecksum(value, 3, groupKey(7)), 3, 7); bad == nil {
 			g := newGroup(7, wire.Membership{})
 			g.reconcile(&rec, spanCounts{})
 			for i := g.first - 1; i <= min(g.last, g.first+100); i++ {
@@ -72,7 +72,7 @@ func FuzzState(f *testing.F) {
 				t.Fatalf("state does not survive: %+v", bad)
 			}
 		}
-		if m, bad := decodeMarker(seal(value, 3, markerKey), 3); bad == nil && m.version == stateVersion {
+		if m, bad := decodeMarker(addChecksum(value, 3, markerKey), 3); bad == nil && m.version == stateVersion {
 			if _, bad := decodeMarker(appendMarker(&m), 3); bad != nil {
 				t.Fatalf("marker does not survive: %+v", bad)
 			}

@@ -31,10 +31,10 @@ func (s *span) trim(lo, hi wire.Index) {
 	}
 }
 
-// span returns the span of all entries of rec, which lies in blob seq of segment ed.
-func (rec *record) span(ed uint32, seq uint64) span {
+// span returns the span of all entries of rec, which lies in blob seq of segment seg.
+func (rec *record) span(seg uint32, seq uint64) span {
 	entries := rec.update.Entries
-	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), segment: ed, seq: seq, off: rec.off}
+	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), segment: seg, seq: seq, off: rec.off}
 }
 
 // spanCounts says how many spans point into each segment. A segment without any holds no live entry and can be removed.
@@ -66,12 +66,12 @@ func newGroup(id wire.GroupID, m wire.Membership) *group {
 func (g *group) state() wire.GroupState {
 	return wire.GroupState{
 		Group: g.id, HardState: g.hard, Membership: g.membership,
-		First: g.first, Last: g.last, PrevTerm: g.prevTerm, Err: g.fault(),
+		First: g.first, Last: g.last, PrevTerm: g.prevTerm, Err: g.quarantineErr(),
 	}
 }
 
-// fault is why g is quarantined, nil when it is not.
-func (g *group) fault() error { return cmp.Or(g.err, g.damage) }
+// quarantineErr is why g is quarantined, nil when it is not.
+func (g *group) quarantineErr() error { return cmp.Or(g.err, g.damage) }
 
 // term returns the term of the entry at i, which must be in [first-1, last].
 func (g *group) term(i wire.Index) wire.Term {
@@ -83,8 +83,8 @@ func (g *group) term(i wire.Index) wire.Term {
 	return g.runs[k-1].term
 }
 
-// apply makes the update of rec, found at (ed, seq), part of the index.
-func (g *group) apply(rec *record, ed uint32, seq uint64, counts spanCounts) {
+// apply makes the update of rec, found at (seg, seq), part of the index.
+func (g *group) apply(rec *record, seg uint32, seq uint64, counts spanCounts) {
 	u := &rec.update
 	if u.SetHardState {
 		g.setHardState(u.HardState)
@@ -93,7 +93,7 @@ func (g *group) apply(rec *record, ed uint32, seq uint64, counts spanCounts) {
 		g.reset(u.ResetTo, u.ResetTerm, counts)
 	}
 	if len(u.Entries) != 0 {
-		g.append(u.Entries, rec.span(ed, seq), counts)
+		g.append(u.Entries, rec.span(seg, seq), counts)
 	}
 	if u.SetMembership {
 		g.membership = u.Membership
@@ -172,8 +172,8 @@ func (g *group) clipRuns() {
 	}
 }
 
-// place points the index at entries that were copied forward. It ignores those that the log no longer holds.
-func (g *group) place(at span, counts spanCounts) {
+// relocate points the index at entries that were copied forward. It ignores those that the log no longer holds.
+func (g *group) relocate(at span, counts spanCounts) {
 	lo, hi := max(at.first, g.first), min(at.end(), g.last+1)
 	if lo >= hi {
 		return
@@ -218,11 +218,11 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	return at
 }
 
-func release(counts spanCounts, ed uint32) {
-	counts[ed]--
-	assert.That(counts[ed] >= 0, "edition %d has fewer than no spans", ed)
-	if counts[ed] == 0 {
-		delete(counts, ed)
+func release(counts spanCounts, seg uint32) {
+	counts[seg]--
+	assert.That(counts[seg] >= 0, "edition %d has fewer than no spans", seg)
+	if counts[seg] == 0 {
+		delete(counts, seg)
 	}
 }
 

@@ -55,7 +55,7 @@ func (s *Store) readable(id wire.GroupID) (*group, error) {
 	if g == nil {
 		return nil, wire.ErrUnavailable
 	}
-	return g, g.fault()
+	return g, g.quarantineErr()
 }
 
 // Entries appends to dst the entries of [lo, hi): at least one if lo < hi, then as long as the sum of their
@@ -75,20 +75,20 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 		plan[i].segment.source.release()
 	}
 	if err != nil {
-		return dst, s.readFault(id, lo, err)
+		return dst, s.wrapReadError(id, lo, err)
 	}
 	return c.entries, nil
 }
 
-// located is consecutive spans of one segment, whose source is acquired.
-type located struct {
+// segmentSpans is consecutive spans of one segment, whose source is acquired.
+type segmentSpans struct {
 	spans   []span
 	minSeq  uint64 // of their sequences
 	segment segment
 }
 
 // plan locates the spans of [lo, hi) and acquires their sources.
-func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]located, error) {
+func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]segmentSpans, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	g, err := s.readable(id)
@@ -106,9 +106,9 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]locate
 }
 
 // locate divides spans by segment and acquires the sources. The caller holds mu.
-func (s *Store) locate(spans []span) (plan []located) {
+func (s *Store) locate(spans []span) (plan []segmentSpans) {
 	for len(spans) > 0 {
-		l, n := located{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}, 1
+		l, n := segmentSpans{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}, 1
 		for ; n < len(spans) && spans[n].segment == spans[0].segment; n++ {
 			l.minSeq = min(l.minSeq, spans[n].seq)
 		}
@@ -130,7 +130,7 @@ type collector struct {
 func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
 // read collects from the spans of l, in one transaction at most.
-func (c *collector) read(l *located) error {
+func (c *collector) read(l *segmentSpans) error {
 	return l.segment.source.withRecords(l.minSeq, func(record recordReader) error {
 		for i := 0; i < len(l.spans) && !c.full(); i++ {
 			sp := &l.spans[i]
@@ -164,8 +164,8 @@ func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	return true
 }
 
-// readFault adds context to a read error, and emits an event if it is corruption.
-func (s *Store) readFault(id wire.GroupID, lo wire.Index, err error) error {
+// wrapReadError adds context to a read error, and emits an event if it is corruption.
+func (s *Store) wrapReadError(id wire.GroupID, lo wire.Index, err error) error {
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		damage.Groups = []wire.GroupID{id}
 		s.opts.Events(Corrupted{Err: damage})

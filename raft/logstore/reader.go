@@ -21,7 +21,7 @@ type Reader struct {
 // GroupState.Err set. Errors: ErrInUse, *FormatError, the disk's.
 func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
-	r.store.opts = Options{Dir: dir}.populate()
+	r.store.opts = Options{Dir: dir}.withDefaults()
 	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
 		if r.store.lock, err = lockDir(dir, syscall.LOCK_SH, os.O_RDONLY, lockPoll); err != nil {
 			return nil, err
@@ -36,19 +36,19 @@ func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 func (r *Reader) load(found func(Corrupted)) error {
 	s := &r.store
 	replayed := newReplay(s.opts.files, found)
-	if _, err := replayed.directory(s.opts.Dir); err != nil {
+	if _, err := replayed.replayDir(s.opts.Dir); err != nil {
 		replayed.close()
 		return err
 	}
 	replayed.finish()
 	s.commits.Store(max(replayed.next, 1) - 1)
 	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
-	for _, ed := range replayed.segments {
-		s.mu.segments[ed.num] = ed
-		if info, err := os.Stat(ed.path); err == nil {
+	for _, seg := range replayed.segments {
+		s.mu.segments[seg.num] = seg
+		if info, err := os.Stat(seg.path); err == nil {
 			r.written = info.ModTime()
 		}
-		if info, err := os.Stat(journalPath(ed.path)); err == nil && info.ModTime().After(r.written) {
+		if info, err := os.Stat(journalPath(seg.path)); err == nil && info.ModTime().After(r.written) {
 			r.written = info.ModTime()
 		}
 	}

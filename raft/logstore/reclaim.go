@@ -19,14 +19,14 @@ func (s *Store) Reclaim() (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	if s.Fenced() != nil || s.isClosed() || len(w.order) == 0 || w.aside { // links that were set aside would keep the space in use
+	if s.Fenced() != nil || s.isClosed() || len(w.oldestFirst) == 0 || w.hasDamagedLinks { // links that were set aside would keep the space in use
 		return false
 	}
-	if !w.reclaiming || w.moving == nil {
+	if !w.reclaiming || w.drain == nil {
 		if w.reclaiming = s.worthReclaiming(); !w.reclaiming {
 			return false
 		}
-		if s.chooseDrain(); w.moving == nil { // the oldest file is the active one
+		if s.chooseDrain(); w.drain == nil { // the oldest file is the active one
 			s.housekeeper.prepare(s)
 			s.housekeeper.rotateEarly = true
 			if s.housekeeper.collect(s) != nil {
@@ -39,12 +39,12 @@ func (s *Store) Reclaim() (more bool) {
 	if err == nil {
 		err = s.checkFlush(moveBytesPerCommit)
 	}
-	oldest, active := w.order[0], w.segment
+	oldest, active := w.oldestFirst[0], w.segment
 	if err == nil {
 		err = s.commit(nil)
 	}
-	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.segment != active)
-	w.reclaiming = more && w.order[0] == oldest // the next file is evaluated separately
+	more = err == nil && (len(w.recs) > 0 || w.oldestFirst[0] != oldest || w.segment != active)
+	w.reclaiming = more && w.oldestFirst[0] == oldest // the next file is evaluated separately
 	return more
 }
 

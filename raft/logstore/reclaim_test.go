@@ -11,20 +11,20 @@ import (
 // The more an update is needed to free space, the deeper it may go into the reserve.
 func TestTiersOfTheReserve(t *testing.T) {
 	free := int64(1 << 40)
-	s := opened(t, logstore.Options{Dir: t.TempDir(), FreeBytes: func(string) (int64, error) { return free, nil }})
-	do(t, s, made(0), made(1), made(2))
-	closing := grow(2, 1, 100)
+	s := openStore(t, logstore.Options{Dir: t.TempDir(), FreeBytes: func(string) (int64, error) { return free, nil }})
+	mustCommit(t, s, newGroup(0), newGroup(1), newGroup(2))
+	closing := appendEntry(2, 1, 100)
 	closing.Closing = true
 	for _, c := range []struct {
 		update wire.LogUpdate
 		mib    int64
-	}{{grow(1, 1, 100), 64}, {closing, 32}, {grow(0, 1, 100), 24}, {wire.LogUpdate{Group: 1, Drop: true}, 16}} {
+	}{{appendEntry(1, 1, 100), 64}, {closing, 32}, {appendEntry(0, 1, 100), 24}, {wire.LogUpdate{Group: 1, Drop: true}, 16}} {
 		free = (c.mib - 1) << 20
 		if err := s.Commit([]wire.LogUpdate{c.update}); !errors.Is(err, wire.ErrNoSpace) {
 			t.Fatalf("with less than %d MiB: %v", c.mib, err)
 		}
 		free = (c.mib + 1) << 20
-		do(t, s, c.update)
+		mustCommit(t, s, c.update)
 	}
 }
 
@@ -34,23 +34,23 @@ func TestReclaim(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			free := int64(1 << 40)
 			o := logstore.Options{Dir: t.TempDir(), RotateBytes: 32 << 20, FreeBytes: func(string) (int64, error) { return free, nil }}
-			s := opened(t, o)
-			do(t, s, made(1), made(2))
+			s := openStore(t, o)
+			mustCommit(t, s, newGroup(1), newGroup(2))
 			const entries = 12
 			for i := wire.Index(1); i <= entries; i++ {
-				do(t, s, grow(1, i, 512<<10), grow(2, i, 256<<10))
+				mustCommit(t, s, appendEntry(1, i, 512<<10), appendEntry(2, i, 256<<10))
 			}
 			if s.Reclaim() {
 				t.Error("a log without dead entries is copied")
 			}
 			free = 60 << 20
-			if err := s.Commit([]wire.LogUpdate{grow(2, entries+1, 1)}); !errors.Is(err, wire.ErrNoSpace) {
+			if err := s.Commit([]wire.LogUpdate{appendEntry(2, entries+1, 1)}); !errors.Is(err, wire.ErrNoSpace) {
 				t.Fatal(err)
 			}
-			do(t, s, wire.LogUpdate{Group: 1, Drop: true})
+			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
 			if restart {
 				s.Close()
-				s = opened(t, o)
+				s = openStore(t, o)
 			}
 			for steps := 0; s.Reclaim(); steps++ {
 				if steps == 100 {
@@ -58,7 +58,7 @@ func TestReclaim(t *testing.T) {
 				}
 			}
 			s.Close()
-			s = opened(t, o)
+			s = openStore(t, o)
 			if size := s.Stats().FileBytes; size > 5<<20 {
 				t.Errorf("%d bytes of files for 3 MiB of entries", size)
 			}

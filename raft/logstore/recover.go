@@ -17,8 +17,8 @@ import (
 // A journal that a crash left behind is not copied anywhere. It stays a read-only part of its segment and is removed with it.
 // So a start needs no free space, and offline tools read the log just as a start does.
 
-// directory replays all segments in dir, and returns the highest number in use.
-func (r *replay) directory(dir string) (last uint32, err error) {
+// replayDir replays all segments in dir, and returns the highest number in use.
+func (r *replay) replayDir(dir string) (last uint32, err error) {
 	names, err := r.fs.list(dir)
 	if err != nil {
 		return 0, fmt.Errorf("list log directory: %w", err)
@@ -39,7 +39,7 @@ func (r *replay) directory(dir string) (last uint32, err error) {
 	}
 	slices.Sort(nums)
 	for _, num := range nums {
-		if err := r.file(num, filepath.Join(dir, segmentName(num))); err != nil {
+		if err := r.replayFile(num, filepath.Join(dir, segmentName(num))); err != nil {
 			return 0, err
 		}
 	}
@@ -77,9 +77,9 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 	return journal.Image{ID: num, Bytes: b}, err
 }
 
-// journal replays the blobs of ed that follow end, which bbolt never got.
-func (r *replay) journal(ed *segment, p *sealed, end endRecord) error {
-	path := journalPath(ed.path)
+// journal replays the blobs of seg that follow end, which bbolt never got.
+func (r *replay) journal(seg *segment, p *sealed, end endRecord) error {
+	path := journalPath(seg.path)
 	switch {
 	case end.final && p.journal != nil:
 		r.leftovers = append(r.leftovers, path)
@@ -90,13 +90,13 @@ func (r *replay) journal(ed *segment, p *sealed, end endRecord) error {
 		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: "the file is missing"})
 		return nil
 	}
-	image, err := readJournal(p.journal, ed.num)
+	image, err := readJournal(p.journal, seg.num)
 	if err != nil {
 		return err
 	}
 	var damage error
 	p.journalled, damage = image.Scan(end.cursor, end.next)
-	part, content := &segment{num: ed.num, path: path}, bytes.NewReader(image.Bytes)
+	part, content := &segment{num: seg.num, path: path}, bytes.NewReader(image.Bytes)
 	for _, rec := range p.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {
@@ -106,8 +106,8 @@ func (r *replay) journal(ed *segment, p *sealed, end endRecord) error {
 			return err
 		}
 	}
-	ed.data += part.data
-	ed.bytes += int64(len(image.Bytes))
+	seg.blobBytes += part.blobBytes
+	seg.bytes += int64(len(image.Bytes))
 	if damage != nil {
 		r.suspectAll(&CorruptionError{File: path, Key: blobName(r.next), Detail: damage.Error()})
 	}

@@ -44,7 +44,7 @@ func corruptEntry(t *testing.T, dir, text string) {
 	must(t, os.WriteFile(path, b, 0o600))
 }
 
-func findings(t *testing.T, dir string) (n int) {
+func countFindings(t *testing.T, dir string) (n int) {
 	must(t, Verify(dir, func(Finding) { n++ }))
 	return n
 }
@@ -53,15 +53,15 @@ func findings(t *testing.T, dir string) (n int) {
 func wantRefused(t *testing.T, dir string) {
 	t.Helper()
 	_, err := Open(Options{Dir: dir})
-	if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
+	if _, is := errors.AsType[*CorruptionError](err); !is || countFindings(t, dir) == 0 {
 		t.Fatalf("opened with %v", err)
 	}
 }
 
 func noPace(context.Context, int) error { return nil }
 
-// TestOneFilePutBack replaces one file of a killed store by an older copy, or removes it.
-func TestOneFilePutBack(t *testing.T) {
+// TestOneFileRolledBack replaces one file of a killed store by an older copy, or removes it.
+func TestOneFileRolledBack(t *testing.T) {
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20})
 	unused := killedAfter(t, s, 0)
 	commit(t, s, create(1))
@@ -109,7 +109,7 @@ func TestCorruptionInTheJournal(t *testing.T) {
 		must(t, err)
 		wantEntries(t, &r.store, 3)
 		must(t, r.Close())
-		if corruptEntry(t, dir, "3@1 "); findings(t, dir) == 0 {
+		if corruptEntry(t, dir, "3@1 "); countFindings(t, dir) == 0 {
 			t.Error("Verify finds nothing")
 		}
 	})

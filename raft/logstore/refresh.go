@@ -18,13 +18,13 @@ func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (path
 		damaged[c.Err.File] = true
 	}
 	for i := range f.segments {
-		ed := &f.segments[i]
-		files, size := []string{ed.path, journalPath(ed.path)}, int64(math.MaxInt64)
+		seg := &f.segments[i]
+		files, size := []string{seg.path, journalPath(seg.path)}, int64(math.MaxInt64)
 		var exclude func() (release func())
-		if a := ed.source.active; a != nil {
+		if a := seg.source.active; a != nil {
 			files, size, exclude = files[:1], a.backlog().fileBytes, a.excludeTransactions
-		} else if ed.source.file.journal == nil {
-			files, size = files[:1], ed.source.file.Bytes()
+		} else if seg.source.file.journal == nil {
+			files, size = files[:1], seg.source.file.Bytes()
 		}
 		for _, path := range files {
 			if damaged[path] {

@@ -35,23 +35,23 @@ type replay struct {
 	anyCause *CorruptionError
 
 	// leftovers lists the files that hold nothing of use. broken is set if the latest file so far is unreadable.
-	leftovers []string
-	broken    *CorruptionError
-	newly     bool // this replay has quarantined a group
-	found     func(Corrupted)
+	leftovers        []string
+	broken           *CorruptionError
+	newlyQuarantined bool // this replay has quarantined a group
+	report           func(Corrupted)
 	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
 	pace func(n int) error
 }
 
-func newReplay(fs fileSystem, found func(Corrupted)) *replay {
+func newReplay(fs fileSystem, report func(Corrupted)) *replay {
 	return &replay{
-		fs: fs, groups: map[wire.GroupID]*group{}, counts: spanCounts{}, found: found,
+		fs: fs, groups: map[wire.GroupID]*group{}, counts: spanCounts{}, report: report,
 		suspects: map[wire.GroupID]*CorruptionError{}, causes: map[wire.GroupID]*CorruptionError{},
 	}
 }
 
-// file replays one segment. Errors are those of the disk, and *FormatError.
-func (r *replay) file(num uint32, path string) error {
+// replayFile replays one segment. Errors are those of the disk, and *FormatError.
+func (r *replay) replayFile(num uint32, path string) error {
 	p, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		r.broken = damage
@@ -65,30 +65,30 @@ func (r *replay) file(num uint32, path string) error {
 		r.leftovers = append(r.leftovers, path)
 		return p.Close()
 	}
-	ed := &segment{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
-	if placed, err := r.content(ed, p); err != nil || !placed {
+	seg := &segment{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
+	if hasMarker, err := r.replaySegment(seg, p); err != nil || !hasMarker {
 		return errors.Join(err, p.Close())
 	}
 	return nil
 }
 
-// content replays ed from p. placed is false if the marker is unreadable, so that the blobs have no known position.
-func (r *replay) content(ed *segment, p *sealed) (placed bool, err error) {
-	records, err := r.stateIn(ed, p)
+// replaySegment replays seg from p. hasMarker is false if the marker is unreadable, so that the blobs have no known position.
+func (r *replay) replaySegment(seg *segment, p *sealed) (hasMarker bool, err error) {
+	records, err := r.readStateRecords(seg, p)
 	if err != nil {
 		return false, err
 	}
-	m, err := r.begin(ed, records)
+	m, err := r.begin(seg, records)
 	if m == nil || err != nil {
 		return false, err
 	}
-	return true, r.blobsIn(ed, p, m)
+	return true, r.replayBlobs(seg, p, m)
 }
 
-// blobsIn replays the blobs of segment: those in bbolt, then those in the journal.
-func (r *replay) blobsIn(ed *segment, p *sealed, m *marker) error {
+// replayBlobs replays the blobs of segment: those in bbolt, then those in the journal.
+func (r *replay) replayBlobs(seg *segment, p *sealed, m *marker) error {
 	p.base = m.base
-	end, unknown := p.endRecord(ed, m)
+	end, unknown := p.endRecord(seg, m)
 	if unknown != nil {
 		end.next = math.MaxUint64
 	}
@@ -97,9 +97,9 @@ func (r *replay) blobsIn(ed *segment, p *sealed, m *marker) error {
 		return err
 	}
 	if ok {
-		w := boltfile.Walker{Own: blobKey, Bad: r.lost, Use: func(k, v []byte, at boltfile.Place) error {
+		w := boltfile.Walker{Own: blobKey, Bad: r.handleDamage, Use: func(k, v []byte, at boltfile.Place) error {
 			p.recordBlob(k, at)
-			return r.blob(ed, end.next, k, v)
+			return r.blob(seg, end.next, k, v)
 		}}
 		if err := w.Walk(root); err != nil {
 			return err
@@ -111,14 +111,14 @@ func (r *replay) blobsIn(ed *segment, p *sealed, m *marker) error {
 	if unknown != nil {
 		return r.tolerateDamage(unknown)
 	}
-	r.end(ed, end.next)
-	return r.journal(ed, p, end)
+	r.end(seg, end.next)
+	return r.journal(seg, p, end)
 }
 
-// end checks that the last blob replayed from ed was want-1.
-func (r *replay) end(ed *segment, want uint64) {
+// end checks that the last blob replayed from seg was want-1.
+func (r *replay) end(seg *segment, want uint64) {
 	if r.next != want {
-		r.suspectAll(&CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
+		r.suspectAll(&CorruptionError{File: seg.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
 		r.next = want
 	}
 }
@@ -132,10 +132,10 @@ func (r *replay) tolerateDamage(err error) error {
 	return err
 }
 
-func (r *replay) lost(d *boltfile.Damage) error { return r.tolerateDamage(d) }
+func (r *replay) handleDamage(d *boltfile.Damage) error { return r.tolerateDamage(d) }
 
 func (r *replay) suspectAll(damage *CorruptionError) {
-	r.found(Corrupted{Err: damage})
+	r.report(Corrupted{Err: damage})
 	if r.allSuspect == nil {
 		r.allSuspect, r.anyCause = damage, damage
 	}
@@ -143,14 +143,14 @@ func (r *replay) suspectAll(damage *CorruptionError) {
 
 func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 	damage.Groups = []wire.GroupID{id}
-	r.found(Corrupted{Err: damage})
+	r.report(Corrupted{Err: damage})
 	if r.suspects[id] == nil {
 		r.suspects[id], r.causes[id] = damage, damage
 	}
 }
 
-// stateIn reads the state records and the marker of ed. Damaged pages are reported to found.
-func (r *replay) stateIn(ed *segment, p *sealed) (stateValues, error) {
+// readStateRecords reads the state records and the marker of seg. Damaged pages are passed to report.
+func (r *replay) readStateRecords(seg *segment, p *sealed) (stateValues, error) {
 	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
 	if err = r.tolerateDamage(err); err != nil || !ok {
@@ -159,49 +159,49 @@ func (r *replay) stateIn(ed *segment, p *sealed) (stateValues, error) {
 	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {
 		return records.put(k, v)
 	}, Bad: func(d *boltfile.Damage) error { // align finds out which records are missing
-		r.found(Corrupted{Err: &CorruptionError{File: ed.path, Key: d.Key, Detail: d.Detail}})
+		r.report(Corrupted{Err: &CorruptionError{File: seg.path, Key: d.Key, Detail: d.Detail}})
 		return nil
 	}}
 	return records, w.Walk(root)
 }
 
-// begin aligns the index with the state records of ed and returns the decoded marker. If the marker is unreadable it returns
-// nil, and ed cannot be replayed.
-func (r *replay) begin(ed *segment, records stateValues) (*marker, error) {
-	m, bad := decodeMarker(records[string(markerKey)], ed.num)
+// begin aligns the index with the state records of seg and returns the decoded marker. If the marker is unreadable it returns
+// nil, and seg cannot be replayed.
+func (r *replay) begin(seg *segment, records stateValues) (*marker, error) {
+	m, bad := decodeMarker(records[string(markerKey)], seg.num)
 	switch {
 	case bad != nil:
-		r.suspectAll(&CorruptionError{File: ed.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
+		r.suspectAll(&CorruptionError{File: seg.path, Key: "s/marker", Want: bad.want, Got: bad.got, Detail: bad.what})
 		r.broken = r.allSuspect
 		return nil, nil
 	case !m.known():
-		return nil, &FormatError{File: ed.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
+		return nil, &FormatError{File: seg.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
 	}
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
 		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records resolve both.
-		r.allSuspect = &CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
+		r.allSuspect = &CorruptionError{File: seg.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
-	r.align(ed, &m, records)
+	r.align(seg, &m, records)
 	r.next, r.broken = m.base, nil
-	r.segments = append(r.segments, ed)
+	r.segments = append(r.segments, seg)
 	return &m, nil
 }
 
 // align sets each group to its state record, and drops the groups that the marker does not list.
-func (r *replay) align(ed *segment, m *marker, records stateValues) {
+func (r *replay) align(seg *segment, m *marker, records stateValues) {
 	oldest := r.next == 0 && len(r.segments) == 0
 	for _, id := range m.groups {
 		g := r.groups[id]
-		rec, bad := decodeGroupRecord(records[string(groupKey(id))], ed.num, id)
+		rec, bad := decodeGroupRecord(records[string(groupKey(id))], seg.num, id)
 		if bad != nil {
-			damage := &CorruptionError{File: ed.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
+			damage := &CorruptionError{File: seg.path, Key: fmt.Sprintf("s/%d", id), Want: bad.want, Got: bad.got, Detail: bad.what}
 			if g == nil {
 				r.groups[id] = newGroup(id, wire.Membership{})
 				r.suspect(id, damage)
 			} else {
 				damage.Groups = []wire.GroupID{id}
-				r.found(Corrupted{Err: damage, Harmless: r.trusted(id)})
+				r.report(Corrupted{Err: damage, Harmless: r.trusted(id)})
 			}
 			continue
 		}
@@ -210,7 +210,7 @@ func (r *replay) align(ed *segment, m *marker, records stateValues) {
 			r.groups[id] = g
 		} else if !oldest && r.trusted(id) && !agrees(g, &rec) {
 			r.suspect(id, &CorruptionError{
-				File: ed.path, Key: fmt.Sprintf("s/%d", id),
+				File: seg.path, Key: fmt.Sprintf("s/%d", id),
 				Detail: "the state differs from what the editions before came to",
 			})
 		}
@@ -246,7 +246,7 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	g.cutSpans(0, s.First, counts)
 	g.cutSpans(s.Last+1, math.MaxUint64, counts)
 	if !slices.Equal(g.runs, rec.runs) {
-		g.cutForeign(&group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}, counts)
+		g.dropConflicting(&group{id: g.id, first: s.First, last: s.Last, prevTerm: s.PrevTerm, runs: rec.runs}, counts)
 	}
 	g.hard, g.membership = s.HardState, s.Membership
 	g.first, g.last, g.prevTerm, g.runs = s.First, s.Last, s.PrevTerm, rec.runs
@@ -256,8 +256,8 @@ func (g *group) reconcile(rec *groupRecord, counts spanCounts) {
 	}
 }
 
-// cutForeign removes the entries whose term differs in next. All spans must lie within next's log.
-func (g *group) cutForeign(next *group, counts spanCounts) {
+// dropConflicting removes the entries whose term differs in next. All spans must lie within next's log.
+func (g *group) dropConflicting(next *group, counts spanCounts) {
 	for _, s := range slices.Clone(g.spans) {
 		for i := s.first; i < s.end(); i++ {
 			if g.term(i) != next.term(i) {
@@ -269,7 +269,7 @@ func (g *group) cutForeign(next *group, counts spanCounts) {
 
 // blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
 // blobs are still read, because they may hold the only trace of a group.
-func (r *replay) blob(ed *segment, end uint64, key, value []byte) error {
+func (r *replay) blob(seg *segment, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
 			return err
@@ -281,7 +281,7 @@ func (r *replay) blob(ed *segment, end uint64, key, value []byte) error {
 	}
 	if seq != r.next {
 		r.suspectAll(&CorruptionError{
-			File: ed.path, Key: blobName(r.next),
+			File: seg.path, Key: blobName(r.next),
 			Detail: fmt.Sprintf("blob is missing, %d follows", seq),
 		})
 		if seq < r.next || seq >= end {
@@ -290,15 +290,15 @@ func (r *replay) blob(ed *segment, end uint64, key, value []byte) error {
 	}
 	r.next = seq + 1
 	r.blobs++
-	ed.data += int64(len(value))
-	for _, d := range readBlob(value, ed.num, seq, func(rec record) { r.record(ed, seq, &rec) }) {
+	seg.blobBytes += int64(len(value))
+	for _, d := range readBlob(value, seg.num, seq, func(rec record) { r.record(seg, seq, &rec) }) {
 		if d.version != 0 {
-			return &FormatError{File: ed.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
+			return &FormatError{File: seg.path, Detail: fmt.Sprintf("%s; this version reads %d", d.what, blobVersion)}
 		}
-		damage := &CorruptionError{File: ed.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
+		damage := &CorruptionError{File: seg.path, Key: blobName(seq), Want: d.want, Got: d.got, Detail: d.what}
 		switch {
 		case d.harmless:
-			r.found(Corrupted{Err: damage, Harmless: true})
+			r.report(Corrupted{Err: damage, Harmless: true})
 		case d.whole:
 			r.suspectAll(damage)
 		default:
@@ -313,19 +313,19 @@ func (r *replay) blob(ed *segment, end uint64, key, value []byte) error {
 }
 
 // record replays one verified record.
-func (r *replay) record(ed *segment, seq uint64, rec *record) {
+func (r *replay) record(seg *segment, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
 	if rec.moved {
 		if g != nil && g.err == nil {
-			g.place(rec.span(ed.num, seq), r.counts)
+			g.relocate(rec.span(seg.num, seq), r.counts)
 		}
 		return
 	}
 	if g == nil && !u.Create {
 		g = newGroup(u.Group, wire.Membership{})
 		r.groups[u.Group] = g
-		r.suspect(u.Group, &CorruptionError{File: ed.path, Key: blobName(seq), Detail: "record of a group never created"})
+		r.suspect(u.Group, &CorruptionError{File: seg.path, Key: blobName(seq), Detail: "record of a group never created"})
 	}
 	if u.Drop {
 		g.drop(r.counts)
@@ -339,7 +339,7 @@ func (r *replay) record(ed *segment, seq uint64, rec *record) {
 	}
 	if err := shape.Apply(u); err != nil {
 		if g == nil || r.trusted(u.Group) && g.err == nil {
-			r.suspect(u.Group, &CorruptionError{File: ed.path, Key: blobName(seq), Detail: err.Error()})
+			r.suspect(u.Group, &CorruptionError{File: seg.path, Key: blobName(seq), Detail: err.Error()})
 		}
 		return
 	}
@@ -347,14 +347,14 @@ func (r *replay) record(ed *segment, seq uint64, rec *record) {
 		g = newGroup(u.Group, u.Membership)
 		r.groups[u.Group] = g
 	}
-	g.apply(rec, ed.num, seq, r.counts)
+	g.apply(rec, seg.num, seq, r.counts)
 }
 
 // close closes the files of a replay that no Store takes over.
 func (r *replay) close() {
-	for _, ed := range r.segments {
-		if ed.source != nil {
-			ed.source.retire()
+	for _, seg := range r.segments {
+		if seg.source != nil {
+			seg.source.retire()
 		}
 	}
 }
@@ -365,7 +365,7 @@ func (r *replay) finish() {
 		g := r.groups[id]
 		if g.err == nil {
 			g.err = r.whyUntrusted(g)
-			r.newly = r.newly || g.err != nil
+			r.newlyQuarantined = r.newlyQuarantined || g.err != nil
 		}
 		if g.err != nil {
 			g.drop(r.counts)
@@ -392,6 +392,6 @@ func (r *replay) whyUntrusted(g *group) error {
 		damage.Groups = []wire.GroupID{g.id}
 	}
 	damage.Detail = fmt.Sprintf("group %d: entry %d is missing (%s)", g.id, at, damage.Detail)
-	r.found(Corrupted{Err: damage})
+	r.report(Corrupted{Err: damage})
 	return damage
 }

@@ -51,14 +51,14 @@ func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err er
 	if a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL); err != nil {
 		return nil, err
 	}
-	if a.ring, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
+	if a.journalWriter, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
 		// This syncs the directory, and so the journal's name too.
 		a.db, err = createSegment(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
 		if err = resize(o.files, path, o.RotateBytes+o.RotateBytes/2); err == nil {
-			a.pages, err = o.files.open(path, os.O_RDONLY)
+			a.boltFile, err = o.files.open(path, os.O_RDONLY)
 		}
 		if err != nil {
 			err = errors.Join(fmt.Errorf("prepare %s: %w", path, err), a.db.Close())
@@ -157,7 +157,7 @@ func (s *Store) switchTo(next *segment) {
 	}
 	s.mu.segments[next.num] = next
 	s.mu.Unlock()
-	w.order = append(w.order, next)
+	w.oldestFirst = append(w.oldestFirst, next)
 	w.segment = next
 	s.housekeeper.prepared, s.housekeeper.rotateEarly = nil, false
 	s.opts.Events(Rotated{Generation: next.num})
@@ -172,36 +172,36 @@ func (s *Store) switchTo(next *segment) {
 }
 
 // seal finishes a segment, and switches its reads from bbolt to preads.
-func (s *Store) seal(ed *segment, a *activeSegment) {
+func (s *Store) seal(seg *segment, a *activeSegment) {
 	var p *sealed
 	err := a.finish()
 	if err == nil {
-		p, err = openSealed(s.opts.files, ed.path)
+		p, err = openSealed(s.opts.files, seg.path)
 	}
 	if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
 		return
 	}
 	if err == nil {
-		if err = p.locate(ed.base); err != nil {
+		if err = p.locate(seg.base); err != nil {
 			err = errors.Join(err, p.Close())
 		}
 	}
 	if err != nil { // readers stay with bbolt
-		s.opts.Events(HousekeepingFailed{What: "seal " + ed.path, Err: err})
+		s.opts.Events(HousekeepingFailed{What: "seal " + seg.path, Err: err})
 		return
 	}
 	next := newSource(nil, p)
 	s.mu.Lock()
-	old := ed.source
-	if s.mu.segments[ed.num] == ed {
-		ed.source = next
+	old := seg.source
+	if s.mu.segments[seg.num] == seg {
+		seg.source = next
 	} else { // unlinked meanwhile
 		old = next
 	}
 	s.mu.Unlock()
 	old.retire()
-	if err := cutToLength(ed.path, p.Bytes()); err != nil {
-		s.opts.Events(HousekeepingFailed{What: "cut " + ed.path, Err: err})
+	if err := cutToLength(seg.path, p.Bytes()); err != nil {
+		s.opts.Events(HousekeepingFailed{What: "cut " + seg.path, Err: err})
 	}
 }
 
@@ -218,36 +218,36 @@ func cutToLength(path string, size int64) error {
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
 	n := 0
-	for n < len(w.order)-1 && w.counts[w.order[n].num] == 0 {
+	for n < len(w.oldestFirst)-1 && w.counts[w.oldestFirst[n].num] == 0 {
 		n++
 	}
 	if n == 0 {
 		return 0
 	}
-	gone := slices.Clone(w.order[:n])
-	w.order = slices.Clone(w.order[n:])
+	unneeded := slices.Clone(w.oldestFirst[:n])
+	w.oldestFirst = slices.Clone(w.oldestFirst[n:])
 	sources := make([]*source, n)
 	s.mu.Lock()
-	for i, ed := range gone {
-		delete(s.mu.segments, ed.num)
-		sources[i] = ed.source
+	for i, seg := range unneeded {
+		delete(s.mu.segments, seg.num)
+		sources[i] = seg.source
 	}
 	s.mu.Unlock()
-	s.housekeeper.work.Go(func() { s.unlink(gone, sources) })
+	s.housekeeper.work.Go(func() { s.unlink(unneeded, sources) })
 	return n
 }
 
-func (s *Store) unlink(gone []*segment, sources []*source) {
+func (s *Store) unlink(unneeded []*segment, sources []*source) {
 	var errs []error
-	for i, ed := range gone {
+	for i, seg := range unneeded {
 		sources[i].retire()
-		errs = append(errs, s.opts.files.remove(ed.path))
-		s.opts.Events(Unlinked{Generation: ed.num, Bytes: ed.bytes})
+		errs = append(errs, s.opts.files.remove(seg.path))
+		s.opts.Events(Unlinked{Generation: seg.num, Bytes: seg.bytes})
 	}
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
-	for _, ed := range gone { // journals go last: a file without its journal would count as damaged
+	for _, seg := range unneeded { // journals go last: a file without its journal would count as damaged
 		if errors.Join(errs...) == nil {
-			errs = append(errs, removeIfExists(s.opts.files, journalPath(ed.path)))
+			errs = append(errs, removeIfExists(s.opts.files, journalPath(seg.path)))
 		}
 	}
 	if err := errors.Join(errs...); err != nil { // the next start removes them

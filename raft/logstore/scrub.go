@@ -33,11 +33,11 @@ type Scrubbed struct {
 // refuses reads until it is dropped, also after a restart. Its commits are still accepted, since some may be in flight. The
 // caller must take the replica out of service. Damage on the disk below an intact cached page is repaired from that page.
 //
-// pace is called with the size of each piece read. It may sleep without delaying commits or reads, and its error ends the pass. Other
+// pace is called with the size of each chunk read. It may sleep without delaying commits or reads, and its error ends the pass. Other
 // errors: ErrClosed, wire.ErrFenced and I/O errors. Run one Scrub at a time.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
-	if err := s.Fenced(); err != nil {
+	if err := s.Fenced(); err != nil { // the store has halted
 		return out, err
 	}
 	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
@@ -111,12 +111,12 @@ func (s *Store) freeze() (*frozenLog, error) {
 		return nil, ErrClosed
 	}
 	f := &frozenLog{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
-	for _, ed := range s.mu.segments {
-		if ed.base >= f.next {
+	for _, seg := range s.mu.segments {
+		if seg.base >= f.next {
 			continue // its first commit is not visible yet
 		}
-		ed.source.acquire()
-		f.segments = append(f.segments, *ed)
+		seg.source.acquire()
+		f.segments = append(f.segments, *seg)
 	}
 	slices.SortFunc(f.segments, func(a, b segment) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
@@ -133,12 +133,13 @@ func (f *frozenLog) release() {
 
 // replay replays segment i.
 func (f *frozenLog) replay(r *replay, i int) error {
-	ed := &f.segments[i]
-	replayed := &segment{num: ed.num, path: ed.path, bytes: ed.bytes}
-	if ed.source.active == nil {
-		err := r.file(ed.num, ed.path)      // opened again: its meta pages are checked then
-		if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
-			_, err = r.content(replayed, &sealed{File: ed.source.file.File, journal: ed.source.file.journal}) // a separate table of blobs, because readers use the source's
+	seg := &f.segments[i]
+	replayed := &segment{num: seg.num, path: seg.path, bytes: seg.bytes}
+	if seg.source.active == nil {
+		err := r.replayFile(seg.num, seg.path) // opened again: its meta pages are checked then
+		if errors.Is(err, os.ErrNotExist) {    // unlinked meanwhile
+			// The copy has a separate table of blobs, because readers use the source's.
+			_, err = r.replaySegment(replayed, &sealed{File: seg.source.file.File, journal: seg.source.file.journal})
 		}
 		return err
 	}
@@ -146,11 +147,11 @@ func (f *frozenLog) replay(r *replay, i int) error {
 	if i+1 < len(f.segments) { // an older file that is not sealed
 		end = f.segments[i+1].base
 	}
-	return f.active(r, replayed, ed.source.active, ed.base, end)
+	return f.active(r, replayed, seg.source.active, seg.base, end)
 }
 
 // active replays a segment through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
-func (f *frozenLog) active(r *replay, ed *segment, a *activeSegment, base, end uint64) error {
+func (f *frozenLog) active(r *replay, seg *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
 	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
@@ -158,7 +159,7 @@ func (f *frozenLog) active(r *replay, ed *segment, a *activeSegment, base, end u
 	if err != nil {
 		return err
 	}
-	m, err := r.begin(ed, records)
+	m, err := r.begin(seg, records)
 	if m == nil || err != nil {
 		return err
 	}
@@ -175,18 +176,18 @@ func (f *frozenLog) active(r *replay, ed *segment, a *activeSegment, base, end u
 		if len(blob) == 0 || err != nil {
 			continue // the next r.blob or r.end reports the gap
 		}
-		if err := r.blob(ed, end, sequenceKey(seq), blob); err != nil {
+		if err := r.blob(seg, end, sequenceKey(seq), blob); err != nil {
 			return err
 		}
 	}
-	r.end(ed, end)
+	r.end(seg, end)
 	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit reports a failure.
 	// If the tree is damaged, a flush could halt the store before a rotation repairs it.
 	if r.allSuspect == nil {
 		_ = a.flush(txExtras{})
 	}
 	return r.tolerateDamage(a.view("e", func(tx *bolt.Tx) error {
-		_, err := decodeEndRecord(tx.Bucket(bucketEnd).Get(endRecordKey), ed, uint64(tx.ID()))
+		_, err := decodeEndRecord(tx.Bucket(bucketEnd).Get(endRecordKey), seg, uint64(tx.ID()))
 		return err
 	}))
 }
@@ -230,7 +231,7 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	s.writing.Lock() // guards changes to the index
 	defer s.writing.Unlock()
 	if !s.isClosed() {
-		s.setAside(s.writer.order)
+		s.linkDamagedFiles(s.writer.oldestFirst)
 	}
 	s.mu.Lock()
 	for _, l := range lost {

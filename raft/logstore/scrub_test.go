@@ -27,10 +27,10 @@ func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 // hold grow's entries, and returns for each where its log begins and ends.
 func populatedStore(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
 	t.Helper()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, ReserveBytes: -1})
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, ReserveBytes: -1})
 	bounds := map[wire.GroupID][2]wire.Index{}
 	for g := wire.GroupID(1); g <= scrubGroups; g++ {
-		do(t, s, made(g))
+		mustCommit(t, s, newGroup(g))
 		bounds[g] = [2]wire.Index{1, 0}
 	}
 	for round := range 30 {
@@ -41,27 +41,27 @@ func populatedStore(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID
 			}
 			b := bounds[g]
 			b[1]++
-			batch = append(batch, grow(g, b[1], 100*int(g)))
+			batch = append(batch, appendEntry(g, b[1], 100*int(g)))
 			if round == 20 && g%2 == 0 {
 				batch = append(batch, wire.LogUpdate{Group: g, CompactTo: b[1] / 2})
 				b[0] = b[1]/2 + 1
 			}
 			bounds[g] = b
 		}
-		do(t, s, batch...)
+		mustCommit(t, s, batch...)
 		s.Flush(t)
 	}
 	return s, bounds
 }
 
-// intact says what is wrong with a group's entries.
-func intact(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
+// checkEntries says what is wrong with a group's entries.
+func checkEntries(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
 	entries, err := s.Entries(g, nil, first, last+1, 1<<30)
 	if err != nil {
 		return err
 	}
 	for i, e := range entries {
-		if want := grow(g, first+wire.Index(i), 100*int(g)).Entries[0]; e.Index != want.Index || !bytes.Equal(e.Data, want.Data) {
+		if want := appendEntry(g, first+wire.Index(i), 100*int(g)).Entries[0]; e.Index != want.Index || !bytes.Equal(e.Data, want.Data) {
 			return errors.New("wrong data")
 		}
 	}
@@ -96,7 +96,7 @@ func TestScrub(t *testing.T) {
 		}
 		for g, b := range bounds {
 			st, _ := s.State(g)
-			err := intact(s, g, b[0], b[1])
+			err := checkEntries(s, g, b[0], b[1])
 			var damage *logstore.CorruptionError
 			switch {
 			case res.Damaged[g] == nil && (err != nil || st.Err != nil):
@@ -105,7 +105,7 @@ func TestScrub(t *testing.T) {
 				t.Errorf("%s: group %d is damaged (%v), but: %v, %v", what, g, res.Damaged[g], err, st.Err)
 			}
 		}
-		if err := s.Commit([]wire.LogUpdate{made(100)}); errors.Is(err, wire.ErrFenced) {
+		if err := s.Commit([]wire.LogUpdate{newGroup(100)}); errors.Is(err, wire.ErrFenced) {
 			halted++
 			continue // bbolt has met the damage: the node stops
 		} else if err != nil {
@@ -127,7 +127,7 @@ func TestScrub(t *testing.T) {
 				t.Errorf("%s: group %d: %v; the start: %v, %v", what, g, res.Damaged[g], known, st.Err)
 			}
 			if st.Err == nil {
-				if err := intact(s, g, b[0], b[1]); err != nil {
+				if err := checkEntries(s, g, b[0], b[1]); err != nil {
 					t.Errorf("%s: group %d after the start: %v", what, g, err)
 				}
 			}
@@ -167,16 +167,16 @@ func TestScrubBesideWork(t *testing.T) {
 		b := bounds[g]
 		switch {
 		case n%50 == 49:
-			do(t, s, wire.LogUpdate{Group: g, Drop: true})
-			do(t, s, made(g))
+			mustCommit(t, s, wire.LogUpdate{Group: g, Drop: true})
+			mustCommit(t, s, newGroup(g))
 			bounds[g] = [2]wire.Index{1, 0}
 			continue
 		case n%20 == 19 && b[1] > b[0]:
-			do(t, s, wire.LogUpdate{Group: g, CompactTo: b[1] - 1})
+			mustCommit(t, s, wire.LogUpdate{Group: g, CompactTo: b[1] - 1})
 			b[0] = b[1]
 		default:
 			b[1]++
-			do(t, s, grow(g, b[1], 100*int(g)))
+			mustCommit(t, s, appendEntry(g, b[1], 100*int(g)))
 		}
 		bounds[g] = b
 	}
@@ -195,7 +195,7 @@ func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	s, bounds := populatedStore(t, dir)
 	last := bounds[1][1]
-	corrupt(t, dir, grow(1, last, 100).Entries[0].Data)
+	corrupt(t, dir, appendEntry(1, last, 100).Entries[0].Data)
 	closed := make(chan error, 1)
 	var once sync.Once
 	closeIt := func() {
@@ -220,22 +220,22 @@ func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 // Once a scrub has quarantined that group, the entries of the others are copied forward and the files are removed.
 func TestSpaceReturnsAfterCorruption(t *testing.T) {
 	dir := t.TempDir()
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
-	do(t, s, made(1), made(2), made(3), grow(2, 1, 1000), grow(3, 1, 500))
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
+	mustCommit(t, s, newGroup(1), newGroup(2), newGroup(3), appendEntry(2, 1, 1000), appendEntry(3, 1, 500))
 	s.Flush(t)
-	corrupt(t, dir, grow(2, 1, 1000).Entries[0].Data)
+	corrupt(t, dir, appendEntry(2, 1, 1000).Entries[0].Data)
 	next := wire.Index(1)
 	work := func(commits int) {
 		for range commits {
-			u := grow(1, next, 10_000)
+			u := appendEntry(1, next, 10_000)
 			u.CompactTo = next - 1
 			next++
-			do(t, s, u)
+			mustCommit(t, s, u)
 			s.Quiesce()
 		}
 	}
 	work(100)
-	if n := s.Stats().Generations; n < 10 {
+	if n := s.Stats().Generations; n < 10 { // the number of segments
 		t.Fatalf("%d files: a corrupt entry was carried along", n)
 	}
 	res, err := s.Scrub(t.Context(), unpaced)
@@ -281,10 +281,10 @@ func corrupt(t *testing.T, dir string, data []byte) {
 // scrub has a new file begun. Otherwise the next start could not tell what the blob held, and would fail (TestLostEnd).
 func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
-	s := opened(t, logstore.Options{Dir: dir})
-	do(t, s, made(1))
-	do(t, s, grow(1, 1, 100))
-	do(t, s, wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}})
+	s := openStore(t, logstore.Options{Dir: dir})
+	mustCommit(t, s, newGroup(1))
+	mustCommit(t, s, appendEntry(1, 1, 100))
+	mustCommit(t, s, wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}})
 	s.Flush(t)
 	name := s.ActivePath()
 	root, _ := logstore.BlobsRoot(t, name)
@@ -306,12 +306,12 @@ func TestScrubRotatesAwayFromDamage(t *testing.T) {
 		t.Fatalf("%+v, %v", res, err)
 	}
 	s.Quiesce()
-	do(t, s, grow(1, 2, 100))
+	mustCommit(t, s, appendEntry(1, 2, 100))
 	if s.ActivePath() == name {
 		t.Error("the damaged file is written still")
 	}
 	s.Close()
-	s = opened(t, logstore.Options{Dir: dir})
+	s = openStore(t, logstore.Options{Dir: dir})
 	if st, known := s.State(1); !known || st.Err != nil || st.Last != 2 {
 		t.Errorf("after a start: %v, %+v", known, st)
 	}

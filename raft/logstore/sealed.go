@@ -18,7 +18,7 @@ const preparedTx = 2
 // sealed is a segment that nobody writes any more. Its methods are safe for concurrent use.
 type sealed struct {
 	*boltfile.File
-	// blobs holds the place of each blob from sequence base on; a zero place means missing. Reads use it instead of the tree,
+	// blobs holds the location of each blob from sequence base on; a zero location means missing. Reads use it instead of the tree,
 	// whose pointers have no checksum. It is set before the file is shared.
 	base  uint64
 	blobs []boltfile.Place
@@ -96,9 +96,9 @@ func (s *sealed) locate(base uint64) error {
 }
 
 // record returns the verified payload of the record at (seq, off).
-func (s *sealed) record(ed *segment, seq uint64, off uint32) ([]byte, error) {
+func (s *sealed) record(seg *segment, seq uint64, off uint32) ([]byte, error) {
 	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
-		rec, part := j[seq-j[0].Seq], &segment{num: ed.num, path: s.journal.Name()}
+		rec, part := j[seq-j[0].Seq], &segment{num: seg.num, path: s.journal.Name()}
 		return verifiedRecord(part, seq, off, int64(rec.Len), func(o, n int64) ([]byte, error) {
 			b, err := rec.Read(s.journal, o, n)
 			if errors.Is(err, io.EOF) {
@@ -112,9 +112,9 @@ func (s *sealed) record(ed *segment, seq uint64, off uint32) ([]byte, error) {
 		at = s.blobs[i]
 	}
 	if at.N == 0 {
-		return nil, lostBlob(ed.path, seq)
+		return nil, lostBlob(seg.path, seq)
 	}
-	return verifiedRecord(ed, seq, off, at.N, func(o, n int64) ([]byte, error) {
+	return verifiedRecord(seg, seq, off, at.N, func(o, n int64) ([]byte, error) {
 		b, err := s.Read(at.Off+o, n)
 		return b, corruption(err)
 	})

@@ -23,10 +23,10 @@ func TestCorruptKeyHidesNoEarlierBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	intactPlace := boltfile.Place{Off: 100, N: 50}
-	p.recordBlob(sequenceKey(2), intactPlace)
+	intactLocation := boltfile.Place{Off: 100, N: 50}
+	p.recordBlob(sequenceKey(2), intactLocation)
 	p.recordBlob(sequenceKey(2), boltfile.Place{Off: 200, N: 60})
-	if p.blobs[2] != intactPlace {
-		t.Errorf("blob 2 is read at %v, want %v", p.blobs[2], intactPlace)
+	if p.blobs[2] != intactLocation {
+		t.Errorf("blob 2 is read at %v, want %v", p.blobs[2], intactLocation)
 	}
 }

@@ -25,9 +25,9 @@ type segment struct {
 	bytes int64
 	// base is the sequence of its first blob.
 	base uint64
-	// data is the total size of its blobs, live or not.
-	data   int64
-	source *source
+	// blobBytes is the total size of its blobs, live or not.
+	blobBytes int64
+	source    *source
 }
 
 // source is an open file to read records from. While the segment is active, reads go through bbolt; once it is sealed, they use
@@ -37,8 +37,8 @@ type source struct {
 	file   *sealed
 	closed chan struct{}
 
-	// holders counts the readers, and the store until it retires the source.
-	holders atomic.Int64
+	// refs counts the readers, and the store until it retires the source.
+	refs    atomic.Int64
 	retired sync.Once
 	err     error // of closing
 }
@@ -51,13 +51,13 @@ func newSource(a *activeSegment, file *sealed) *source {
 
 // acquire keeps the source open until release. Callers hold the store's lock, under which sources are
 // retired, so a retired one is never acquired.
-func (s *source) acquire() { s.holders.Add(1) }
+func (s *source) acquire() { s.refs.Add(1) }
 
 // retire closes the source, now or when the last reader releases it.
 func (s *source) retire() { s.retired.Do(s.release) }
 
 func (s *source) release() {
-	if s.holders.Add(-1) > 0 {
+	if s.refs.Add(-1) > 0 {
 		return
 	}
 	if s.active != nil {
@@ -68,8 +68,8 @@ func (s *source) release() {
 	close(s.closed)
 }
 
-// recordReader returns the verified payload of ed's record at (seq, off), in memory of its own.
-type recordReader func(ed *segment, seq uint64, off uint32) ([]byte, error)
+// recordReader returns the verified payload of seg's record at (seq, off), in memory of its own.
+type recordReader func(seg *segment, seq uint64, off uint32) ([]byte, error)
 
 // withRecords calls use with a reader for the blobs from sequence minSeq on.
 func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error {
@@ -77,12 +77,12 @@ func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error 
 		return use(s.file.record)
 	}
 	return s.active.withBlobs(minSeq, func(get func(uint64) ([]byte, error)) error {
-		return use(func(ed *segment, seq uint64, off uint32) ([]byte, error) {
+		return use(func(seg *segment, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
 			if err != nil {
 				return nil, err
 			}
-			payload, err := verifiedRecord(ed, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
+			payload, err := verifiedRecord(seg, seq, off, int64(len(blob)), func(o, n int64) ([]byte, error) { return blob[o : o+n], nil })
 			return bytes.Clone(payload), err
 		})
 	})
@@ -106,10 +106,10 @@ func lostBlob(path string, seq uint64) error {
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
-func verifiedRecord(ed *segment, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
+func verifiedRecord(seg *segment, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
 	at := int64(off)
 	damage := func(detail string, want, got uint32) error {
-		return &CorruptionError{File: ed.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
+		return &CorruptionError{File: seg.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
 	}
 	if at+recHeaderBytes > blobLen {
 		return nil, damage("record out of bounds", 0, 0)
@@ -126,7 +126,7 @@ func verifiedRecord(ed *segment, seq uint64, off uint32, blobLen int64, get func
 	if err != nil {
 		return nil, err
 	}
-	if got := recordSum(ed.num, seq, off, payload); got != want {
+	if got := recordSum(seg.num, seq, off, payload); got != want {
 		return nil, damage("record", want, got)
 	}
 	return payload, nil

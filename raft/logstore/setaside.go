@@ -10,13 +10,13 @@ import (
 // 0007). So each file gets a hard link with the suffix ".bad", for manual recovery. The links are removed when every quarantined
 // group has been dropped, which never happens to a last replica.
 
-// setAside links the files of segments. An unreadable file is not among segments and stays where it is.
-func (s *Store) setAside(segments []*segment) {
-	s.writer.aside = true
+// linkDamagedFiles links the files of segments. An unreadable file is not among segments and stays where it is.
+func (s *Store) linkDamagedFiles(segments []*segment) {
+	s.writer.hasDamagedLinks = true
 	var errs []error
-	for _, ed := range segments {
-		errs = append(errs, s.opts.files.link(ed.path, ed.path+badSuffix))
-		if err := s.opts.files.link(journalPath(ed.path), journalPath(ed.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
+	for _, seg := range segments {
+		errs = append(errs, s.opts.files.link(seg.path, seg.path+badSuffix))
+		if err := s.opts.files.link(journalPath(seg.path), journalPath(seg.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
 	}
@@ -25,17 +25,17 @@ func (s *Store) setAside(segments []*segment) {
 	}
 }
 
-// clearAside removes the links if no group is quarantined.
-func (s *Store) clearAside() {
-	if !s.writer.aside {
+// removeDamagedLinks removes the links if no group is quarantined.
+func (s *Store) removeDamagedLinks() {
+	if !s.writer.hasDamagedLinks {
 		return
 	}
 	for _, g := range s.mu.groups {
-		if g.fault() != nil {
+		if g.quarantineErr() != nil {
 			return
 		}
 	}
-	s.writer.aside = false
+	s.writer.hasDamagedLinks = false
 	names, err := s.opts.files.list(s.opts.Dir)
 	var paths []string
 	for _, name := range names {

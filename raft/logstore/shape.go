@@ -23,11 +23,11 @@ func ShapeOf(s wire.GroupState) Shape {
 
 // Apply checks u against s and advances s to what it is after u. The error is an *UpdateError; s is then undefined.
 func (s *Shape) Apply(u *wire.LogUpdate) error {
-	fault := s.apply(u)
-	if fault == "" {
+	violation := s.apply(u)
+	if violation == "" {
 		return nil
 	}
-	return &UpdateError{Group: u.Group, What: fault}
+	return &UpdateError{Group: u.Group, What: violation}
 }
 
 func (s *Shape) apply(u *wire.LogUpdate) string {
@@ -49,14 +49,14 @@ func (s *Shape) apply(u *wire.LogUpdate) string {
 		return "membership is not well formed"
 	}
 	known := max(s.Hard.Commit, s.First-1)
-	if fault := s.hardState(u); fault != "" {
-		return fault
+	if violation := s.hardState(u); violation != "" {
+		return violation
 	}
-	if fault := s.reset(u, known); fault != "" {
-		return fault
+	if violation := s.reset(u, known); violation != "" {
+		return violation
 	}
-	if fault := s.entries(u); fault != "" {
-		return fault
+	if violation := s.entries(u); violation != "" {
+		return violation
 	}
 	switch {
 	case s.Hard.Commit > s.Last:

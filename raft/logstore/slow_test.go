@@ -47,12 +47,12 @@ func TestPowerCut(t *testing.T) {
 		}
 		acked.Add(1)
 		s.Quiesce()
-		if err := recoversTo(t, survivors(t, files, dir), step+1, step+1); err != nil {
+		if err := recoversTo(t, filesAfterPowerCut(t, files, dir), step+1, step+1); err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
 		for _, c := range cuts {
 			for kind, chance := range map[string]*rand.Rand{"some sectors": rng, "all but the meta pages": nil} {
-				if err := recoversTo(t, tear(chance, c.before, c.after), c.acked, step+1); err != nil {
+				if err := recoversTo(t, tornImage(chance, c.before, c.after), c.acked, step+1); err != nil {
 					t.Fatalf("step %d, %s: %v", step, kind, err)
 				}
 			}
@@ -73,21 +73,21 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
 	var cuts [][2]map[string][]byte
 	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, [2]map[string][]byte{before, after}) }
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 2 << 20}.WithFiles(files))
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 2 << 20}.WithFiles(files))
 	rng, direct := rand.New(rand.NewPCG(4, 4)), map[string]int{}
 	for step := range len(mixedSteps) {
 		path, journalled := s.ActivePath(), s.Stats().Journalled
-		do(t, s, mixedBatch(model, step)...)
+		mustCommit(t, s, mixedBatch(model, step)...)
 		s.Quiesce()
 		if s.ActivePath() == path && s.Stats().Journalled == journalled {
 			direct[path]++
 		}
-		if err := recoversToFrom(t, survivors(t, files, dir), step+1, step+1, mixedBatch); err != nil {
+		if err := recoversToFrom(t, filesAfterPowerCut(t, files, dir), step+1, step+1, mixedBatch); err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
 		for i, c := range cuts {
 			for _, chance := range []*rand.Rand{rng, nil} {
-				if err := recoversToFrom(t, tear(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
+				if err := recoversToFrom(t, tornImage(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
 					t.Fatalf("step %d, sync %d: %v", step, i, err)
 				}
 			}
@@ -104,10 +104,10 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 
 // TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which would crash, sees it.
 func TestTooLargeBatch(t *testing.T) {
-	s := opened(t, logstore.Options{Dir: t.TempDir()})
-	do(t, s, made(1))
+	s := openStore(t, logstore.Options{Dir: t.TempDir()})
+	mustCommit(t, s, newGroup(1))
 	data := make([]byte, wire.MaxEntryData)
-	u := grow(1, 1, 0)
+	u := appendEntry(1, 1, 0)
 	u.Entries = nil
 	for i := range wire.Index(33) {
 		u.Entries = append(u.Entries, wire.Entry{Term: 1, Index: i + 1, Kind: wire.EntryData, Data: data})
@@ -117,5 +117,5 @@ func TestTooLargeBatch(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	u.Entries = u.Entries[:2]
-	do(t, s, u)
+	mustCommit(t, s, u)
 }

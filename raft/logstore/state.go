@@ -69,25 +69,25 @@ func (s stateValues) put(key, value []byte) error {
 
 func sequenceKey(seq uint64) []byte { return binary.BigEndian.AppendUint64(nil, seq) }
 
-func stateSum(ed uint32, key, payload []byte) uint32 {
-	var place [8]byte
-	binary.BigEndian.PutUint64(place[:], uint64(ed))
-	sum := crc32.Update(crc32.Update(0, castagnoli, place[:]), castagnoli, key)
+func stateSum(seg uint32, key, payload []byte) uint32 {
+	var position [8]byte
+	binary.BigEndian.PutUint64(position[:], uint64(seg))
+	sum := crc32.Update(crc32.Update(0, castagnoli, position[:]), castagnoli, key)
 	return crc32.Update(sum, castagnoli, payload)
 }
 
-// seal puts the checksum into the first four bytes of value, whose payload follows them.
-func seal(value []byte, ed uint32, key []byte) []byte {
-	binary.BigEndian.PutUint32(value, stateSum(ed, key, value[4:]))
+// addChecksum puts the checksum into the first four bytes of value, whose payload follows them.
+func addChecksum(value []byte, seg uint32, key []byte) []byte {
+	binary.BigEndian.PutUint32(value, stateSum(seg, key, value[4:]))
 	return value
 }
 
-// unseal verifies value and returns its payload.
-func unseal(value []byte, ed uint32, key []byte) ([]byte, *blobDamage) {
+// verifyChecksum verifies value and returns its payload.
+func verifyChecksum(value []byte, seg uint32, key []byte) ([]byte, *blobDamage) {
 	if len(value) < 4 {
 		return nil, &blobDamage{what: "state record too short"}
 	}
-	want, got := binary.BigEndian.Uint32(value), stateSum(ed, key, value[4:])
+	want, got := binary.BigEndian.Uint32(value), stateSum(seg, key, value[4:])
 	if want != got {
 		return nil, &blobDamage{what: "state record", want: want, got: got}
 	}
@@ -104,11 +104,11 @@ func appendMarker(m *marker) []byte {
 	for _, g := range m.groups {
 		dst = wire.AppendUint(dst, uint64(g))
 	}
-	return seal(dst, m.segment, markerKey)
+	return addChecksum(dst, m.segment, markerKey)
 }
 
-func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
-	payload, bad := unseal(value, ed, markerKey)
+func decodeMarker(value []byte, seg uint32) (marker, *blobDamage) {
+	payload, bad := verifyChecksum(value, seg, markerKey)
 	if bad != nil {
 		return marker{}, bad
 	}
@@ -125,13 +125,13 @@ func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
 	for range n {
 		m.groups = append(m.groups, wire.GroupID(r.UintMax(wire.MaxNumber)))
 	}
-	if err := r.Done(); err != nil || m.segment != ed || m.base == 0 || !slices.IsSorted(m.groups) {
+	if err := r.Done(); err != nil || m.segment != seg || m.base == 0 || !slices.IsSorted(m.groups) {
 		return marker{}, &blobDamage{what: fmt.Sprintf("marker does not decode: %v", err)}
 	}
 	return m, nil
 }
 
-func appendGroupRecord(ed uint32, rec *groupRecord) []byte {
+func appendGroupRecord(seg uint32, rec *groupRecord) []byte {
 	s := &rec.state
 	dst := make([]byte, 4, 128)
 	dst = wire.AppendUint(dst, stateVersion)
@@ -147,11 +147,11 @@ func appendGroupRecord(ed uint32, rec *groupRecord) []byte {
 		dst = wire.AppendUint(dst, uint64(run.term))
 	}
 	dst = wire.AppendString(dst, rec.reason)
-	return seal(dst, ed, groupKey(s.Group))
+	return addChecksum(dst, seg, groupKey(s.Group))
 }
 
-func decodeGroupRecord(value []byte, ed uint32, group wire.GroupID) (groupRecord, *blobDamage) {
-	payload, bad := unseal(value, ed, groupKey(group))
+func decodeGroupRecord(value []byte, seg uint32, group wire.GroupID) (groupRecord, *blobDamage) {
+	payload, bad := verifyChecksum(value, seg, groupKey(group))
 	if bad != nil {
 		bad.group = group
 		return groupRecord{}, bad

@@ -54,11 +54,11 @@ func (s *Store) Stats() Stats {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	st.Generations = len(s.mu.segments)
-	for _, ed := range s.mu.segments {
-		if a := ed.source.active; a != nil {
+	for _, seg := range s.mu.segments {
+		if a := seg.source.active; a != nil {
 			st.FileBytes += a.size() + a.backlog().journalBytes
 		} else {
-			st.FileBytes += ed.bytes
+			st.FileBytes += seg.bytes
 		}
 	}
 	return st

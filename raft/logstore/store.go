@@ -55,7 +55,7 @@ func (o *Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-func (o Options) populate() Options {
+func (o Options) withDefaults() Options {
 	o.RotateBytes = cmp.Or(o.RotateBytes, defaultRotateBytes)
 	o.LockTimeout = cmp.Or(o.LockTimeout, defaultLockTimeout)
 	o.ReserveBytes = cmp.Or(o.ReserveBytes, defaultReserveBytes)
@@ -120,12 +120,12 @@ type writer struct {
 	segment *segment // the active one; nil before the first commit
 	next    uint64   // the sequence of the next blob
 	last    uint32   // highest segment number given out
-	// counts are the spans in each segment; order has the segments from oldest to active.
-	counts spanCounts
-	order  []*segment
-	moving *drainState
-	aside  bool // there may be files that were set aside
-	low    bool // entries are being refused for lack of space
+	// counts are the spans in each segment; oldestFirst has the segments from oldest to active.
+	counts          spanCounts
+	oldestFirst     []*segment
+	drain           *drainState
+	hasDamagedLinks bool // there may be files that were set aside
+	lowSpace        bool // entries are being refused for lack of space
 	// reclaiming says that Reclaim wants the oldest file gone, however much of it is alive.
 	reclaiming bool
 
@@ -145,7 +145,7 @@ func Open(o Options) (*Store, error) {
 	if err := fileutil.MakeAbs(&o.Dir); err != nil {
 		return nil, err
 	}
-	o = o.populate()
+	o = o.withDefaults()
 	if err := makeDir(o.files, o.Dir); err != nil {
 		return nil, fmt.Errorf("create log directory: %w", err)
 	}
@@ -163,11 +163,11 @@ func Open(o Options) (*Store, error) {
 // load replays the directory, removes leftovers and has the next file prepared.
 func (s *Store) load() error {
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
-	last, err := r.directory(s.opts.Dir)
+	last, err := r.replayDir(s.opts.Dir)
 	s.mu.groups = r.groups
 	s.mu.segments = map[uint32]*segment{}
-	for _, ed := range r.segments {
-		s.mu.segments[ed.num] = ed
+	for _, seg := range r.segments {
+		s.mu.segments[seg.num] = seg
 	}
 	switch {
 	case err != nil:
@@ -184,21 +184,21 @@ func (s *Store) load() error {
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
-	for _, ed := range r.segments { // the last active one may be longer than it need be
-		if err := cutToLength(ed.path, ed.source.file.Bytes()); err != nil {
+	for _, seg := range r.segments { // the last active one may be longer than it need be
+		if err := cutToLength(seg.path, seg.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
 	s.writer = writer{
-		next: max(r.next, 1), last: last, counts: r.counts, order: r.segments, shapes: map[wire.GroupID]Shape{},
+		next: max(r.next, 1), last: last, counts: r.counts, oldestFirst: r.segments, shapes: map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
-	if s.writer.aside = true; r.newly {
-		s.setAside(r.segments)
+	if s.writer.hasDamagedLinks = true; r.newlyQuarantined {
+		s.linkDamagedFiles(r.segments)
 	}
-	s.clearAside()
+	s.removeDamagedLinks()
 	s.chooseDrain()
-	s.opened(r)
+	s.emitOpened(r)
 	s.housekeeper.prepare(s)
 	return nil
 }
@@ -208,14 +208,14 @@ func (s *Store) load() error {
 //
 // The directory is synced too. The removal of a bbolt file must be durable before Open removes its journal.
 func (s *Store) resync(segments []*segment) (err error) {
-	for i, ed := range segments {
-		p, newest := ed.source.file, i == len(segments)-1
+	for i, seg := range segments {
+		p, newest := seg.source.file, i == len(segments)-1
 		if newest || p.journal != nil {
-			err = s.opts.files.resync(ed.path, p.MetaAt(), boltfile.PageSize)
+			err = s.opts.files.resync(seg.path, p.MetaAt(), boltfile.PageSize)
 		}
 		if n := len(p.journalled); err == nil && newest && n > 0 {
 			last := p.journalled[n-1]
-			err = s.opts.files.resync(journalPath(ed.path), last.Off, journal.Room(last.Len))
+			err = s.opts.files.resync(journalPath(seg.path), last.Off, journal.Room(last.Len))
 		}
 		if err != nil {
 			return fmt.Errorf("sync what the last process wrote: %w", err)
@@ -236,10 +236,10 @@ func (s *Store) removeAll(paths []string) error {
 	return s.opts.files.syncDir(s.opts.Dir)
 }
 
-func (s *Store) opened(r *replay) {
+func (s *Store) emitOpened(r *replay) {
 	e := Opened{Groups: len(r.groups), Generations: len(r.segments), Blobs: r.blobs}
-	for _, ed := range r.segments {
-		e.Bytes += ed.bytes
+	for _, seg := range r.segments {
+		e.Bytes += seg.bytes
 	}
 	for _, st := range s.Groups() {
 		if st.Err != nil {
@@ -298,8 +298,8 @@ func (s *Store) finishActive() error {
 func (s *Store) closeSources() error {
 	s.mu.Lock()
 	var sources []*source
-	for _, ed := range s.mu.segments {
-		sources = append(sources, ed.source)
+	for _, seg := range s.mu.segments {
+		sources = append(sources, seg.source)
 	}
 	s.mu.Unlock()
 	var errs []error

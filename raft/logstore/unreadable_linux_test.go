@@ -16,14 +16,14 @@ import (
 func TestFailedReadIsNoDamage(t *testing.T) {
 	for name, fail := range map[string]func(*testing.T, *logstore.Store) (heal func()){"meta pages": failMetaPages, "mapping": failMapping} {
 		t.Run(name, func(t *testing.T) {
-			s := opened(t, logstore.Options{Dir: t.TempDir(), ReserveBytes: -1})
-			do(t, s, made(1), grow(1, 1, 100))
-			do(t, s, grow(1, 2, 100))
+			s := openStore(t, logstore.Options{Dir: t.TempDir(), ReserveBytes: -1})
+			mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100))
+			mustCommit(t, s, appendEntry(1, 2, 100))
 			s.Flush(t)
 
 			heal := fail(t, s)
 			result, scrubErr := s.Scrub(t.Context(), unpaced)
-			readErr := intact(s, 1, 1, 2)
+			readErr := checkEntries(s, 1, 1, 2)
 			heal()
 			for _, err := range []error{scrubErr, readErr} {
 				if !errors.As(err, new(syscall.Errno)) || errors.As(err, new(*logstore.CorruptionError)) {
@@ -33,7 +33,7 @@ func TestFailedReadIsNoDamage(t *testing.T) {
 			if len(result.Damaged) > 0 || result.Renewed {
 				t.Errorf("the scrub found damage: %+v", result)
 			}
-			if err := intact(s, 1, 1, 2); err != nil {
+			if err := checkEntries(s, 1, 1, 2); err != nil {
 				t.Errorf("with a disk that works again: %v", err)
 			}
 		})

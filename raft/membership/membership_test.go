@@ -16,7 +16,7 @@ type ids = []wire.NodeID
 
 func set(changes ...wire.Change) wire.ChangeSet { return wire.ChangeSet{Changes: changes} }
 
-func based(base wire.Index, changes ...wire.Change) wire.ChangeSet {
+func setWithBase(base wire.Index, changes ...wire.Change) wire.ChangeSet {
 	return wire.ChangeSet{Changes: changes, SetBase: true, Base: base}
 }
 
@@ -52,10 +52,10 @@ func TestNext(t *testing.T) {
 		},
 		{"exchange all", one, set(remove(1), promote(2)), wire.Membership{Index: 9, Voters: ids{2}, Outgoing: ids{1}}, nil},
 		{"leave", joint, set(), wire.Membership{Index: 9, Voters: ids{1, 6}, Learners: ids{3, 4}}, nil},
-		{"base as it is", base, based(3, add(6)), wire.Membership{Index: 9, Voters: ids{1, 2, 4}, Learners: ids{3, 5, 6}}, nil},
-		{"base of birth", one, based(0, add(6)), wire.Membership{Index: 9, Voters: ids{1}, Learners: ids{6}}, nil},
-		{"base gone", base, based(2, add(6)), base, membership.ErrBase},
-		{"base to come", one, based(1, add(6)), one, membership.ErrBase},
+		{"base as it is", base, setWithBase(3, add(6)), wire.Membership{Index: 9, Voters: ids{1, 2, 4}, Learners: ids{3, 5, 6}}, nil},
+		{"base of birth", one, setWithBase(0, add(6)), wire.Membership{Index: 9, Voters: ids{1}, Learners: ids{6}}, nil},
+		{"base gone", base, setWithBase(2, add(6)), base, membership.ErrBase},
+		{"base to come", one, setWithBase(1, add(6)), one, membership.ErrBase},
 		{"demote by the way", base, set(add(1)), base, membership.ErrIsVoter},
 		{"learner twice", base, set(add(3)), base, membership.ErrUnchanged},
 		{"voter twice", base, set(promote(4)), base, membership.ErrUnchanged},
@@ -101,8 +101,8 @@ func clone(m *wire.Membership) wire.Membership {
 	}
 }
 
-// decides reports whether the nodes in set, by bits, are enough to decide anything in m.
-func decides(m *wire.Membership, set uint) bool {
+// isQuorum reports whether the nodes in set, by bits, are enough to decide anything in m.
+func isQuorum(m *wire.Membership, set uint) bool {
 	enough := func(half ids) bool {
 		n := 0
 		for _, v := range half {
@@ -115,7 +115,7 @@ func decides(m *wire.Membership, set uint) bool {
 
 // Random walks. Every membership reached is well formed, nothing handed in is written to, and for any majority of
 // one membership, the other nodes are no majority of the next: all sets of nodes are tried.
-func TestDecisionsOfAStepMeet(t *testing.T) {
+func TestQuorumsOfAStepOverlap(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	m := wire.Membership{Voters: ids{1}}
 	joint, demoted := 0, 0
@@ -132,7 +132,7 @@ func TestDecisionsOfAStepMeet(t *testing.T) {
 			t.Fatalf("%v made of %v: %v", s, m, err)
 		}
 		for one := range uint(1 << 9) {
-			if others := ^one; decides(&m, one) && decides(&next, others) {
+			if others := ^one; isQuorum(&m, one) && isQuorum(&next, others) {
 				t.Fatalf("%b decide by %v, and the others by %v", one, m, next)
 			}
 		}
@@ -226,9 +226,9 @@ func TestValidateAgreesWithWire(t *testing.T) {
 }
 
 func TestValidate(t *testing.T) {
-	var crowd ids
+	var tooMany ids
 	for i := range wire.MaxMembers + 1 {
-		crowd = append(crowd, wire.NodeID(i+1))
+		tooMany = append(tooMany, wire.NodeID(i+1))
 	}
 	for _, test := range []struct {
 		name string
@@ -242,19 +242,19 @@ func TestValidate(t *testing.T) {
 		{"both", wire.Membership{Voters: ids{1, 2}, Learners: ids{2}}, false},
 		{"none among some", wire.Membership{Learners: ids{0, 2}}, false},
 		{"beyond the largest id", wire.Membership{Voters: ids{wire.MaxNodeID + 1}}, false},
-		{"crowd", wire.Membership{Voters: crowd}, false},
+		{"crowd", wire.Membership{Voters: tooMany}, false},
 		{"joint", wire.Membership{Voters: ids{1, 3}, Learners: ids{2}, Outgoing: ids{3, 4}, Demoted: ids{4}}, true},
 		{"learner is outgoing", wire.Membership{Voters: ids{1}, Learners: ids{2}, Outgoing: ids{2}}, false},
 		{"demoted stays", wire.Membership{Voters: ids{1}, Outgoing: ids{1}, Demoted: ids{1}}, false},
 		{"demoted was none", wire.Membership{Voters: ids{1}, Outgoing: ids{2}, Demoted: ids{3}}, false},
 		{"nobody to come", wire.Membership{Outgoing: ids{2}}, false},
-		{"crowd in two halves", wire.Membership{Voters: crowd[:wire.MaxMembers], Outgoing: crowd[1:]}, false},
+		{"crowd in two halves", wire.Membership{Voters: tooMany[:wire.MaxMembers], Outgoing: tooMany[1:]}, false},
 	} {
 		if err := membership.Validate(&test.m); (err == nil) != test.ok {
 			t.Errorf("%s: %v", test.name, err)
 		}
 	}
-	full := wire.Membership{Voters: crowd[:wire.MaxMembers]}
+	full := wire.Membership{Voters: tooMany[:wire.MaxMembers]}
 	more := set(add(9999))
 	if _, err := membership.Next(full, 1, &more); !errors.Is(err, membership.ErrFull) {
 		t.Errorf("one more than %d: %v", wire.MaxMembers, err)

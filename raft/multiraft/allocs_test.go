@@ -13,7 +13,7 @@ import (
 // The bounds are for all three nodes, from request to result, and include what the test's network and log allocate.
 func TestAllocationsPerBatch(t *testing.T) {
 	c := newCluster(t, 3, 1)
-	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return sink{} }
+	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return nopMachine{} }
 	h, n := newManualCluster(c), c.nodes[1]
 	h.lead(n)
 	for _, tc := range []struct {

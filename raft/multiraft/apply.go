@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// applyJob is one piece of work for a group's machine: committed entries, a read, a freeze, an install or the replica's removal.
+// applyJob is one unit of work for a group's machine: committed entries, a read, a freeze, an install or the replica's removal.
 type applyJob struct {
 	g       *group
 	entries []wire.Entry // contiguous
@@ -45,22 +45,22 @@ func (j *applyJob) refuse(why *wire.Error) {
 // before the machine sees later entries.
 func (w *worker) applyGroup(job *applyJob) {
 	g := job.g
-	w.call(g, func(*raft.Core) {
+	w.withCore(g, func(*raft.Core) {
 		entries := job.entries
 		for i := range entries {
 			e := &entries[i]
-			assert.That(e.Index == g.handed+1, "group %d: entry %d follows %d", g.id, e.Index, g.handed)
+			assert.That(e.Index == g.handedOut+1, "group %d: entry %d follows %d", g.id, e.Index, g.handedOut)
 			if w.closeAt(g, e) {
 				return
 			}
-			g.handed = e.Index
+			g.handedOut = e.Index
 			if props := g.pending.commit(g, e.Index, e.Term); props != nil {
 				job.waiters = append(job.waiters, waiter{index: e.Index, props: props})
 			}
 			if e.Kind == wire.EntryChange {
 				w.applyChange(g, e)
 			} else if e.Kind == wire.EntryData {
-				w.e.demand.recordRequest(g)
+				w.e.foreground.recordRequest(g)
 			}
 			if w.snapshotDue(g, e) { // split the job, so that the state is frozen at exactly this entry
 				rest := entries[i+1:]
@@ -130,16 +130,16 @@ func (a *applier) run(g *group) {
 		switch {
 		case job.last != nil:
 			defer job.last()
-			defer g.run.awaitFreeze() // runs before job.last
+			defer g.apply.awaitFreeze() // runs before job.last
 		case fault != nil:
 			job.refuse(fault)
 		case job.read != nil:
-			g.run.park(job.read)
+			g.apply.park(job.read)
 		case noSpace:
-			g.run.held.jobs = append(g.run.held.jobs, *job)
+			g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
 		default:
 			if noSpace = a.handleError(g, a.addToBatch(g, job)); noSpace {
-				g.run.held.jobs = append(g.run.held.jobs, *job)
+				g.apply.deferred.jobs = append(g.apply.deferred.jobs, *job)
 			} else if fault := g.fault.Load(); fault != nil {
 				job.refuse(fault)
 			}
@@ -225,13 +225,13 @@ func (a *applier) flush(g *group) error {
 		if results, err = a.apply(g); err != nil {
 			return err
 		}
-		g.run.given.Store(uint64(a.commands[len(a.commands)-1].Index))
+		g.apply.lastCommand.Store(uint64(a.commands[len(a.commands)-1].Index))
 	}
 	g.clearNoSpace()
 	g.applied.Store(uint64(last.index))
 	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	if notice := (appliedNotice{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
+	if notice := (appliedNotice{g: g, index: last.index, term: last.term}); a.canDeferNotice(g) {
 		g.w.inbox.appliedNoWake(notice)
 	} else {
 		g.w.inbox.applied(notice)
@@ -240,10 +240,10 @@ func (a *applier) flush(g *group) error {
 	return nil
 }
 
-// isRoutine reports whether the worker can wait until its next turn to learn of the batch that was just applied. It cannot if the core
+// canDeferNotice reports whether the worker can wait until its next turn to learn of the batch that was just applied. It cannot if the core
 // may be holding back further entries, if an entry had no commands (such as the first of a term), in group 0, or while the node stops.
-func (a *applier) isRoutine(g *group) bool {
-	return a.bytes <= maxRoutineBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
+func (a *applier) canDeferNotice(g *group) bool {
+	return a.bytes <= maxDeferredNoticeBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
 		!slices.ContainsFunc(a.spans, func(s span) bool { return s.count == 0 })
 }
 
@@ -307,27 +307,27 @@ func (a *applier) clear() {
 // can serve other groups, and are retried with each tick. The core's MaxCommittedBytes bounds them. Owner: the applier that runs
 // the group.
 type deferredWork struct {
-	batch *applyBatch // nil if none is held
+	batch *applyBatch // nil if none is deferred
 	jobs  []applyJob
 }
 
 // deferBatch keeps the applier's batch for the next try, which comes with a tick.
 func (a *applier) deferBatch(g *group, why error) {
-	g.run.held.batch, a.applyBatch = new(a.applyBatch), applyBatch{}
+	g.apply.deferred.batch, a.applyBatch = new(a.applyBatch), applyBatch{}
 	if !g.noSpace.Swap(true) {
 		g.e.outOfSpaceGroups.Store(g, nil)
 		g.e.emit(ApplyWaits{Group: g.id, Err: why})
 	}
 }
 
-// resume retries the held batch, and puts the held jobs in front of the new ones.
+// resume retries the deferred batch, and puts the deferred jobs in front of the new ones.
 func (a *applier) resume(g *group) error {
-	if g.run.held.batch == nil || len(g.run.held.batch.spans) == 0 {
+	if g.apply.deferred.batch == nil || len(g.apply.deferred.batch.spans) == 0 {
 		return nil
 	}
-	a.applyBatch = *g.run.held.batch
-	a.jobs = append(g.run.held.jobs, a.jobs...)
-	g.run.held = deferredWork{}
+	a.applyBatch = *g.apply.deferred.batch
+	a.jobs = append(g.apply.deferred.jobs, a.jobs...)
+	g.apply.deferred = deferredWork{}
 	if g.fault.Load() != nil {
 		a.abandon(g)
 		return nil
@@ -343,7 +343,7 @@ func (g *group) clearNoSpace() {
 	}
 }
 
-// drop fails the requests in the held batch and jobs.
+// drop fails the requests in the deferred batch and jobs.
 func (h *deferredWork) drop(g *group, why *wire.Error) {
 	if h.batch != nil {
 		h.batch.refuse(g, why)

@@ -40,16 +40,16 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 		full.Store(true)
 		waiting := make(chan Result, 1)
 		go func() {
-			r, err := n.engine.Propose(within(time.Minute), 1, []byte("without space"))
+			r, err := n.engine.Propose(timeoutCtx(time.Minute), 1, []byte("without space"))
 			if err != nil {
 				t.Error(err)
 			}
 			waiting <- r
 		}()
 		time.Sleep(10 * time.Second)
-		_, err := n.engine.Propose(within(time.Second), 1, nil)
+		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
-		if got, err := n.engine.QueryStale(within(time.Second), 1, nil); err != nil || string(got) != "1" {
+		if got, err := n.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil || string(got) != "1" {
 			t.Errorf("stale read without space: %q, %v", got, err)
 		}
 		mustPropose(t, n.engine, 2, "another group")
@@ -94,7 +94,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.Wait(within(time.Minute), want.Commit); err != nil {
+		if err := w.Wait(timeoutCtx(time.Minute), want.Commit); err != nil {
 			t.Fatal(err)
 		}
 		same := func(a, b Command) bool {
@@ -119,11 +119,11 @@ func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 		full.Store(true)
 		waiting := make(chan error, 1)
 		go func() {
-			_, err := n.engine.Propose(within(time.Hour), 1, []byte("x"))
+			_, err := n.engine.Propose(timeoutCtx(time.Hour), 1, []byte("x"))
 			waiting <- err
 		}()
 		time.Sleep(time.Second)
-		if err := n.engine.Close(within(time.Minute)); err != nil {
+		if err := n.engine.Close(timeoutCtx(time.Minute)); err != nil {
 			t.Error(err)
 		}
 		wantCode(t, <-waiting, wire.CodeUnknownOutcome)

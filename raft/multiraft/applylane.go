@@ -71,8 +71,8 @@ func (p *applyPool) replace(l *applyLane, a *applier) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	g.run.queue = slices.Concat(a.jobs[a.done:], g.run.queue)
-	g.run.running = false
+	g.apply.queue = slices.Concat(a.jobs[a.done:], g.apply.queue)
+	g.apply.running = false
 	p.push(g)
 	l.appliers--
 	p.addApplier(l)

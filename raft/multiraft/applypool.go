@@ -30,11 +30,11 @@ type applyState struct {
 	running   bool       // guarded by the pool
 
 	// Owned by the applier that runs the group.
-	sweepAt int32
-	given   atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
-	parked  []*read       // by rising index
-	held    deferredWork
-	frozen  chan struct{} // closed when the last FreezeBeside has ended; nil before the first
+	pruneAt     int32
+	lastCommand atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
+	parked      []*read       // by rising index
+	deferred    deferredWork
+	frozen      chan struct{} // closed when the last FreezeBeside has ended; nil before the first
 }
 
 func newApplyPool(e *Engine) *applyPool {
@@ -46,7 +46,7 @@ func newApplyPool(e *Engine) *applyPool {
 // submit queues job; its waiters are refused after close.
 func (p *applyPool) submit(job applyJob) {
 	if !p.put(job.g, &job) {
-		job.refuse(job.g.stopped())
+		job.refuse(job.g.stoppedError())
 	}
 }
 
@@ -65,7 +65,7 @@ func (p *applyPool) read(r *read) bool {
 	return p.put(r.g, &applyJob{g: r.g, read: r})
 }
 
-// put queues job and returns false after close. A nil job just runs g again, to notice a fault or to retry a held batch.
+// put queues job and returns false after close. A nil job just runs g again, to notice a fault or to retry a deferred batch.
 func (p *applyPool) put(g *group, job *applyJob) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,10 +73,10 @@ func (p *applyPool) put(g *group, job *applyJob) bool {
 		return false
 	}
 	if job != nil {
-		g.run.queue = append(g.run.queue, *job)
+		g.apply.queue = append(g.apply.queue, *job)
 	}
-	if !g.run.scheduled {
-		g.run.scheduled = true
+	if !g.apply.scheduled {
+		g.apply.scheduled = true
 		p.push(g)
 	}
 	return true
@@ -113,19 +113,19 @@ func (p *applyPool) runNextOf(l *applyLane, a *applier) bool {
 		return false
 	}
 	g := l.pop()
-	a.jobs, g.run.queue = g.run.queue, a.jobs[:0]
-	g.run.running = true
+	a.jobs, g.apply.queue = g.apply.queue, a.jobs[:0]
+	g.apply.running = true
 	p.mu.Unlock()
 
 	a.run(g)
 	clear(a.jobs)
 
 	p.mu.Lock()
-	g.run.running = false
-	if len(g.run.queue) > 0 {
+	g.apply.running = false
+	if len(g.apply.queue) > 0 {
 		p.push(g) // behind the other groups, so that a busy one cannot starve them
 	} else {
-		g.run.scheduled = false
+		g.apply.scheduled = false
 	}
 	p.mu.Unlock()
 	return true
@@ -150,24 +150,24 @@ func (p *applyPool) close() {
 // abandon fails g's waiting requests after close. If an applier is still inside the machine, it keeps the requests that it holds.
 func (p *applyPool) abandon(g *group) {
 	p.mu.Lock()
-	queue, running := g.run.queue, g.run.running
-	g.run.queue = nil
+	queue, running := g.apply.queue, g.apply.running
+	g.apply.queue = nil
 	p.mu.Unlock()
 	for i := range queue {
-		queue[i].refuse(g.stopped())
+		queue[i].refuse(g.stoppedError())
 	}
 	if !running {
-		g.run.held.drop(g, g.stopped())
-		g.run.drop(g.stopped())
+		g.apply.deferred.drop(g, g.stoppedError())
+		g.apply.drop(g.stoppedError())
 	}
 }
 
 // park keeps r until the applied index reaches r.index. Whenever the number of parked reads has doubled, it removes those whose
-// callers have left.
+// callers have cancelled.
 func (s *applyState) park(r *read) {
-	if len(s.parked) >= max(int(s.sweepAt), minSweep) {
+	if len(s.parked) >= max(int(s.pruneAt), minPruneReads) {
 		s.parked = dropAbandoned(s.parked)
-		s.sweepAt = int32(2 * len(s.parked))
+		s.pruneAt = int32(2 * len(s.parked))
 	}
 	at := len(s.parked)
 	if at > 0 && s.parked[at-1].index > r.index { // rare: indexes rise

@@ -15,9 +15,9 @@ import (
 // It changes a peer's state before it notifies the workers. So a replica that is about to sleep either sees the new state, or
 // is asleep when its worker gets the notification.
 type beacons struct {
-	e    *Engine
-	boot uint64         // names this process in its beacons, so that peers notice a restart
-	out  []wire.Message // scratch of the ticker
+	e      *Engine
+	bootID uint64         // names this process in its beacons, so that peers notice a restart
+	out    []wire.Message // scratch of the ticker
 
 	mu    sync.Mutex
 	peers []*peer // by rising id
@@ -28,16 +28,16 @@ type peer struct {
 	id wire.NodeID
 
 	// What this node sends.
-	shared int            // replicas here that have the peer as a member; it gets beacons while there are any
-	raised uint64         // wake-ups for the peer since this process started, sent or not
-	unsent []wire.GroupID // the groups of the latest of those, which leave with the next tick
+	sharedGroups int            // replicas here that have the peer as a member; it gets beacons while there are any
+	wakeUpsOut   uint64         // wake-ups for the peer since this process started, sent or not
+	unsent       []wire.GroupID // the groups of the latest of those, which leave with the next tick
 
 	// What this node has received.
-	boot     uint64 // names the process that sent the last beacon
-	received uint64 // that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
-	silent   int    // ticks since the last beacon
-	alive    bool   // beacons pass in both directions
-	mute     bool   // it has connected and sent no beacon since, so it may be a version without beacons
+	bootID      uint64 // names the process that sent the last beacon
+	wakeUpsIn   uint64 // that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
+	silentTicks int    // ticks since the last beacon
+	alive       bool   // beacons pass in both directions
+	noBeacons   bool   // it has connected and sent no beacon since, so it may be a version without beacons
 }
 
 // peer returns the record of node id, and makes one if necessary. The caller holds the lock.
@@ -49,8 +49,8 @@ func (b *beacons) peer(id wire.NodeID) *peer {
 	return b.peers[at]
 }
 
-// of returns a copy of the record of node id.
-func (b *beacons) of(id wire.NodeID) peer {
+// peerState returns a copy of the record of node id.
+func (b *beacons) peerState(id wire.NodeID) peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return *b.peer(id)
@@ -64,11 +64,11 @@ func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, n := range g.sleep.members {
-		b.peer(n).shared--
+		b.peer(n).sharedGroups--
 	}
 	g.sleep.members = slices.DeleteFunc(slices.Clone(members), func(n wire.NodeID) bool { return n == b.e.cfg.Self })
 	for _, n := range g.sleep.members {
-		b.peer(n).shared++
+		b.peer(n).sharedGroups++
 	}
 }
 
@@ -79,7 +79,7 @@ func (b *beacons) wakeMembers(g *group) {
 	defer b.mu.Unlock()
 	for _, n := range g.sleep.members {
 		p := b.peer(n)
-		p.raised++
+		p.wakeUpsOut++
 		p.unsent = append(p.unsent, g.id)
 	}
 }
@@ -89,15 +89,15 @@ func (b *beacons) tick() {
 	b.mu.Lock()
 	out := b.out[:0]
 	for _, p := range b.peers {
-		if p.silent++; p.silent > b.e.cfg.electionTicks() {
+		if p.silentTicks++; p.silentTicks > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
-		} else if p.alive && p.silent > freshBeaconTicks {
+		} else if p.alive && p.silentTicks > freshBeaconTicks {
 			b.e.expectElection()
 		}
 		out = b.appendBeacons(out, p)
 	}
 	b.mu.Unlock()
-	if b.out = out; !b.e.serves() {
+	if b.out = out; !b.e.isResponsive() {
 		return
 	}
 	for len(out) > 0 {
@@ -114,11 +114,11 @@ func (b *beacons) tick() {
 // appendBeacons appends p's unsent wake-ups, or else a plain beacon.
 // A peer that sends beacons gets them even if it shares no group: a new or lagging replica here may not know yet that it does.
 func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
-	beacon := wire.Beacon{Boot: b.boot, Alarms: p.raised - uint64(len(p.unsent))}
-	if p.silent <= b.e.cfg.electionTicks() {
-		beacon.Hears = p.boot
+	beacon := wire.Beacon{Boot: b.bootID, Alarms: p.wakeUpsOut - uint64(len(p.unsent))} // Alarms counts wake-ups
+	if p.silentTicks <= b.e.cfg.electionTicks() {
+		beacon.Hears = p.bootID
 	}
-	if len(p.unsent) == 0 && (p.shared > 0 || beacon.Hears != 0) {
+	if len(p.unsent) == 0 && (p.sharedGroups > 0 || beacon.Hears != 0) {
 		return append(out, beacon.Message(b.e.cfg.Self, p.id))
 	}
 	for _, beacon.Wake = range p.unsent {
@@ -129,13 +129,12 @@ func (b *beacons) appendBeacons(out []wire.Message, p *peer) []wire.Message {
 	return out
 }
 
-// serves reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
-func (e *Engine) serves() bool {
+// isResponsive reports whether the replicas here would react if they were woken. Only then may a beacon vouch for them.
+func (e *Engine) isResponsive() bool {
 	hangs := func(w *worker) bool { return e.sinceTick(w.ticked.Load()) > deadElections*e.cfg.ElectionTimeout }
 	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 
-// handleBeacon handles a beacon.
 func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	if b.e.cfg.NoSleep {
 		return
@@ -144,18 +143,18 @@ func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	defer b.mu.Unlock()
 	p := b.peer(from)
 	switch {
-	case beacon.Boot != p.boot:
+	case beacon.Boot != p.bootID:
 		b.setAlive(p, false) // a new process leads nothing
-		p.boot, p.received = beacon.Boot, 0
-	case beacon.Alarms == p.received+1 && beacon.Wake != 0:
+		p.bootID, p.wakeUpsIn = beacon.Boot, 0
+	case beacon.Alarms == p.wakeUpsIn+1 && beacon.Wake != 0:
 		if g := b.e.lookup(beacon.Wake); g != nil {
-			g.w.inbox.enqueueTask(func(w *worker) { w.recheck(g, from) })
+			g.w.inbox.enqueueTask(func(w *worker) { w.wakeIfReliesOn(g, from) })
 		}
-	case beacon.Alarms > p.received: // the lost wake-ups may have named any group
-		b.forAllGroups((*worker).recheck, from)
+	case beacon.Alarms > p.wakeUpsIn: // the lost wake-ups may have named any group
+		b.forAllGroups((*worker).wakeIfReliesOn, from)
 	}
-	p.received, p.silent, p.mute = max(p.received, beacon.Alarms), 0, false
-	b.setAlive(p, beacon.Hears == b.boot)
+	p.wakeUpsIn, p.silentTicks, p.noBeacons = max(p.wakeUpsIn, beacon.Alarms), 0, false
+	b.setAlive(p, beacon.Hears == b.bootID)
 }
 
 // handlePeerEvent handles an event of the transport. It is the only sign that a node without beacons is back.
@@ -163,8 +162,8 @@ func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
-	if p.mute = up; up && !p.alive {
-		b.forAllGroups((*worker).recheck, id)
+	if p.noBeacons = up; up && !p.alive {
+		b.forAllGroups((*worker).wakeIfReliesOn, id)
 	}
 }
 
@@ -177,8 +176,8 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
-	if alive || p.mute { // a mute one may be back as a version without beacons
-		b.forAllGroups((*worker).recheck, p.id)
+	if alive || p.noBeacons { // one with noBeacons may be back as a version without beacons
+		b.forAllGroups((*worker).wakeIfReliesOn, p.id)
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A replica is behind if it lacks its group's due index. That is the only definition: status, readiness, promotions, removals and
-// hand-overs all follow it. An entry is due if the leader has applied it, and
+// A replica is behind if it lacks its group's required index. That is the only definition: status, readiness, promotions, removals and
+// hand-overs all follow it. An entry is required if the leader has applied it, and
 //
 //   - that was behindElections election timeouts ago, or up to twice that, or
 //   - behindBytes of log follow it, or
@@ -17,25 +17,25 @@ import (
 // The leader compares the index with the logs of its followers. It also sends it with heartbeats and appends, and each follower compares
 // it with its own machine. A command that is slow on all replicas puts none behind, because the leader has not applied it either.
 
-// dueTracker computes the due index. Followers maintain it too, because they may lead next. Owner: the worker.
-type dueTracker struct {
+// requiredTracker computes the required index. Followers maintain it too, because they may lead next. Owner: the worker.
+type requiredTracker struct {
 	index wire.Index
 	next  wire.Index // what was applied here when index last moved by time
 }
 
-// tickDue moves the due index on, and publishes who is behind.
-func (g *group) tickDue() {
-	d, applied := &g.due, g.snaps.applied
-	if g.sleep.dueTicks++; int(g.sleep.dueTicks) >= behindElections*g.e.cfg.electionTicks() {
-		d.index, d.next, g.sleep.dueTicks = max(d.index, d.next), applied, 0
+// tickRequiredIndex moves the required index on, and publishes who is behind.
+func (g *group) tickRequiredIndex() {
+	d, applied := &g.required, g.snaps.applied
+	if g.sleep.requiredTicks++; int(g.sleep.requiredTicks) >= behindElections*g.e.cfg.electionTicks() {
+		d.index, d.next, g.sleep.requiredTicks = max(d.index, d.next), applied, 0
 	}
 	if g.view.Load().role == raft.Leader {
 		d.index = max(d.index, min(applied, max(g.snaps.log.before(behindBytes), g.compactedPastFollower())))
-		g.core.SetRecent(g.handed)
+		g.core.SetRecent(g.handedOut)
 	}
 	g.publishBehind()
-	if s := &g.snaps; s.catching && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
-		s.catching, s.compact = false, true
+	if s := &g.snaps; s.followerCatchingUp && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
+		s.followerCatchingUp, s.compact = false, true
 	}
 }
 
@@ -52,8 +52,8 @@ func (g *group) compactedPastFollower() wire.Index {
 	return 0
 }
 
-// isBehind reports whether this replica's machine lacks the due index.
-func (g *group) isBehind() bool { return wire.Index(g.applied.Load()) < g.due.index }
+// isBehind reports whether this replica's machine lacks the required index.
+func (g *group) isBehind() bool { return wire.Index(g.applied.Load()) < g.required.index }
 
 // membersBehind returns the members that this replica knows to be behind.
 func (g *group) membersBehind() (nodes []wire.NodeID) {
@@ -61,9 +61,9 @@ func (g *group) membersBehind() (nodes []wire.NodeID) {
 		nodes = append(nodes, g.e.cfg.Self)
 	}
 	// A new leader knows nothing of a follower's log until that has answered.
-	fresh := g.e.ticks.Load()-g.steadySince.Load() < int64(g.e.cfg.electionTicks())
+	fresh := g.e.ticks.Load()-g.leaderSince.Load() < int64(g.e.cfg.electionTicks())
 	for node, match := range g.core.Matches() {
-		if match < g.due.index && (match != 0 || !fresh) {
+		if match < g.required.index && (match != 0 || !fresh) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -77,28 +77,31 @@ func (g *group) publishBehind() {
 	}
 }
 
-func carriesDue(m *wire.Message) bool { return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend }
+func carriesRequiredIndex(m *wire.Message) bool {
+	return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend
+}
 
-// stampDue writes the due index into a leader's message, and whether the snapshot for its receiver is urgent.
-func (g *group) stampDue(m *wire.Message) {
-	m.Hint = g.due.index
+// attachRequiredIndex writes the required index into a leader's message, and whether the snapshot for its receiver is urgent.
+func (g *group) attachRequiredIndex(m *wire.Message) {
+	m.Hint = g.required.index
 	if g.snaps.isUrgent(m.To) {
 		m.SetSnapshotUrgent()
 		g.e.markUrgent()
 	}
 }
 
-// receiveDue reads what stampDue has written from a message that the core has accepted. It runs before the sender is published as the
-// leader, so a status that names a leader also says whether the replica is behind. Leaders before release 0.4 send no due index.
-func (g *group) receiveDue(m *wire.Message) {
+// receiveRequiredIndex reads what attachRequiredIndex has written from a message that the core has accepted. It runs before the sender is
+// published as the leader, so a status that names a leader also says whether the replica is behind. Leaders before release 0.4 send no
+// required index.
+func (g *group) receiveRequiredIndex(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return
 	}
 	if m.SnapshotUrgent() {
 		g.e.markUrgent()
 	}
-	if m.Hint != 0 && m.Hint != g.due.index {
-		g.due.index = m.Hint
+	if m.Hint != 0 && m.Hint != g.required.index {
+		g.required.index = m.Hint
 		g.publishBehind()
 	}
 }

@@ -10,14 +10,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-func (n *node) takesForBehind(other *node) bool {
+func (n *node) considersBehind(other *node) bool {
 	s, _ := n.engine.GroupStatus(1)
 	return slices.Contains(s.Behind, other.id)
 }
 
 // loseAppendsTo lets a node receive heartbeats, but no entries.
 func (c *cluster) loseAppendsTo(n *node) {
-	c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool { return to == n.id && m.Type == wire.MsgAppend })
+	c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool { return to == n.id && m.Type == wire.MsgAppend })
 }
 
 // One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not handed to that replica.
@@ -27,21 +27,21 @@ func TestBehindByTime(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		leader := c.leader(1)
-		late := c.other(leader)
+		lagging := c.other(leader)
 		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
-		c.loseAppendsTo(late)
+		c.loseAppendsTo(lagging)
 		mustPropose(t, leader.engine, 1, "b")
 		expect := func(after time.Duration, want bool) {
 			t.Helper()
 			time.Sleep(after)
-			if there, here := leader.takesForBehind(late), late.takesForBehind(late); there != want || here != want {
+			if there, here := leader.considersBehind(lagging), lagging.considersBehind(lagging); there != want || here != want {
 				t.Fatalf("behind for its leader: %v, for itself: %v, want %v", there, here, want)
 			}
 		}
 		expect(time.Second, false)
 		expect(4*time.Second, true)
-		wantCode(t, leader.engine.TransferLeader(within(time.Minute), 1, late.id), wire.CodeUnreachable)
-		c.net.lose(func(_, _ wire.NodeID, _ *wire.Message) bool { return false })
+		wantCode(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, lagging.id), wire.CodeUnreachable)
+		c.net.dropIf(func(_, _ wire.NodeID, _ *wire.Message) bool { return false })
 		expect(3*time.Second, false)
 	})
 }
@@ -52,14 +52,14 @@ func TestBehindByBytes(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		leader := c.leader(1)
-		late, command := c.other(leader), string(make([]byte, 1<<20))
+		lagging, command := c.other(leader), string(make([]byte, 1<<20))
 		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
-		c.loseAppendsTo(late)
+		c.loseAppendsTo(lagging)
 		for range behindBytes>>20 + 10 {
 			mustPropose(t, leader.engine, 1, command)
 		}
 		time.Sleep(300 * time.Millisecond)
-		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+		if !leader.considersBehind(lagging) || !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
 	})
@@ -72,17 +72,17 @@ func TestBehindInApplying(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		leader := c.leader(1)
-		late := c.other(leader)
-		late.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
+		lagging := c.other(leader)
+		lagging.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
 		for range 6 {
 			mustPropose(t, leader.engine, 1, "a")
 			time.Sleep(time.Second)
 		}
-		if !late.takesForBehind(late) {
+		if !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
 		time.Sleep(time.Minute)
-		if late.takesForBehind(late) {
+		if lagging.considersBehind(lagging) {
 			t.Error("it still counts as behind")
 		}
 	})
@@ -92,29 +92,29 @@ func TestBehindInApplying(t *testing.T) {
 // nodes.
 func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c, leader, late := newLagging(t)
+		c, leader, lagging := newLagging(t)
 		defer c.killAll()
 		leader.courier.failWith(errors.New("the link is narrow"))
-		c.net.isolate(late.id, false)
+		c.net.isolate(lagging.id, false)
 		time.Sleep(3 * time.Second)
-		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+		if !leader.considersBehind(lagging) || !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
 		expect := func(when string, want bool) {
 			t.Helper()
-			if sender, receiver := leader.engine.Yielding(), late.engine.Yielding(); sender != want || receiver != want {
+			if sender, receiver := leader.engine.Yielding(), lagging.engine.Yielding(); sender != want || receiver != want {
 				t.Errorf("%s: the sender yields: %v, the receiver: %v", when, sender, receiver)
 			}
 		}
 		read := func() {
 			for range 4 {
-				_, _ = late.engine.Query(within(150*time.Millisecond), 1, nil) // it cannot answer yet
+				_, _ = lagging.engine.Query(timeoutCtx(150*time.Millisecond), 1, nil) // it cannot answer yet
 			}
 		}
 		expect("idle", false)
 		read()
 		expect("with clients", true)
-		fill(t, leader.engine, 1, 200)
+		proposeMany(t, leader.engine, 1, 200)
 		read()
 		expect("after the log has grown", false)
 	})
@@ -128,7 +128,7 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		busyAtEndOf := func(commit time.Duration) (busy bool) {
-			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(commit); return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(commit); return nil })
 			var caller sync.WaitGroup
 			defer caller.Wait()
 			caller.Go(func() { mustPropose(t, n.engine, 1, "a") })
@@ -156,10 +156,10 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 		}
 		c.start(1, 2)
 		defer c.killAll()
-		c.nodes[2].log.hook(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
+		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
 		e := c.leaderOf(1, 1).engine
 		mustPropose(t, e, 1, "a")
-		if err := e.Change(within(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)); err != nil {
+		if err := e.Change(timeoutCtx(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)); err != nil {
 			t.Fatal(err)
 		}
 		for n := 0; e.stats.promotions.Load() == 0; n++ {
@@ -177,12 +177,12 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	for _, transfers := range []int{1, 2} {
 		inBubble(t, func(t *testing.T) {
-			c, leader, late := newLagging(t)
+			c, leader, lagging := newLagging(t)
 			defer c.killAll()
 			time.Sleep(5 * time.Second)
-			leader.snaps.understates.Store(true)
+			leader.snaps.reportsZeroSize.Store(true)
 			leader.courier.time = 2 * time.Second
-			c.net.isolate(late.id, false)
+			c.net.isolate(lagging.id, false)
 			waitFor(t, "a transfer", func() bool { return leader.courier.running() > 0 })
 			time.Sleep(1100 * time.Millisecond)
 			for range 16 {
@@ -194,8 +194,8 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 				leader.engine.DropTail(1)
 			}
 			time.Sleep(6 * time.Second)
-			if got := late.machines[1].restored(); got != transfers || leader.takesForBehind(late) {
-				t.Errorf("%d snapshots were installed, want %d; behind: %v", got, transfers, leader.takesForBehind(late))
+			if got := lagging.machines[1].restored(); got != transfers || leader.considersBehind(lagging) {
+				t.Errorf("%d snapshots were installed, want %d; behind: %v", got, transfers, leader.considersBehind(lagging))
 			}
 		})
 	}
@@ -208,18 +208,18 @@ func TestBehindByCompaction(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		leader := c.leader(1)
-		late := c.other(leader)
+		lagging := c.other(leader)
 		held := mustPropose(t, leader.engine, 1, "a").Index
 		c.waitApplied(1, held)
-		c.net.lose(func(from, to wire.NodeID, m *wire.Message) bool {
-			return from == late.id || to == late.id && m.Type != wire.MsgHeartbeat
+		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
+			return from == lagging.id || to == lagging.id && m.Type != wire.MsgHeartbeat
 		})
 		for first := held; first <= held+1; first, _ = leader.engine.cfg.Log.Bounds(1) {
 			mustPropose(t, leader.engine, 1, string(make([]byte, 4<<10)))
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(300 * time.Millisecond)
-		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+		if !leader.considersBehind(lagging) || !lagging.considersBehind(lagging) {
 			t.Error("it does not count as behind")
 		}
 	})

@@ -11,11 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sink is a machine that costs nothing.
-type sink struct{}
+type nopMachine struct{}
 
-func (sink) Apply(batch []Command) ([][]byte, error) { return nil, nil }
-func (sink) Query([]byte) ([]byte, error)            { return nil, nil }
+func (nopMachine) Apply(batch []Command) ([][]byte, error) { return nil, nil }
+func (nopMachine) Query([]byte) ([]byte, error)            { return nil, nil }
 
 // BenchmarkPropose: three engines in one process, logs in memory, commands of 128 bytes from closed-loop clients.
 // An operation is one command, proposed to applied; allocations are those of all three nodes.
@@ -77,20 +76,20 @@ func benchCluster(b *testing.B, groups int, commit time.Duration) *cluster {
 	}
 	c := newCluster(b, 3, ids...)
 	c.config = func(cfg *Config) { cfg.Workers, cfg.ApplyWorkers = 0, 0 }
-	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return sink{} }
+	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return nopMachine{} }
 	c.startAll()
 	for _, g := range ids {
 		for {
-			_ = c.nodes[1].engine.TransferLeader(within(time.Second), g, 1)
+			_ = c.nodes[1].engine.TransferLeader(timeoutCtx(time.Second), g, 1)
 			if s, _ := c.nodes[1].engine.GroupStatus(g); s.Leader == 1 {
 				break
 			}
-			<-within(10 * time.Millisecond).Done()
+			<-timeoutCtx(10 * time.Millisecond).Done()
 		}
 	}
 	if commit > 0 {
 		for _, n := range c.nodes {
-			n.log.hook(func([]wire.LogUpdate) error { <-within(commit).Done(); return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error { <-timeoutCtx(commit).Done(); return nil })
 		}
 	}
 	return c

@@ -24,27 +24,27 @@ type outcome struct {
 
 // The states of a caller.
 const (
-	callerWaiting uint32 = iota // the worker has not taken the request yet
-	callerTaken                 // the worker has taken it, so it may have an effect
-	callerGone                  // the caller has left
+	callerWaiting   uint32 = iota // the worker has not taken the request yet
+	callerAccepted                // the worker has taken it, so it may have an effect
+	callerCancelled               // the caller has cancelled
 )
 
 // caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome. The engine answers at most
-// once, and always if the caller stays. Answering never blocks, even if the caller has left.
+// once, and always unless the caller cancels. Answering never blocks, even if the caller has cancelled.
 type caller struct {
 	state    atomic.Uint32
 	done     chan outcome  // capacity 1
 	callback func(outcome) // called instead of filling done, when not nil: it must not block
 }
 
-// take marks the request as begun. It returns false if the caller has left already.
-func (c *caller) take() bool { return c.state.CompareAndSwap(callerWaiting, callerTaken) }
+// accept marks the request as begun. It returns false if the caller has cancelled already.
+func (c *caller) accept() bool { return c.state.CompareAndSwap(callerWaiting, callerAccepted) }
 
-// gone reports whether the caller has left.
-func (c *caller) gone() bool { return c.state.Load() == callerGone }
+// cancelled reports whether the caller has cancelled.
+func (c *caller) cancelled() bool { return c.state.Load() == callerCancelled }
 
-// answer ends the wait. The engine must not touch c afterwards: its caller may reuse it.
-func (c *caller) answer(out outcome) {
+// respond ends the wait. The engine must not touch c afterwards: its caller may reuse it.
+func (c *caller) respond(out outcome) {
 	if c.callback != nil {
 		c.callback(out)
 		return
@@ -52,32 +52,32 @@ func (c *caller) answer(out outcome) {
 	c.done <- out
 }
 
-// leave gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller leaves:
+// cancel gives up the wait and returns the caller's error. It decides what happens to a proposal when its caller cancels:
 //
 //   - If the worker has not taken the proposal yet, worker.proposeGroup drops it. It is never applied: CodeTimeout.
-//   - Otherwise nothing takes it back. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
+//   - Otherwise it cannot be withdrawn. It may still commit and be applied, and its result is discarded: CodeUnknownOutcome.
 //
 // The same holds for a leader transfer. A read has no effect and is never taken.
-func (c *caller) leave(id wire.GroupID, cause error) *wire.Error {
+func (c *caller) cancel(id wire.GroupID, cause error) *wire.Error {
 	err := &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: cause}
-	if c.state.Swap(callerGone) == callerTaken {
+	if c.state.Swap(callerCancelled) == callerAccepted {
 		err.Code = wire.CodeUnknownOutcome
 	}
 	return err
 }
 
-// wait returns the outcome. If ctx ends first, the caller leaves, and left is the error of leave.
-func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, left *wire.Error) {
+// wait returns the outcome. If ctx ends first, the caller cancels, and cancelErr is the error of cancel.
+func (c *caller) wait(ctx context.Context, id wire.GroupID) (out outcome, cancelErr *wire.Error) {
 	select {
 	case out = <-c.done:
 		return out, nil
 	case <-ctx.Done():
 	}
-	left = c.leave(id, context.Cause(ctx))
+	cancelErr = c.cancel(id, context.Cause(ctx))
 	select {
 	case out = <-c.done: // both happened at once: prefer the known outcome
 		return out, nil
 	default:
-		return outcome{}, left
+		return outcome{}, cancelErr
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrGroupClosed is the cause in the error of a replica whose group was closed by Engine.CloseGroup.
+// ErrGroupClosed is the sentinel cause in the error of a replica whose group was closed by Engine.CloseGroup.
 var ErrGroupClosed = wire.NewVerdict("the group is closed")
 
 // closingData is the data of the entry that closes a group: a pack of version 0 without commands.
@@ -35,12 +35,12 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	p := e.newProposal(g, nil, nil)
 	p.cost = 0 // it takes no space in the queues, which may be full
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.proposeClosing(p) }) {
-		return g.stopped()
+		return g.stoppedError()
 	}
-	out, left := p.wait(ctx, id)
+	out, cancelErr := p.wait(ctx, id)
 	switch {
-	case left != nil:
-		return left
+	case cancelErr != nil:
+		return cancelErr
 	case g.closed():
 		return nil
 	}
@@ -54,19 +54,19 @@ func (g *group) closed() bool {
 
 func (w *worker) proposeClosing(p *proposal) {
 	g := p.g
-	if !p.take() {
+	if !p.accept() {
 		return
 	}
 	if w.halted {
-		p.finish(Result{}, g.logHalted())
+		p.finish(Result{}, g.haltedError())
 		return
 	}
 	proposed := false
-	w.visit(g, func(core *raft.Core) {
+	w.withActiveCore(g, func(core *raft.Core) {
 		g.keepAwake()
 		index, term, err := core.Propose(closingData)
 		if proposed = true; err != nil {
-			p.finish(Result{}, g.typed(err))
+			p.finish(Result{}, g.toWireError(err))
 			return
 		}
 		g.deposedTicks = 0

@@ -12,58 +12,58 @@ import (
 // outage for a busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
-// logMarks estimates how many bytes of log follow an index, from marks at regular distances.
-type logMarks struct {
-	total int64 // bytes of all entries counted
-	marks []logMark
+// logSizes estimates how many bytes of log follow an index, from checkpoints at regular distances.
+type logSizes struct {
+	total       int64 // bytes of all entries counted
+	checkpoints []sizeCheckpoint
 }
 
-// logMark records the running total after the entry at index.
-type logMark struct {
+// sizeCheckpoint records the running total after the entry at index.
+type sizeCheckpoint struct {
 	index wire.Index
 	total int64
 }
 
 // start resets the count. The log begins after base, and the entries from there to index take bytes.
-func (m *logMarks) start(base, index wire.Index, bytes int64) {
+func (m *logSizes) start(base, index wire.Index, bytes int64) {
 	m.total = bytes
-	m.marks = append(m.marks[:0], logMark{index: base})
+	m.checkpoints = append(m.checkpoints[:0], sizeCheckpoint{index: base})
 	if index > base {
-		m.marks = append(m.marks, logMark{index: index, total: bytes})
+		m.checkpoints = append(m.checkpoints, sizeCheckpoint{index: index, total: bytes})
 	}
 }
 
-// add counts an entry. It sets a mark every step bytes, and reports whether it did.
-func (m *logMarks) add(index wire.Index, size, step int64) bool {
+// add counts an entry. It sets a checkpoint every step bytes, and reports whether it did.
+func (m *logSizes) add(index wire.Index, size, step int64) bool {
 	m.total += size
-	if n := len(m.marks); n > 0 && m.total-m.marks[n-1].total < step {
+	if n := len(m.checkpoints); n > 0 && m.total-m.checkpoints[n-1].total < step {
 		return false
 	}
-	m.marks = append(m.marks, logMark{index: index, total: m.total})
+	m.checkpoints = append(m.checkpoints, sizeCheckpoint{index: index, total: m.total})
 	return true
 }
 
-// before returns the last marked index that is followed by at least bytes of log, 0 for none.
-func (m *logMarks) before(bytes int64) wire.Index {
-	at := sort.Search(len(m.marks), func(i int) bool { return m.total-m.marks[i].total < bytes })
+// before returns the last checkpoint's index that is followed by at least bytes of log, 0 for none.
+func (m *logSizes) before(bytes int64) wire.Index {
+	at := sort.Search(len(m.checkpoints), func(i int) bool { return m.total-m.checkpoints[i].total < bytes })
 	if at == 0 {
 		return 0
 	}
-	return m.marks[at-1].index
+	return m.checkpoints[at-1].index
 }
 
 // after returns about how many bytes of log follow index.
-func (m *logMarks) after(index wire.Index) int64 {
-	at := sort.Search(len(m.marks), func(i int) bool { return m.marks[i].index >= index })
-	if at == len(m.marks) {
+func (m *logSizes) after(index wire.Index) int64 {
+	at := sort.Search(len(m.checkpoints), func(i int) bool { return m.checkpoints[i].index >= index })
+	if at == len(m.checkpoints) {
 		return 0
 	}
-	return m.total - m.marks[at].total
+	return m.total - m.checkpoints[at].total
 }
 
-// forget drops the marks below index.
-func (m *logMarks) forget(index wire.Index) {
-	m.marks = slices.DeleteFunc(m.marks, func(k logMark) bool { return k.index < index })
+// forget drops the checkpoints below index.
+func (m *logSizes) forget(index wire.Index) {
+	m.checkpoints = slices.DeleteFunc(m.checkpoints, func(k sizeCheckpoint) bool { return k.index < index })
 }
 
 // shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to minBytes.
@@ -90,21 +90,21 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 //   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
 //     which a snapshot is cheaper, or by tailsForFollowers tails if that is more. While a transfer moves, and until its follower
 //     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be wasted too.
-//   - Those after g.kept. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
+//   - Those after g.durableApplied. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
 // If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
-	if s.newest > g.handed {
+	if s.newest > g.handedOut {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
-	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
+	to, forFollowers := min(s.newest, s.applied, wire.Index(g.durableApplied.Load())), max(s.bytes, minTailBytes)
 	if !lowSpace {
 		to, forFollowers = min(to, s.log.before(w.tail(s)), w.limitForReader(g)), w.keptForFollowers(s)
 	}
-	if !lowSpace && s.catching {
+	if !lowSpace && s.followerCatchingUp {
 		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
 	}
 	minBytes := s.log.before(forFollowers)
@@ -114,9 +114,9 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}
-	gone := core.Compact(to, minBytes)
-	s.log.forget(gone)
-	if gone < to { // kept for a follower, which may fall silent and not need it
+	compacted := core.Compact(to, minBytes)
+	s.log.forget(compacted)
+	if compacted < to { // kept for a follower, which may stop sending and not need it
 		s.compactIn = w.e.cfg.electionTicks()
 	}
 	w.activate(g)
@@ -137,7 +137,7 @@ func (e *Engine) DropTail(id wire.GroupID) {
 	if g := e.lookup(id); g != nil {
 		g.w.inbox.enqueueTask(func(w *worker) {
 			if !w.halted {
-				w.call(g, func(core *raft.Core) { w.compact(g, core, true) })
+				w.withCore(g, func(core *raft.Core) { w.compact(g, core, true) })
 			}
 		})
 	}

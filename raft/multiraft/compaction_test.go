@@ -23,7 +23,7 @@ func TestManyGroupsKeepShortTails(t *testing.T) {
 			mustPropose(t, n.engine, 1, strings.Repeat("x", 64<<10))
 			time.Sleep(time.Millisecond)
 		}
-		waitFor(t, "half of 3 MiB of log to go", func() bool { return n.first(1) > 24 })
+		waitFor(t, "half of 3 MiB of log to go", func() bool { return n.firstIndex(1) > 24 })
 	})
 }
 
@@ -37,18 +37,18 @@ func TestDropTail(t *testing.T) {
 			mustPropose(t, n.engine, 1, "x")
 		}
 		time.Sleep(time.Second)
-		s, err := n.engine.MakeSnapshot(within(time.Minute), 1)
+		s, err := n.engine.MakeSnapshot(timeoutCtx(time.Minute), 1)
 		if err != nil {
 			t.Fatal(err)
 		}
 		n.engine.DropTail(1)
-		waitFor(t, "the log to begin after the snapshot", func() bool { return n.first(1) == s.Index+1 })
+		waitFor(t, "the log to begin after the snapshot", func() bool { return n.firstIndex(1) == s.Index+1 })
 	})
 }
 
 func TestLargeStateIsWrittenSeldom(t *testing.T) {
 	w := &worker{e: &Engine{cfg: Config{}.withDefaults()}}
-	g := &group{snaps: snapshots{machine: &recorder{}, bytes: 2 << 30}}
+	g := &group{snaps: snapshots{machine: &recordingMachine{}, bytes: 2 << 30}}
 	e, due := wire.Entry{Data: make([]byte, 1<<20)}, 0
 	for e.Index = 1; e.Index <= 1024; e.Index++ {
 		if w.snapshotDue(g, &e) {

@@ -17,10 +17,10 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 			n.machines[1].onApply = func([]Command) error { <-healed; return nil }
 		},
 		Stalled: func(n *node, healed <-chan struct{}) {
-			n.log.hook(func([]wire.LogUpdate) error { <-healed; return nil })
+			n.log.onCommit(func([]wire.LogUpdate) error { <-healed; return nil })
 		},
 		Slow: func(n *node, healed <-chan struct{}) {
-			n.log.hook(func([]wire.LogUpdate) error {
+			n.log.onCommit(func([]wire.LogUpdate) error {
 				select {
 				case <-healed:
 				case <-time.After(700 * time.Millisecond):
@@ -40,7 +40,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 				var callers sync.WaitGroup
 				for i := range 40 {
 					callers.Go(func() {
-						ctx := within(6 * time.Second)
+						ctx := timeoutCtx(6 * time.Second)
 						if _, err := c.nodes[wire.NodeID(1+i%3)].engine.Propose(ctx, 1, nil); ctx.Err() != nil {
 							t.Errorf("proposal %d waited for its deadline: %v", i, err)
 						}
@@ -49,7 +49,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 				}
 				callers.Wait()
 				healthy := c.other(impaired).engine
-				_ = healthy.TransferLeader(within(time.Minute), 1, impaired.id)
+				_ = healthy.TransferLeader(timeoutCtx(time.Minute), 1, impaired.id)
 				if s, _ := healthy.GroupStatus(1); s.Leader == impaired.id || impaired.engine.Condition(1) != want {
 					t.Errorf("node %d is %v, and node %d leads", impaired.id, impaired.engine.Condition(1), s.Leader)
 				}
@@ -72,9 +72,9 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 			defer c.killAll()
 			leader := c.leader(1)
 			impaired := c.other(leader)
-			impaired.log.hook(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
+			impaired.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
 			for range 200 {
-				_, _ = leader.engine.Propose(within(time.Second), 1, nil)
+				_, _ = leader.engine.Propose(timeoutCtx(time.Second), 1, nil)
 				time.Sleep(100 * time.Millisecond)
 			}
 			for second := range 60 {
@@ -83,7 +83,7 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			impaired.log.hook(func([]wire.LogUpdate) error { return nil })
+			impaired.log.onCommit(func([]wire.LogUpdate) error { return nil })
 			if time.Sleep(15 * time.Second); impaired.engine.DiskSlow() {
 				t.Error("the disk is fast again and still counts as slow")
 			}
@@ -104,7 +104,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 			callers.Go(func() {
 				for ; !done.Load(); time.Sleep(300 * time.Microsecond) {
 					callers.Go(func() {
-						if _, err := n.engine.Propose(within(time.Minute), 1, nil); err != nil && !done.Swap(true) {
+						if _, err := n.engine.Propose(timeoutCtx(time.Minute), 1, nil); err != nil && !done.Swap(true) {
 							t.Errorf("at node %d: %v", n.id, err)
 						}
 					})
@@ -113,7 +113,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 		}
 		for range 6 {
 			next := c.other(leader)
-			if err := leader.engine.TransferLeader(within(time.Minute), 1, next.id); err != nil {
+			if err := leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, next.id); err != nil {
 				t.Error(err)
 			}
 			leader = next
@@ -170,7 +170,7 @@ func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
 
 // fakeFileMachine is a FileMachine whose counter of progress the test raises.
 type fakeFileMachine struct {
-	sink
+	nopMachine
 	steps     atomic.Uint64
 	beginRead func() (end func())
 }
@@ -210,7 +210,7 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 
 // slowMachine is a machine whose calls take five seconds. Apply shows progress.
 type slowMachine struct {
-	sink
+	nopMachine
 	steps atomic.Uint64
 }
 
@@ -233,11 +233,11 @@ func TestLongWorkIsNotStuck(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &slowMachine{} }
-		e := c.running()
+		e := c.startSingle()
 		defer c.killAll()
 		go func() {
-			_, _ = e.Propose(within(time.Minute), 1, nil)
-			_, _ = e.Query(within(time.Minute), 1, nil)
+			_, _ = e.Propose(timeoutCtx(time.Minute), 1, nil)
+			_, _ = e.Query(timeoutCtx(time.Minute), 1, nil)
 		}()
 		for range 11 {
 			time.Sleep(time.Second)
@@ -262,7 +262,7 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 		}
 		mustPropose(t, leader.engine, 1, "first")
 		time.Sleep(time.Second)
-		if _, err := leader.engine.Propose(within(time.Minute), 1, nil); err != nil {
+		if _, err := leader.engine.Propose(timeoutCtx(time.Minute), 1, nil); err != nil {
 			t.Error(err)
 		}
 	})
@@ -277,15 +277,15 @@ func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		for range 300 {
-			_, _ = old.engine.Propose(within(time.Millisecond), 1, nil)
+			_, _ = old.engine.Propose(timeoutCtx(time.Millisecond), 1, nil)
 		}
 		c.kill(old.id)
 		leader := c.leader(1)
-		fill(t, leader.engine, 1, 100)
-		if _, err := leader.engine.MakeSnapshot(within(time.Minute), 1); err != nil { // no entry follows it
+		proposeMany(t, leader.engine, 1, 100)
+		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil { // no entry follows it
 			t.Fatal(err)
 		}
-		waitFor(t, "a compacted log", func() bool { return leader.first(1) > 5 })
+		waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > 5 })
 		c.net.isolate(old.id, false)
 		c.start(old.id)
 		waitFor(t, "a fit replica", func() bool { return old.engine.Condition(1) == Fit })

@@ -48,20 +48,20 @@ func (e *Engine) halt(err error) {
 func (w *worker) halt() {
 	for _, g := range w.groups {
 		w.sendTimeoutNow(g)
-		g.deactivate(g.logHalted())
+		g.deactivate(g.haltedError())
 	}
 	w.halted = true
 	w.batch.reset()
 }
 
-// sendTimeoutNow sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a
+// sendTimeoutNow sends MsgTimeoutNow to the best follower if g is led here, even if that follower lags. This is safe with a
 // halted log, because the message claims nothing about the log.
 func (w *worker) sendTimeoutNow(g *group) {
 	v := g.view.Load()
 	if g.core == nil || v.role != raft.Leader {
 		return
 	}
-	defer w.contain(g)
+	defer w.quarantineOnPanic(g)
 	if to := successor(g.core); to != wire.NoNode {
 		w.out.add(wire.Message{Type: wire.MsgTimeoutNow, Group: g.id, From: w.e.cfg.Self, To: to, Term: v.term})
 	}

@@ -22,12 +22,12 @@ func TestHungDisk(t *testing.T) {
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		gate := make(chan struct{})
-		old.log.hook(func([]wire.LogUpdate) error { <-gate; return nil })
+		old.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
 		began := time.Now()
-		go func() { _, _ = old.engine.Propose(within(time.Minute), 1, []byte("meanwhile")) }()
+		go func() { _, _ = old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("meanwhile")) }()
 		for {
 			n := c.other(old)
-			if _, err := n.engine.Propose(within(100*time.Millisecond), 1, []byte("after")); err == nil {
+			if _, err := n.engine.Propose(timeoutCtx(100*time.Millisecond), 1, []byte("after")); err == nil {
 				if s, _ := n.engine.GroupStatus(1); s.Leader != old.id {
 					break
 				}
@@ -59,7 +59,7 @@ func TestHungDisk(t *testing.T) {
 		if len(eventsOf[DiskRecovered](old.events)) == 0 {
 			t.Error("the recovery was not reported")
 		}
-		if err := c.leader(1).engine.TransferLeader(within(5*time.Second), 1, old.id); err != nil {
+		if err := c.leader(1).engine.TransferLeader(timeoutCtx(5*time.Second), 1, old.id); err != nil {
 			t.Errorf("hand leadership back: %v", err)
 		}
 	})
@@ -75,8 +75,8 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		eio := errors.New("input/output error")
-		old.log.hook(func([]wire.LogUpdate) error { return eio })
-		_, err := old.engine.Propose(within(10*time.Second), 1, []byte("in the failed commit"))
+		old.log.onCommit(func([]wire.LogUpdate) error { return eio })
+		_, err := old.engine.Propose(timeoutCtx(10*time.Second), 1, []byte("in the failed commit"))
 		wantCode(t, err, wire.CodeUnknownOutcome)
 		select {
 		case <-old.engine.Failed():
@@ -87,15 +87,15 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 			t.Errorf("reason: %v", old.engine.Err())
 		}
 		time.Sleep(5 * time.Second)
-		old.port.mu.Lock()
-		old.port.mu.record = true
-		old.port.mu.Unlock()
+		old.transport.mu.Lock()
+		old.transport.mu.record = true
+		old.transport.mu.Unlock()
 		for _, g := range c.groups {
-			_, err = old.engine.Propose(within(time.Second), g, nil)
+			_, err = old.engine.Propose(timeoutCtx(time.Second), g, nil)
 			wantCode(t, err, wire.CodeStorage)
-			_, err = old.engine.Query(within(time.Second), g, nil)
+			_, err = old.engine.Query(timeoutCtx(time.Second), g, nil)
 			wantCode(t, err, wire.CodeStorage)
-			if _, err = old.engine.QueryStale(within(time.Second), g, nil); err != nil {
+			if _, err = old.engine.QueryStale(timeoutCtx(time.Second), g, nil); err != nil {
 				t.Errorf("stale read of group %d: %v", g, err)
 			}
 			if n := c.leader(g); n.id == old.id {
@@ -104,7 +104,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 			mustPropose(t, c.leader(g).engine, g, "after")
 		}
 		time.Sleep(30 * time.Second)
-		if got := old.port.mu.sends; len(got) != 0 {
+		if got := old.transport.mu.sends; len(got) != 0 {
 			t.Errorf("the halted node sent %+v", got[0])
 		}
 		if old.engine.Stats().Up {
@@ -121,8 +121,8 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 		defer c.killAll()
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
-		old.log.hook(func([]wire.LogUpdate) error { return errors.New("input/output error") })
-		go func() { _, _ = old.engine.Propose(within(time.Minute), 1, []byte("x")) }()
+		old.log.onCommit(func([]wire.LogUpdate) error { return errors.New("input/output error") })
+		go func() { _, _ = old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x")) }()
 		<-old.engine.Failed()
 		began := time.Now()
 		for {
@@ -146,20 +146,20 @@ func TestNoSpaceRecovers(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		mustPropose(t, n.engine, 1, "before")
-		n.log.hook(func([]wire.LogUpdate) error { return fmt.Errorf("commit: %w", wire.ErrNoSpace) })
+		n.log.onCommit(func([]wire.LogUpdate) error { return fmt.Errorf("commit: %w", wire.ErrNoSpace) })
 		waiting := make(chan error, 1)
 		go func() {
-			_, err := n.engine.Propose(within(time.Minute), 1, []byte("in the commit without space"))
+			_, err := n.engine.Propose(timeoutCtx(time.Minute), 1, []byte("in the commit without space"))
 			waiting <- err
 		}()
 		time.Sleep(500 * time.Millisecond)
-		_, err := n.engine.Propose(within(time.Second), 1, nil)
+		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
-		if _, err := n.engine.QueryStale(within(time.Second), 1, nil); err != nil {
+		if _, err := n.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil {
 			t.Errorf("read with a full disk: %v", err)
 		}
 		time.Sleep(10 * time.Second)
-		n.log.hook(nil)
+		n.log.onCommit(nil)
 		wantCode(t, <-waiting, wire.CodeUnknownOutcome) // ten seconds are too long to lead without a disk
 		mustPropose(t, c.leader(1).engine, 1, "after")
 		if full, freed := eventsOf[DiskFull](n.events), eventsOf[DiskFreed](n.events); len(full) != 1 || len(freed) != 1 {
@@ -180,7 +180,7 @@ func TestCorruptGroupAtStart(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(2)
 		mustPropose(t, n.engine, 2, "x")
-		_, err := n.engine.Propose(within(time.Second), 1, nil)
+		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
 	})
 }
@@ -193,11 +193,11 @@ func TestTransferOnAHaltedNode(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		c.net.isolate(n.id, true)
-		n.log.hook(func([]wire.LogUpdate) error { return errors.New("input/output error") })
-		_, _ = n.engine.Propose(within(time.Minute), 1, []byte("x"))
+		n.log.onCommit(func([]wire.LogUpdate) error { return errors.New("input/output error") })
+		_, _ = n.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
 		<-n.engine.Failed()
 		began := time.Now()
-		err := n.engine.TransferLeader(within(time.Minute), 1, c.other(n).id)
+		err := n.engine.TransferLeader(timeoutCtx(time.Minute), 1, c.other(n).id)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("answered after %v: %v", took, err)
 		}
@@ -217,13 +217,13 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 		defer c.killAll()
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(within(time.Minute), g, 1); err != nil {
+				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		var tries atomic.Int64
-		c.nodes[3].log.hook(func([]wire.LogUpdate) error {
+		c.nodes[3].log.onCommit(func([]wire.LogUpdate) error {
 			if tries.Add(1) > 10_000 {
 				return nil
 			}
@@ -254,14 +254,14 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		defer c.killAll()
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(within(time.Minute), g, 1); err != nil {
+				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		gate := make(chan struct{})
 		n := c.nodes[3]
-		n.log.hook(func([]wire.LogUpdate) error { <-gate; return nil })
+		n.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
 		for range 4 {
 			for _, g := range groups {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
@@ -280,7 +280,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		for _, g := range groups { // and it catches up
 			want, _ := c.leaderOf(g, 1, 2).engine.GroupStatus(g)
 			w, _ := n.engine.Watch(g)
-			if err := w.Wait(within(time.Minute), want.Commit); err != nil {
+			if err := w.Wait(timeoutCtx(time.Minute), want.Commit); err != nil {
 				t.Error(err)
 			}
 		}
@@ -298,14 +298,14 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 		n := c.nodes[3]
 		for _, g := range c.groups {
 			if l := c.leader(g); l.id == 3 {
-				if err := l.engine.TransferLeader(within(time.Minute), g, 1); err != nil {
+				if err := l.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		var full atomic.Bool
 		full.Store(true)
-		n.log.hook(func(batch []wire.LogUpdate) error {
+		n.log.onCommit(func(batch []wire.LogUpdate) error {
 			for i := range batch {
 				if full.Load() && len(batch[i].Entries) > 0 {
 					return fmt.Errorf("commit: %w", wire.ErrNoSpace)
@@ -314,12 +314,12 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 			return nil
 		})
 		mustPropose(t, c.leaderOf(1, 1, 2).engine, 1, "has no space on node 3")
-		c.net.lose(func(from, to wire.NodeID, m *wire.Message) bool { // group 2's appends do not get there
+		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool { // group 2's appends do not get there
 			return to == 3 && m.Group == 2 && m.Type == wire.MsgAppend
 		})
 		for range 4 {
 			l := c.leaderOf(2, 1, 2)
-			if err := l.engine.TransferLeader(within(time.Minute), 2, 3-l.id); err != nil {
+			if err := l.engine.TransferLeader(timeoutCtx(time.Minute), 2, 3-l.id); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(500 * time.Millisecond)
@@ -332,7 +332,7 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 			t.Errorf("term %d on the disk of node 3, the group is in term %d", s.HardState.Term, leads.Term)
 		}
 		full.Store(false)
-		c.net.lose(nil)
+		c.net.dropIf(nil)
 		time.Sleep(3 * time.Second)
 		for _, g := range c.groups {
 			want, _ := c.leaderOf(g, 1, 2, 3).engine.GroupStatus(g)
@@ -352,10 +352,10 @@ func TestHaltedNodeSendsNothingThatWasPending(t *testing.T) {
 	g.w.turn()
 	g.core.Campaign() // pre-votes are waiting to leave
 	g.w.activate(g)
-	n.port.mu.record = true
+	n.transport.mu.record = true
 	n.engine.halt(errors.New("input/output error"))
 	g.w.turn()
-	if got := n.port.mu.sends; len(got) != 0 {
+	if got := n.transport.mu.sends; len(got) != 0 {
 		t.Errorf("the halted node sent %+v", got[0])
 	}
 }

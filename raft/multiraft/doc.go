@@ -4,8 +4,8 @@
 //
 // A few workers own all cores, one log writer serves the disk, and a pool of appliers runs the state machines. No group has a
 // goroutine or a timer of its own. The engine reaches the outside only through the interfaces in ports.go, and reports through
-// Config.Events and Stats. DESIGN.md explains the loop. To follow a request, start in request.go; caller.leave in caller.go says
-// what happens to a proposal when its caller leaves.
+// Config.Events and Stats. DESIGN.md explains the loop. To follow a request, start in request.go; caller.cancel in caller.go says
+// what happens to a proposal when its caller cancels.
 //
 // The engine owns the machines given to AddGroup. The caller closes the log store and the transport after Close has returned.
 //

@@ -38,13 +38,13 @@ type Engine struct {
 	early         earlyMessages
 	calls         callWatch
 	slowness      logSlowness
-	demand        foregroundLoad
+	foreground    foregroundLoad
 
 	// The replicas. groups is the registry; the two sets after it save a status report from visiting thousands of sleeping ones.
 	groups           sync.Map // wire.GroupID -> *group
 	awake            sync.Map // set of *group: those that do not sleep
 	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
-	claimed          sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
+	lockedGroups     sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see lockGroup)
 	feeds            sync.Map // set of *Feed; each is notified when the status of a replica changes
 
 	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
@@ -60,7 +60,7 @@ type Engine struct {
 	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
 	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
 	stats       counters
-	worked      workTracker
+	workCounts  workTracker
 
 	// The time, written by the ticker.
 	ticks    atomic.Int64                  // since the start
@@ -84,7 +84,7 @@ type Engine struct {
 	closing atomic.Bool             // new work is refused
 	killed  chan struct{}           // closed by Kill, to skip the draining
 	ctx     context.Context         // for work that must end with the engine, such as forwards and snapshot transfers
-	end     context.CancelCauseFunc // cancels ctx
+	cancel  context.CancelCauseFunc // cancels ctx
 	done    chan struct{}           // closed when the goroutines are to return
 	looping sync.WaitGroup          // the workers and the ticker, which never wait for anything outside
 	running sync.WaitGroup          // the log writer, appliers and savers, which may hang in the disk or in a machine
@@ -104,10 +104,10 @@ func New(cfg Config) (*Engine, error) {
 		cfg: cfg.withDefaults(), ready: make(chan struct{}), failedCh: make(chan struct{}),
 		killed: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
 	}
-	e.ctx, e.end = context.WithCancelCause(context.Background())
+	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
 	// The clock is mixed in because a data directory that was restored from a copy repeats a seed.
-	e.beacons.e, e.beacons.boot = e, 1+mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
+	e.beacons.e, e.beacons.bootID = e, 1+mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
@@ -154,7 +154,7 @@ func (e *Engine) Start() {
 		e.running.Go(func() { e.saver.loop(e.done) })
 		e.running.Go(func() { e.metadataSaver.loop(e.done) })
 		e.running.Go(func() { e.remover.loop(e.done) })
-		e.looping.Go(e.keepTime)
+		e.looping.Go(e.runTicker)
 	})
 }
 
@@ -174,11 +174,11 @@ func (e *Engine) lookup(id wire.GroupID) *group {
 // group returns group id for a request. It fails if the engine is closing or has no such replica.
 func (e *Engine) group(id wire.GroupID) (*group, error) {
 	if e.closing.Load() {
-		return nil, e.failed(&wire.Error{Code: wire.CodeStopped, Group: id})
+		return nil, e.countFailure(&wire.Error{Code: wire.CodeStopped, Group: id})
 	}
 	g := e.lookup(id)
 	if g == nil {
-		return nil, e.failed(&wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "not on node " + e.cfg.Self.String()})
+		return nil, e.countFailure(&wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "not on node " + e.cfg.Self.String()})
 	}
 	return g, nil
 }

@@ -29,7 +29,7 @@ func TestProposeAtEachNode(t *testing.T) {
 			}
 		}
 		for id, n := range c.nodes {
-			got, err := n.engine.Query(within(time.Second), 1, nil)
+			got, err := n.engine.Query(timeoutCtx(time.Second), 1, nil)
 			if err != nil || string(got) != "3" {
 				t.Errorf("node %d: query %q, %v; want 3", id, got, err)
 			}
@@ -78,7 +78,7 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		<-leader.engine.Ready()
 		<-c.nodes[1].engine.Ready()
 		<-c.nodes[1].engine.Ready() // late listeners see it too
-		c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool {
+		c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool {
 			return to == 3 && m.Type == wire.MsgAppend && len(m.Entries) > 0
 		})
 		c.start(3)
@@ -86,7 +86,7 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		if s, _ := c.nodes[3].engine.GroupStatus(0); s.Leader != leader.id || isClosed(c.nodes[3].engine.Ready()) {
 			t.Fatalf("node 3 knows leader %d and has applied nothing, ready %v", s.Leader, isClosed(c.nodes[3].engine.Ready()))
 		}
-		c.net.lose(nil)
+		c.net.dropIf(nil)
 		<-c.nodes[3].engine.Ready()
 		if got := len(eventsOf[NodeReady](c.nodes[3].events)); got != 1 {
 			t.Errorf("reported %d times", got)

@@ -159,7 +159,7 @@ func readOnly(err error) error {
 func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forwardRequest) (Result, error) {
 	encoded, err := e.beginForward(&req)
 	if err != nil {
-		return Result{}, e.failed(err)
+		return Result{}, e.countFailure(err)
 	}
 	defer e.bytes.Add(-req.cost())
 	reply, err := e.sendForward(ctx, until, to, encoded)
@@ -185,7 +185,7 @@ func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request
 // cost is the number of bytes that the request reserves while it is in progress.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
-// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the hop has ended.
+// beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the forward has ended.
 func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	limit := LargestCommand // without a replica here, only the receiver knows the limit
 	if g := e.lookup(req.group); g != nil {
@@ -208,16 +208,16 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 // endForward turns the transport's reply or error into the outcome of a forwarded request.
 func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
-		failure := typed(id, err, wire.CodeUnknownOutcome)
+		failure := toWireError(id, err, wire.CodeUnknownOutcome)
 		if failure.Group != id { // the transport knows no groups, and may give one error to many requests
 			named := *failure
 			named.Group, failure = id, &named
 		}
-		return Result{}, e.failed(failure)
+		return Result{}, e.countFailure(failure)
 	}
 	res, err := readForwardReply(reply)
 	if err != nil {
-		return Result{}, e.failed(&wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err})
+		return Result{}, e.countFailure(&wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err})
 	}
 	return res, nil
 }
@@ -225,7 +225,7 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 // HandleForward serves a request that another node forwarded. It never forwards again: if the request needs the leader and that
 // is another node, it returns CodeNotLeader with the leader's id. The transport bounds how many calls run at once.
 func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-	r, err := e.forwarded(from, request)
+	r, err := e.decodeForwarded(from, request)
 	if err != nil {
 		return nil, err
 	}
@@ -234,22 +234,22 @@ func (e *Engine) HandleForward(ctx context.Context, from wire.NodeID, request []
 	return r.reply(e.do(ctx, &r))
 }
 
-// forwarded decodes the request of another node and finds its group.
-func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
+// decodeForwarded decodes the request of another node and finds its group.
+func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, error) {
 	req, err := readForwardRequest(encoded)
 	if err != nil {
-		return request{}, e.failed(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
+		return request{}, e.countFailure(&wire.Error{Code: wire.CodeBadRequest, Cause: err, Detail: "forwarded by node " + from.String()})
 	}
 	g, err := e.group(req.group)
 	if err != nil {
 		return request{}, err
 	}
 	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
-		return request{}, e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
+		return request{}, e.countFailure(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
 	}
 	if req.op == opQueryStale {
 		if c := g.condition(); c == Replaying || c == Stuck && g.readers == nil {
-			return request{}, e.failed(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", e.cfg.Self, c))
+			return request{}, e.countFailure(g.errorf(wire.CodeUnreachable, "the replica on node %d is %v", e.cfg.Self, c))
 		}
 	}
 	r := request{group: g.id, g: g, op: req.op, fromPeer: true, applied: wire.Index(g.applied.Load())}
@@ -260,7 +260,7 @@ func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
 // reply returns the outcome of r in the form that travels back to the node that forwarded it.
 func (r *request) reply(res Result, err error) ([]byte, error) {
 	if err != nil {
-		return nil, r.g.typed(err)
+		return nil, r.g.toWireError(err)
 	}
 	switch r.op {
 	case opQuery:
@@ -271,40 +271,40 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 	return appendForwardReply(make([]byte, 0, len(res.Value)+32), res), nil
 }
 
-// typed returns err as a *wire.Error. Any other error is wrapped with code.
-func typed(id wire.GroupID, err error, code wire.Code) *wire.Error {
+// toWireError returns err as a *wire.Error. Any other error is wrapped with code.
+func toWireError(id wire.GroupID, err error, code wire.Code) *wire.Error {
 	if w, ok := errors.AsType[*wire.Error](err); ok {
 		return w
 	}
 	return &wire.Error{Code: code, Group: id, Detail: err.Error(), Cause: err}
 }
 
-// typed returns a core's refusal as a *wire.Error of g.
-func (g *group) typed(err error) *wire.Error { return typed(g.id, err, wire.CodeInternal) }
+// toWireError returns a core's refusal as a *wire.Error of g.
+func (g *group) toWireError(err error) *wire.Error { return toWireError(g.id, err, wire.CodeInternal) }
 
 // forwardedProposal is a proposal that another node forwarded, served by StartForward. No goroutine waits for it. The
 // goroutine that learns its outcome calls done.
 type forwardedProposal struct {
-	mu   sync.Mutex // orders its start, its answer and its caller's leaving
+	mu   sync.Mutex // orders its start, its answer and its caller's cancellation
 	r    request
 	done func(reply []byte, err error)
 }
 
 // StartForward is HandleForward for a proposal, without the wait. It keeps nothing of encoded. It calls done once, now or from
-// another goroutine; done must not block. leave gives up as the end of a context does, and done has run when it returns.
+// another goroutine; done must not block. cancel gives up as the end of a context does, and done has run when it returns.
 //
 // If the request needs a goroutine, StartForward does nothing and returns nil. HandleForward serves it then.
-func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []byte, err error)) (leave func(cause error)) {
+func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []byte, err error)) (cancel func(cause error)) {
 	req, err := readForwardRequest(encoded)
 	if err != nil || req.op != opPropose || e.closing.Load() {
 		return nil
 	}
 	g := e.lookup(req.group)
-	if g == nil || g.isBackedUp() || !g.vetIsQuick(req.data) { // a slow Vet would hold up the peer's requests for all groups
+	if g == nil || g.isBackedUp() || !g.validateIsQuick(req.data) { // a slow Vet would hold up the peer's requests for all groups
 		return nil
 	}
 	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
-	s.r.callback = s.answered
+	s.r.callback = s.handleResponse
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.r.begin(e, nil)
@@ -312,31 +312,31 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 	if s.r.local == nil {
 		s.finish()
 	}
-	return s.leave
+	return s.cancel
 }
 
-// maxQuickVetBytes is the largest command for which a Vet counts as quick.
-const maxQuickVetBytes = 16 << 10
+// maxQuickValidateBytes is the largest command for which a validator (GroupConfig.Vet) counts as quick.
+const maxQuickValidateBytes = 16 << 10
 
-// vetIsQuick reports whether command is checked without any wait.
-func (g *group) vetIsQuick(command []byte) bool {
-	return g.vet == nil || g.quickVet && g.e.cfg.NoGoexit && len(command) <= maxQuickVetBytes
+// validateIsQuick reports whether command is checked without any wait.
+func (g *group) validateIsQuick(command []byte) bool {
+	return g.validate == nil || g.quickValidate && g.e.cfg.NoGoexit && len(command) <= maxQuickValidateBytes
 }
 
-func (s *forwardedProposal) answered(out outcome) {
+func (s *forwardedProposal) handleResponse(out outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.r.local != nil {
-		s.r.answered(out)
+		s.r.handleResponse(out)
 		s.finish()
 	}
 }
 
-func (s *forwardedProposal) leave(cause error) {
+func (s *forwardedProposal) cancel(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.r.local != nil {
-		s.r.left(s.r.local.leave(s.r.group, cause))
+		s.r.handleCancel(s.r.local.cancel(s.r.group, cause))
 		s.finish()
 	}
 }

@@ -12,20 +12,20 @@ import (
 // serveForward serves a request as the QUIC transport does.
 func serveForward(ctx context.Context, e *Engine, from wire.NodeID, request []byte) (reply []byte, err error) {
 	done := make(chan struct{})
-	leave := e.StartForward(from, request, func(b []byte, failure error) { reply, err = b, failure; close(done) })
-	if leave == nil {
+	cancel := e.StartForward(from, request, func(b []byte, failure error) { reply, err = b, failure; close(done) })
+	if cancel == nil {
 		return e.HandleForward(ctx, from, request)
 	}
 	select {
 	case <-done:
 	case <-ctx.Done():
-		leave(context.Cause(ctx))
+		cancel(context.Cause(ctx))
 	}
 	return reply, err
 }
 
-// A forwarded proposal is answered once, whenever its caller leaves, and the answer tells whether it may be applied.
-func TestForwardedProposalIsAnsweredOnceWhenItsCallerLeaves(t *testing.T) {
+// A forwarded proposal is answered once, whenever its caller cancels, and the answer tells whether it may be applied.
+func TestForwardedProposalIsAnsweredOnceWhenCancelled(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	h, n := newManualCluster(c), c.nodes[1]
 	h.lead(n)
@@ -36,12 +36,12 @@ func TestForwardedProposalIsAnsweredOnceWhenItsCallerLeaves(t *testing.T) {
 	}{{"early", func() {}, wire.CodeTimeout}, {"taken", func() { h.turn(n) }, wire.CodeUnknownOutcome}, {"done", h.settle, wire.CodeOf(nil)}} {
 		var got []wire.Code
 		encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte(tc.command)}).append(nil)
-		leave := n.engine.StartForward(2, encoded, func(_ []byte, err error) { got = append(got, wire.CodeOf(err)) })
+		cancel := n.engine.StartForward(2, encoded, func(_ []byte, err error) { got = append(got, wire.CodeOf(err)) })
 		clear(encoded) // the transport reuses it
 		tc.before()
-		leave(context.Canceled)
+		cancel(context.Canceled)
 		h.settle()
-		leave(context.Canceled)
+		cancel(context.Canceled)
 		if !slices.Equal(got, []wire.Code{tc.want}) {
 			t.Errorf("%s: answered %v, want %v", tc.command, got, tc.want)
 		}
@@ -51,11 +51,11 @@ func TestForwardedProposalIsAnsweredOnceWhenItsCallerLeaves(t *testing.T) {
 	}
 }
 
-// The caller of StartForward reads a peer's requests and replies for all groups, so a Vet that blocks must not hold it.
+// The caller of StartForward reads a peer's requests and replies for all groups, so a validator (GroupConfig.Vet) that blocks must not stall it.
 func TestStartForwardCallsNoVet(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	c.config = func(cfg *Config) { cfg.NoGoexit = true }
-	c.vet = func([]byte) error { t.Error("Vet was called"); return nil }
+	c.validate = func([]byte) error { t.Error("Vet was called"); return nil }
 	encoded := (&forwardRequest{group: 1, op: opPropose, data: []byte("x")}).append(nil)
 	if c.prepare(1).engine.StartForward(2, encoded, func([]byte, error) {}) != nil {
 		t.Error("the request was not left to HandleForward")
@@ -66,14 +66,14 @@ func TestStartForwardCallsAQuickVet(t *testing.T) {
 	for _, tc := range []struct {
 		size              int
 		noGoexit, started bool
-	}{{maxQuickVetBytes, true, true}, {maxQuickVetBytes + 1, true, false}, {1, false, false}} {
+	}{{maxQuickValidateBytes, true, true}, {maxQuickValidateBytes + 1, true, false}, {1, false, false}} {
 		c := newCluster(t, 1, 1)
 		c.config = func(cfg *Config) { cfg.NoGoexit = tc.noGoexit }
-		c.vet, c.quickVet = func([]byte) error { return errors.New("unreadable") }, true
+		c.validate, c.quickValidate = func([]byte) error { return errors.New("unreadable") }, true
 		encoded := (&forwardRequest{group: 1, op: opPropose, data: make([]byte, tc.size)}).append(nil)
 		refused := false
-		leave := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) { refused = wire.CodeOf(err) == wire.CodeBadRequest })
-		if started := leave != nil; started != tc.started || refused != tc.started {
+		cancel := c.prepare(1).engine.StartForward(2, encoded, func(_ []byte, err error) { refused = wire.CodeOf(err) == wire.CodeBadRequest })
+		if started := cancel != nil; started != tc.started || refused != tc.started {
 			t.Errorf("%+v: started %v, refused %v", tc, started, refused)
 		}
 	}

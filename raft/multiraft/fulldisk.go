@@ -38,12 +38,12 @@ func (l *logWriter) mayUseReserve(id wire.GroupID) bool {
 
 // logFull reports whether the log refuses the entries of g for lack of space.
 func (g *group) logFull() bool {
-	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.exhausted.Load())
+	return g.e.full.Load() && (g.id != wire.MetadataGroup || g.e.log.reserveExhausted.Load())
 }
 
-// commitAhead runs when the disk has no space for the batch. It commits what may use the reserve, from the batch and from the
+// commitFromReserve runs when the disk has no space for the batch. It commits what may use the reserve, from the batch and from the
 // queue behind it, and puts the rest back into the queue.
-func (l *logWriter) commitAhead() error {
+func (l *logWriter) commitFromReserve() error {
 	waiting := &l.writing
 	l.mu.Lock()
 	waiting.move(&l.mu.queue, len(l.mu.queue.turns))
@@ -78,7 +78,7 @@ func (l *logWriter) commitAhead() error {
 		}
 		exhausted = exhausted || refused && group == wire.MetadataGroup
 	}
-	l.exhausted.Store(exhausted)
+	l.reserveExhausted.Store(exhausted)
 	_, err := l.commitPart(func(id wire.GroupID) bool { return !hasData[id] })
 	return err
 }
@@ -93,7 +93,7 @@ func (l *logWriter) forgetDropped() {
 		}
 	}
 	if len(dropped) > 0 {
-		l.remove(func(i int) bool { return dropped[b.updates[i].Group] && b.marks[i].done == nil })
+		l.remove(func(i int) bool { return dropped[b.updates[i].Group] && b.notices[i].done == nil })
 	}
 }
 
@@ -104,7 +104,7 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	for i, u := range b.updates {
 		if has(u.Group) {
 			u.Closing = len(u.Entries) > 0 && u.Group != wire.MetadataGroup
-			part.updates, part.marks = append(part.updates, u), append(part.marks, b.marks[i])
+			part.updates, part.notices = append(part.updates, u), append(part.notices, b.notices[i])
 		}
 	}
 	if err := l.write(part.updates); errors.Is(err, wire.ErrNoSpace) {
@@ -112,7 +112,7 @@ func (l *logWriter) commitPart(has func(wire.GroupID) bool) (refused bool, err e
 	} else if err != nil {
 		return false, err
 	}
-	l.deliver(part.marks)
+	l.deliver(part.notices)
 	l.remove(func(i int) bool { return has(b.updates[i].Group) })
 	return false, nil
 }
@@ -125,7 +125,7 @@ func (l *logWriter) remove(gone func(i int) bool) {
 		t := &b.turns[n]
 		for end := from + t.updates; from < end; from++ {
 			if !gone(from) {
-				b.updates[to], b.marks[to] = b.updates[from], b.marks[from]
+				b.updates[to], b.notices[to] = b.updates[from], b.notices[from]
 				to++
 				continue
 			}
@@ -137,17 +137,17 @@ func (l *logWriter) remove(gone func(i int) bool) {
 			l.bytes.Add(int64(-size))
 		}
 	}
-	b.updates, b.marks = slices.Delete(b.updates, to, from), slices.Delete(b.marks, to, from)
-	b.foldEmptyTurns()
+	b.updates, b.notices = slices.Delete(b.updates, to, from), slices.Delete(b.notices, to, from)
+	b.mergeEmptyTurns()
 }
 
-// foldEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would pile up while the log is full.
-func (b *logBatch) foldEmptyTurns() {
+// mergeEmptyTurns leaves at most one turn without updates for each worker. Otherwise turns would pile up while the log is full.
+func (b *logBatch) mergeEmptyTurns() {
 	kept, emptyAt := b.turns[:0], map[*worker]int{}
 	for _, t := range b.turns {
 		if t.updates == 0 {
 			if at, found := emptyAt[t.w]; found {
-				kept[at].folded += 1 + t.folded
+				kept[at].merged += 1 + t.merged
 				continue
 			}
 			emptyAt[t.w] = len(kept)
@@ -166,7 +166,7 @@ func (w *worker) handleFullLog() {
 	}
 	for _, g := range w.groups {
 		if g.view.Load().role == raft.Leader {
-			w.visit(g, func(core *raft.Core) {
+			w.withActiveCore(g, func(core *raft.Core) {
 				g.keepAwake()
 				core.Wake()
 			})
@@ -184,7 +184,7 @@ func (e *Engine) outOfSpace(err error) {
 // clearNoSpace accepts commands again.
 func (e *Engine) clearNoSpace() {
 	if e.full.Load() && e.full.Swap(false) {
-		e.log.exhausted.Store(false)
+		e.log.reserveExhausted.Store(false)
 		e.emit(DiskFreed{})
 	}
 }

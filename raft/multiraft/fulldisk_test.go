@@ -27,10 +27,10 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 		defer c.killAll()
 		leaders := []*node{c.leader(0), c.leader(1), c.leader(2)}
 		for _, n := range c.nodes {
-			n.log.hook(onlyReserve)
+			n.log.onCommit(onlyReserve)
 		}
 		for g := wire.GroupID(1); g <= 2; g++ {
-			go leaders[g].engine.Propose(within(time.Second), g, []byte("finds no space")) //nolint:errcheck // it never commits
+			go leaders[g].engine.Propose(timeoutCtx(time.Second), g, []byte("finds no space")) //nolint:errcheck // it never commits
 		}
 		time.Sleep(10 * time.Second)
 		for _, n := range c.nodes {
@@ -41,7 +41,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 				t.Fatal("group 1 cannot be closed")
 			}
 			for _, n := range c.nodes {
-				closed = n.engine.CloseGroup(within(time.Second), 1) == nil || closed
+				closed = n.engine.CloseGroup(timeoutCtx(time.Second), 1) == nil || closed
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -50,7 +50,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 				t.Errorf("node %d does not report its full disk", n.id)
 			}
 			for g := wire.GroupID(1); g <= 2; g++ { // group 2 is not closed, as in a deletion by force
-				if err := n.engine.RemoveGroup(within(time.Second), g); err != nil {
+				if err := n.engine.RemoveGroup(timeoutCtx(time.Second), g); err != nil {
 					t.Errorf("node %d, group %d: %v", n.id, g, err)
 				}
 			}
@@ -67,13 +67,13 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 		defer c.killAll()
 		for _, g := range c.groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(within(time.Minute), g, 1); err != nil {
+				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
 		full := c.nodes[3]
-		full.log.hook(onlyReserve)
+		full.log.onCommit(onlyReserve)
 		for range 4 {
 			for _, g := range c.groups[1:] {
 				mustPropose(t, c.leaderOf(g, 1, 2).engine, g, strings.Repeat("x", 1<<20))
@@ -90,7 +90,7 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 		}
 		mustPropose(t, c.leaderOf(0, 1, 2).engine, 0, "x")
 		catchesUp(0)
-		full.log.hook(nil)
+		full.log.onCommit(nil)
 		catchesUp(c.groups...)
 		if waiting := full.engine.log.bytes.Load(); waiting != 0 {
 			t.Errorf("%d bytes still count as waiting", waiting)
@@ -107,12 +107,12 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 		defer c.killAll()
 		full := c.leader(1)
 		if n := c.leader(2); n == full {
-			if err := n.engine.TransferLeader(within(time.Minute), 2, c.other(n).id); err != nil {
+			if err := n.engine.TransferLeader(timeoutCtx(time.Minute), 2, c.other(n).id); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(10 * time.Second)
-		full.log.hook(onlyReserve)
+		full.log.onCommit(onlyReserve)
 		mustPropose(t, c.leader(2).engine, 2, "finds no space at a follower")
 		time.Sleep(3 * time.Second)
 		if c.leader(1) == full {
@@ -131,8 +131,8 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		defer c.killAll()
 		c.leader(0)
 		n := c.leader(1)
-		n.log.hook(onlyReserve)
-		_, _ = n.engine.Propose(within(time.Second), 1, []byte("finds no space"))
+		n.log.onCommit(onlyReserve)
+		_, _ = n.engine.Propose(timeoutCtx(time.Second), 1, []byte("finds no space"))
 		for range 200 {
 			mustPropose(t, n.engine, 0, "goes ahead")
 		}
@@ -143,7 +143,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		if waiting > 5 {
 			t.Errorf("%d turns wait for space", waiting)
 		}
-		n.log.hook(nil)
+		n.log.onCommit(nil)
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if left := n.engine.workers[0].outstanding; left != 0 {
@@ -162,13 +162,13 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 		writer, reader := c.leader(1), c.leader(2)
 		time.Sleep(10 * time.Second)
 		for _, n := range c.nodes {
-			n.log.hook(onlyReserve)
+			n.log.onCommit(onlyReserve)
 		}
-		_, _ = writer.engine.Propose(within(time.Second), 1, []byte("finds no space"))
+		_, _ = writer.engine.Propose(timeoutCtx(time.Second), 1, []byte("finds no space"))
 		time.Sleep(10 * time.Second)
-		_ = c.leader(2).engine.TransferLeader(within(time.Second), 2, c.other(c.leader(2)).id)
+		_ = c.leader(2).engine.TransferLeader(timeoutCtx(time.Second), 2, c.other(c.leader(2)).id)
 		time.Sleep(10 * time.Second)
-		if _, err := reader.engine.Query(within(time.Second), 2, nil); err != nil {
+		if _, err := reader.engine.Query(timeoutCtx(time.Second), 2, nil); err != nil {
 			t.Error(err)
 		}
 	})
@@ -182,9 +182,9 @@ func TestAReadOfGroupZeroDoesNotWaitForAFullDisk(t *testing.T) {
 		leader := c.leader(0)
 		time.Sleep(time.Second)
 		full := c.other(leader)
-		full.log.hook(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
+		full.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
 		mustPropose(t, leader.engine, 0, "x")
-		if _, err := full.engine.Query(within(time.Minute), 0, nil); wire.CodeOf(err) != wire.CodeStorage {
+		if _, err := full.engine.Query(timeoutCtx(time.Minute), 0, nil); wire.CodeOf(err) != wire.CodeStorage {
 			t.Error(err)
 		}
 	})

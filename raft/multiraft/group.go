@@ -21,7 +21,7 @@ import (
 //
 // Invariants:
 //
-//   - A committed entry goes from the core to the apply pool to the machine, in order and once. So kept <= applied <= commit,
+//   - A committed entry goes from the core to the apply pool to the machine, in order and once. So durableApplied <= applied <= commit,
 //     and none of the three falls.
 //   - A request is in one place at a time: the inbox, incoming, pending, reads, transfer, or with the apply pool. Its holder
 //     releases the bytes that the request has reserved, and answers it at most once.
@@ -32,16 +32,16 @@ import (
 // no padding, and TestReplicaStaysSmall bounds the size.
 type group struct {
 	// Set by newGroup and never changed, so anyone may read them.
-	id         wire.GroupID
-	e          *Engine
-	w          *worker
-	machine    StateMachine               // called by the applier that runs the group
-	vet        func(command []byte) error // nil accepts every command
-	readers    chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
-	progress   *atomic.Uint64             // nil unless machine is a Progressor
-	maxCommand int32                      // in bytes
-	quickVet   bool                       // GroupConfig.QuickVet
-	stamped    bool                       // GroupConfig.Stamped
+	id            wire.GroupID
+	e             *Engine
+	w             *worker
+	machine       StateMachine               // called by the applier that runs the group
+	validate      func(command []byte) error // GroupConfig.Vet; nil accepts every command
+	readers       chan struct{}              // one element per concurrent query; nil unless machine is a ConcurrentQuerier
+	progress      *atomic.Uint64             // nil unless machine is a Progressor
+	maxCommand    int32                      // in bytes
+	quickValidate bool                       // GroupConfig.QuickVet
+	usesStamp     bool                       // GroupConfig.Stamped
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
@@ -50,7 +50,7 @@ type group struct {
 	core          *raft.Core // nil once the replica is out of service or removed
 	sleep         sleepState
 
-	// Owned by the worker: the requests that it holds. answerAll fails them all.
+	// Owned by the worker: the requests that it holds. failAll fails them all.
 	incoming     []*proposal     // not in the log yet; they outlast a turn only during a hand-over
 	pending      pendingQueue    // in the log, and not committed yet
 	reads        readTracker     // linearizable reads without a read index
@@ -65,30 +65,30 @@ type group struct {
 	refused       map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
 
 	// Owned by the worker: how far the machine is, as the worker knows it.
-	handed       wire.Index // the last entry given to the apply pool
-	appliedTerm  wire.Term  // of the last entry that the machine has reported as applied
-	lastProgress uint64     // the applied index plus the machine's progress counter, as of the last tick
-	due          dueTracker // how far it should be
-	snaps        snapshots  // anyone may read snaps.machine, which never changes
+	handedOut    wire.Index      // the last entry given to the apply pool
+	appliedTerm  wire.Term       // of the last entry that the machine has reported as applied
+	lastProgress uint64          // the applied index plus the machine's progress counter, as of the last tick
+	required     requiredTracker // how far it should be
+	snaps        snapshots       // anyone may read snaps.machine, which never changes
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves. Any goroutine may set it. Every
 	// request reads it, so it must not share a cache line with bytes, which every request writes.
 	fault atomic.Pointer[wire.Error]
 
 	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
-	view        atomic.Pointer[view]           // replaced through publish
-	unhealthy   atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
-	commit      atomic.Uint64                  // the last entry given to the apply pool; an install raises it from the applier
-	replayTo    atomic.Uint64                  // the replica is Replaying until it has applied this index
-	snapshot    atomic.Uint64                  // the index of the newest snapshot here
-	steadySince atomic.Int64                   // Engine.ticks when the leader last changed
-	stillTicks  atomic.Int32                   // for which a leader has had entries to apply and its machine has done nothing
-	asleep      atomic.Bool
+	view            atomic.Pointer[view]           // replaced through publish
+	unhealthy       atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
+	commit          atomic.Uint64                  // the last entry given to the apply pool; an install raises it from the applier
+	replayTo        atomic.Uint64                  // the replica is Replaying until it has applied this index
+	snapshot        atomic.Uint64                  // the index of the newest snapshot here
+	leaderSince     atomic.Int64                   // Engine.ticks when the leader last changed
+	noProgressTicks atomic.Int32                   // for which a leader has had entries to apply and its machine has done nothing
+	asleep          atomic.Bool
 
 	// Written by the applier that runs the group, and read by anyone.
-	applied atomic.Uint64 // raised only after the machine has returned, so the data is visible by then
-	kept    atomic.Uint64 // a machine on disk restarts at this index or later, so compaction stops here
-	noSpace atomic.Bool   // the machine has refused a batch for lack of space, and run.held has it
+	applied        atomic.Uint64 // raised only after the machine has returned, so the data is visible by then
+	durableApplied atomic.Uint64 // a machine on disk restarts at this index or later, so compaction stops here
+	noSpace        atomic.Bool   // the machine has refused a batch for lack of space, and apply.deferred has it
 
 	// Written by any goroutine.
 	lastHeartbeatTick atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
@@ -97,7 +97,7 @@ type group struct {
 	nextAbort         atomic.Int64  // the tick from which RequestPanicked is emitted again
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
-	run applyState
+	apply applyState
 }
 
 // view is what the loop knows of a group's leadership and members. Immutable.
@@ -113,7 +113,7 @@ type view struct {
 // old view, so they get a wake-up. Only g's worker calls it.
 func (g *group) publish(v *view) {
 	if v.leader != g.view.Load().leader {
-		g.steadySince.Store(g.e.ticks.Load())
+		g.leaderSince.Store(g.e.ticks.Load())
 	}
 	v.tenure = g.tenureAfter(g.view.Load(), v)
 	old := g.view.Swap(v)
@@ -133,7 +133,7 @@ func (g *group) publish(v *view) {
 type unhealthyPeers struct {
 	refusing []wire.NodeID // the keys of group.refused
 	unfit    []wire.NodeID // the followers that decline the leadership
-	behind   []wire.NodeID // the members that lack the due index, which may include this one
+	behind   []wire.NodeID // the members that lack the required index, which may include this one
 }
 
 func (g *group) unhealthyPeers() unhealthyPeers {
@@ -153,8 +153,8 @@ func (g *group) publishUnhealthy(p unhealthyPeers) {
 type logReader struct {
 	store LogStore
 	id    wire.GroupID
-	// unread is added to the error of a read that the disk has failed. It decides what becomes of the replica.
-	unread error
+	// onReadError is added to the error of a read that the disk has failed. It decides what becomes of the replica.
+	onReadError error
 }
 
 func (l logReader) Bounds() (first, last wire.Index) { return l.store.Bounds(l.id) }
@@ -164,7 +164,7 @@ func (l logReader) Term(i wire.Index) (wire.Term, error) { return l.store.Term(l
 func (l logReader) Entries(dst []wire.Entry, lo, hi wire.Index, maxBytes int) ([]wire.Entry, error) {
 	entries, err := l.store.Entries(l.id, dst, lo, hi, maxBytes)
 	if errors.Is(err, syscall.EIO) {
-		err = fmt.Errorf("%w: %w", l.unread, err)
+		err = fmt.Errorf("%w: %w", l.onReadError, err)
 	}
 	return entries, err
 }
@@ -175,8 +175,8 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if !ok {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: cfg.ID, Detail: "the log store does not hold it"}
 	}
-	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, vet: cfg.Vet, quickVet: cfg.QuickVet}
-	g.stamped = cfg.Stamped && e.cfg.Stamp != nil
+	g := &group{id: cfg.ID, e: e, w: e.workerOf(cfg.ID), machine: cfg.Machine, validate: cfg.Vet, quickValidate: cfg.QuickVet}
+	g.usesStamp = cfg.Stamped && e.cfg.Stamp != nil
 	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
@@ -193,7 +193,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if cfg.Campaign {
 		g.campaignTicks = int32(e.cfg.electionTicks())
 	}
-	g.steadySince.Store(e.ticks.Load())
+	g.leaderSince.Store(e.ticks.Load())
 	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be rebuilt either
 	if err == nil {
 		var r restored
@@ -203,16 +203,16 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if g.appliedTerm == 0 {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
-	g.handed, g.due.next = cfg.Applied, cfg.Applied
+	g.handedOut, g.required.next = cfg.Applied, cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
-	g.kept.Store(uint64(cfg.Applied))
-	g.run.given.Store(uint64(cfg.Applied))
+	g.durableApplied.Store(uint64(cfg.Applied))
+	g.apply.lastCommand.Store(uint64(cfg.Applied))
 	g.commit.Store(uint64(cfg.Applied))
 	g.view.Store(&view{term: state.HardState.Term, members: state.Membership})
 	if err == nil {
 		g.core, err = raft.New(raft.Config{
 			Group: cfg.ID, Self: e.cfg.Self, ElectionTicks: e.cfg.electionTicks(), HeartbeatTicks: 1, Seed: seed,
-			Log: logReader{store: e.cfg.Log, id: cfg.ID, unread: afterFailedRead(cfg.Machine)}, HardState: state.HardState,
+			Log: logReader{store: e.cfg.Log, id: cfg.ID, onReadError: afterFailedRead(cfg.Machine)}, HardState: state.HardState,
 			Membership: state.Membership, Since: cfg.Since, Applied: cfg.Applied,
 		})
 	}
@@ -287,11 +287,11 @@ func (g *group) errorf(code wire.Code, format string, args ...any) *wire.Error {
 	return &wire.Error{Code: code, Group: g.id, Detail: fmt.Sprintf(format, args...)}
 }
 
-// stopped returns the error for a request that meets a stopped engine.
-func (g *group) stopped() *wire.Error { return &wire.Error{Code: wire.CodeStopped, Group: g.id} }
+// stoppedError returns the error for a request that meets a stopped engine.
+func (g *group) stoppedError() *wire.Error { return &wire.Error{Code: wire.CodeStopped, Group: g.id} }
 
-// logHalted returns the error for a request that meets a log which has failed for good.
-func (g *group) logHalted() *wire.Error { return g.errorf(wire.CodeStorage, "the log has halted") }
+// haltedError returns the error for a request that meets a log which has failed for good.
+func (g *group) haltedError() *wire.Error { return g.errorf(wire.CodeStorage, "the log has halted") }
 
 // mix hashes numbers into one (splitmix64).
 func mix(xs ...uint64) uint64 {

@@ -93,7 +93,7 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 	if g.campaignTicks > 0 {
 		return // the peer is about to create its replica
 	}
-	w.recheck(g, m.From)
+	w.wakeIfReliesOn(g, m.From)
 	// The refusal of a first vote may arrive just after the election. It must not hold back the first append, which the peer keeps.
 	if m.Term != 1 || g.commit.Load() > 0 {
 		g.core.Unreachable(m.From)
@@ -158,9 +158,9 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 		}
 		switch {
 		case event == wire.PeerGoodbye && v.leader == id:
-			w.visit(g, func(core *raft.Core) { core.LeaderGone(id) })
+			w.withActiveCore(g, func(core *raft.Core) { core.LeaderGone(id) })
 		case v.role == raft.Leader && !g.core.Asleep():
-			w.visit(g, func(core *raft.Core) { core.Unreachable(id) })
+			w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(id) })
 		}
 	}
 }
@@ -171,7 +171,7 @@ func (w *worker) handleDeaths() {
 	for _, id := range w.died {
 		for _, g := range w.groups {
 			if g.core != nil && (g.active || g.view.Load().leader == id) {
-				w.visit(g, func(core *raft.Core) { core.LeaderDied(id) })
+				w.withActiveCore(g, func(core *raft.Core) { core.LeaderDied(id) })
 			}
 		}
 	}

@@ -20,14 +20,14 @@ type network struct {
 
 	mu struct {
 		sync.Mutex
-		drop  func(from, to wire.NodeID, m *wire.Message) bool // nil drops nothing
-		ports map[wire.NodeID]*port
-		cut   map[[2]wire.NodeID]bool
+		drop       func(from, to wire.NodeID, m *wire.Message) bool // nil drops nothing
+		transports map[wire.NodeID]*transport
+		cut        map[[2]wire.NodeID]bool
 	}
 }
 
-// port is one node's Transport.
-type port struct {
+// transport is one node's Transport.
+type transport struct {
 	net    *network
 	self   wire.NodeID
 	engine *Engine
@@ -49,16 +49,16 @@ type sent struct {
 
 func newNetwork() *network {
 	n := &network{}
-	n.mu.ports = map[wire.NodeID]*port{}
+	n.mu.transports = map[wire.NodeID]*transport{}
 	n.mu.cut = map[[2]wire.NodeID]bool{}
 	return n
 }
 
-func (n *network) port(id wire.NodeID) *port {
+func (n *network) transport(id wire.NodeID) *transport {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := &port{net: n, self: id}
-	n.mu.ports[id] = p
+	p := &transport{net: n, self: id}
+	n.mu.transports[id] = p
 	return p
 }
 
@@ -66,29 +66,29 @@ func (n *network) port(id wire.NodeID) *port {
 func (n *network) isolate(id wire.NodeID, cut bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for other := range n.mu.ports {
+	for other := range n.mu.transports {
 		n.mu.cut[[2]wire.NodeID{id, other}] = cut
 		n.mu.cut[[2]wire.NodeID{other, id}] = cut
 	}
 }
 
-func (n *network) reach(from, to wire.NodeID) *Engine {
+func (n *network) reachable(from, to wire.NodeID) *Engine {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.mu.ports[to]
+	p := n.mu.transports[to]
 	if p == nil || p.engine == nil || n.mu.cut[[2]wire.NodeID{from, to}] {
 		return nil
 	}
 	return p.engine
 }
 
-func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
+func (p *transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	p.mu.Lock()
 	if p.mu.record {
 		p.mu.sends = append(p.mu.sends, sent{to: to, lane: lane, msgs: slices.Clone(msgs)})
 	}
 	p.mu.Unlock()
-	if p.net.reach(p.self, to) == nil {
+	if p.net.reachable(p.self, to) == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
 	kept := make([]wire.Message, 0, len(msgs))
@@ -103,7 +103,7 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 		kept = append(kept, m)
 	}
 	deliver := func() {
-		if e := p.net.reach(p.self, to); e != nil && len(kept) > 0 {
+		if e := p.net.reachable(p.self, to); e != nil && len(kept) > 0 {
 			e.HandleMessages(p.self, kept)
 		}
 	}
@@ -121,18 +121,18 @@ func (n *network) dropped(from, to wire.NodeID, m *wire.Message) bool {
 	return n.mu.drop != nil && n.mu.drop(from, to, m)
 }
 
-// lose lets f decide which messages get lost.
-func (n *network) lose(f func(from, to wire.NodeID, m *wire.Message) bool) {
+// dropIf lets f decide which messages get lost.
+func (n *network) dropIf(f func(from, to wire.NodeID, m *wire.Message) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.mu.drop = f
 }
 
-func (p *port) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+func (p *transport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	p.mu.Lock()
 	p.mu.forwards++
 	p.mu.Unlock()
-	e := p.net.reach(p.self, to)
+	e := p.net.reachable(p.self, to)
 	if e == nil {
 		return nil, &wire.Error{Code: wire.CodeUnreachable}
 	}
@@ -142,14 +142,13 @@ func (p *port) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]b
 		w = wire.ReadError(wire.NewReader(wire.AppendError(nil, w)))
 		return nil, w
 	}
-	if p.net.reach(p.self, to) == nil {
+	if p.net.reachable(p.self, to) == nil {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome}
 	}
 	return reply, err
 }
 
-// recorder is a machine that keeps what it was given.
-type recorder struct {
+type recordingMachine struct {
 	onApply func([]Command) error // may panic or wait
 	onQuery func([]byte)
 	// onRestore is asked when a state was read.
@@ -163,7 +162,7 @@ type recorder struct {
 	}
 }
 
-func (r *recorder) enter() {
+func (r *recordingMachine) enter() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.inUse {
@@ -172,13 +171,13 @@ func (r *recorder) enter() {
 	r.mu.inUse = true
 }
 
-func (r *recorder) leave() {
+func (r *recordingMachine) leave() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.inUse = false
 }
 
-func (r *recorder) Apply(batch []Command) ([][]byte, error) {
+func (r *recordingMachine) Apply(batch []Command) ([][]byte, error) {
 	r.enter()
 	defer r.leave()
 	if r.onApply != nil {
@@ -197,7 +196,7 @@ func (r *recorder) Apply(batch []Command) ([][]byte, error) {
 }
 
 // Query answers the number of commands applied.
-func (r *recorder) Query(request []byte) ([]byte, error) {
+func (r *recordingMachine) Query(request []byte) ([]byte, error) {
 	r.enter()
 	defer r.leave()
 	if r.onQuery != nil {
@@ -211,7 +210,7 @@ func (r *recorder) Query(request []byte) ([]byte, error) {
 	return fmt.Appendf(nil, "%d", len(r.mu.log)), nil
 }
 
-func (r *recorder) commands() []Command {
+func (r *recordingMachine) commands() []Command {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.mu.log)
@@ -219,27 +218,27 @@ func (r *recorder) commands() []Command {
 
 // cluster is some engines in one process.
 type cluster struct {
-	t        testing.TB
-	net      *network
-	nodes    map[wire.NodeID]*node
-	groups   []wire.GroupID
-	config   func(*Config)
-	machines func(wire.NodeID, wire.GroupID) StateMachine
-	starts   uint64
-	vet      func(command []byte) error
-	quickVet bool
-	mayRefer bool // GroupConfig.Referable
+	t             testing.TB
+	net           *network
+	nodes         map[wire.NodeID]*node
+	groups        []wire.GroupID
+	config        func(*Config)
+	machines      func(wire.NodeID, wire.GroupID) StateMachine
+	starts        uint64
+	validate      func(command []byte) error
+	quickValidate bool
+	mayRefer      bool // GroupConfig.Referable
 }
 
 type node struct {
-	id       wire.NodeID
-	log      *memLog
-	snaps    *memSnaps // nil unless withSnapshots
-	courier  *fakeCourier
-	port     *port
-	engine   *Engine
-	machines map[wire.GroupID]*recorder
-	events   *eventLog
+	id        wire.NodeID
+	log       *memLog
+	snaps     *memSnaps // nil unless withSnapshots
+	courier   *fakeCourier
+	transport *transport
+	engine    *Engine
+	machines  map[wire.GroupID]*recordingMachine
+	events    *eventLog
 }
 
 type eventLog struct {
@@ -284,10 +283,10 @@ func newCluster(t testing.TB, n int, groups ...wire.GroupID) *cluster {
 // prepare makes an engine for node id, with all its groups, and does not start it.
 func (c *cluster) prepare(id wire.NodeID) *node {
 	n := c.nodes[id]
-	n.port = c.net.port(id)
+	n.transport = c.net.transport(id)
 	n.events = &eventLog{}
 	c.starts++
-	cfg := Config{Self: id, Workers: 2, ApplyWorkers: 2, Seed: c.starts, Log: n.log, Transport: n.port, Events: n.events.add}
+	cfg := Config{Self: id, Workers: 2, ApplyWorkers: 2, Seed: c.starts, Log: n.log, Transport: n.transport, Events: n.events.add}
 	if c.config != nil {
 		c.config(&cfg)
 	}
@@ -296,19 +295,19 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 		c.t.Fatal(err)
 	}
 	n.engine = e
-	n.machines = map[wire.GroupID]*recorder{}
+	n.machines = map[wire.GroupID]*recordingMachine{}
 	for _, g := range c.groups {
 		if _, ok := n.log.State(g); !ok {
 			continue
 		}
-		n.machines[g] = &recorder{}
+		n.machines[g] = &recordingMachine{}
 		var m StateMachine = n.machines[g]
 		if c.machines != nil {
 			if own := c.machines(id, g); own != nil {
 				m = own
 			}
 		}
-		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.vet, QuickVet: c.quickVet, Referable: c.mayRefer}); err != nil {
+		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.validate, QuickVet: c.quickValidate, Referable: c.mayRefer}); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -326,7 +325,7 @@ func (c *cluster) start(ids ...wire.NodeID) {
 func (c *cluster) connect(n *node) {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
-	n.port.engine = n.engine
+	n.transport.engine = n.engine
 }
 
 func (c *cluster) startAll() {
@@ -338,7 +337,7 @@ func (c *cluster) startAll() {
 // kill ends node id as a crash does.
 func (c *cluster) kill(id wire.NodeID) {
 	c.net.mu.Lock()
-	c.nodes[id].port.engine = nil
+	c.nodes[id].transport.engine = nil
 	c.net.mu.Unlock()
 	c.nodes[id].engine.Kill()
 }
@@ -382,7 +381,7 @@ func (c *cluster) agreed(g wire.GroupID, leader GroupStatus) bool {
 		if n.engine == nil || n.engine.closing.Load() {
 			continue
 		}
-		if s, ok := n.engine.GroupStatus(g); ok && s.Err == nil && !n.engine.halted.Load() && c.net.reach(leader.Leader, n.id) != nil &&
+		if s, ok := n.engine.GroupStatus(g); ok && s.Err == nil && !n.engine.halted.Load() && c.net.reachable(leader.Leader, n.id) != nil &&
 			(s.Term != leader.Term || s.Leader != leader.Leader) {
 			return false
 		}
@@ -401,8 +400,8 @@ func inBubble(t *testing.T, f func(t *testing.T)) {
 	testenv.Bubble(t, f)
 }
 
-// within returns a context of d from now.
-func within(d time.Duration) context.Context {
+// timeoutCtx returns a context of d from now.
+func timeoutCtx(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	_ = cancel // ends by itself, in fake time
 	return ctx
@@ -410,7 +409,7 @@ func within(d time.Duration) context.Context {
 
 func mustPropose(t testing.TB, e *Engine, g wire.GroupID, data string) Result {
 	t.Helper()
-	res, err := e.Propose(within(20*time.Second), g, []byte(data))
+	res, err := e.Propose(timeoutCtx(20*time.Second), g, []byte(data))
 	if err != nil {
 		t.Fatalf("propose %q: %v", data, err)
 	}

@@ -11,7 +11,7 @@ import (
 
 // withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node
 // recovers.
-func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung bool)) {
+func withBadDisk(t *testing.T, f func(t *testing.T, leader, impaired *node, hung bool)) {
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -19,8 +19,8 @@ func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung boo
 				c.startAll()
 				defer c.killAll()
 				leader := c.leader(1)
-				sick, gate := c.other(leader), make(chan struct{})
-				sick.log.hook(func([]wire.LogUpdate) error {
+				impaired, gate := c.other(leader), make(chan struct{})
+				impaired.log.onCommit(func([]wire.LogUpdate) error {
 					if hung {
 						<-gate
 					}
@@ -29,11 +29,11 @@ func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung boo
 				func() {
 					defer close(gate)
 					mustPropose(t, leader.engine, 1, "missed")
-					f(t, leader, sick, hung)
+					f(t, leader, impaired, hung)
 				}()
-				sick.log.hook(nil)
+				impaired.log.onCommit(nil)
 				time.Sleep(time.Second)
-				if err := errors.Join(sick.engine.Alive(), sick.engine.DiskErr()); err != nil {
+				if err := errors.Join(impaired.engine.Alive(), impaired.engine.DiskErr()); err != nil {
 					t.Errorf("after the disk is back: %v", err)
 				}
 			})
@@ -42,15 +42,15 @@ func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung boo
 }
 
 func TestBadDiskReadsGoToTheLeader(t *testing.T) {
-	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
-		want, _ := leader.engine.Query(within(time.Second), 1, nil)
+	withBadDisk(t, func(t *testing.T, leader, impaired *node, _ bool) {
+		want, _ := leader.engine.Query(timeoutCtx(time.Second), 1, nil)
 		// The first read waits before the disk is known to hang. The second one does not wait at all.
 		for _, limit := range []time.Duration{2 * time.Second, 50 * time.Millisecond} {
-			if got, err := sick.engine.Query(within(limit), 1, nil); err != nil || !bytes.Equal(got, want) {
+			if got, err := impaired.engine.Query(timeoutCtx(limit), 1, nil); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("within %v: %q, %v; want %q", limit, got, err, want)
 			}
 		}
-		_, err := leader.engine.QueryAt(within(time.Second), sick.id, 1, nil)
+		_, err := leader.engine.QueryAt(timeoutCtx(time.Second), impaired.id, 1, nil)
 		if w, ok := errors.AsType[*wire.Error](err); !ok || w.Code != wire.CodeNotLeader || w.Leader != leader.id {
 			t.Errorf("a forwarded read is not sent to the leader: %v", err)
 		}
@@ -58,23 +58,23 @@ func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 }
 
 func TestBadDiskReadEndsIfTheLeaderRefuses(t *testing.T) {
-	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
+	withBadDisk(t, func(t *testing.T, leader, impaired *node, _ bool) {
 		capacity := int64(leader.engine.cfg.NodeBytes)
 		leader.engine.bytes.Add(capacity)
 		defer leader.engine.bytes.Add(-capacity)
-		_, err := sick.engine.Query(within(time.Minute), 1, nil)
+		_, err := impaired.engine.Query(timeoutCtx(time.Minute), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
 	})
 }
 
 func TestBadDiskIsReported(t *testing.T) {
-	withBadDisk(t, func(t *testing.T, leader, sick *node, hung bool) {
+	withBadDisk(t, func(t *testing.T, leader, impaired *node, hung bool) {
 		time.Sleep(2 * time.Second)
-		if disk, alive := sick.engine.DiskErr(), sick.engine.Alive(); disk == nil || alive != nil {
+		if disk, alive := impaired.engine.DiskErr(), impaired.engine.Alive(); disk == nil || alive != nil {
 			t.Errorf("after 2 s: disk %v, alive %v", disk, alive)
 		}
 		time.Sleep(2 * time.Second)
-		if err := sick.engine.Alive(); (err != nil) != hung {
+		if err := impaired.engine.Alive(); (err != nil) != hung {
 			t.Errorf("after 4 s: alive %v", err)
 		}
 		if err := errors.Join(leader.engine.Alive(), leader.engine.DiskErr()); err != nil {

@@ -27,7 +27,7 @@ type inboundMessage struct {
 	m wire.Message
 }
 
-// durableNotice says that g's log is durable up to token. For an update from commitAlone, the worker calls done instead.
+// durableNotice says that g's log is durable up to token. For an update from commitUpdates, the worker calls done instead.
 type durableNotice struct {
 	w     *worker
 	g     *group
@@ -69,10 +69,10 @@ type inbox struct {
 
 	mu struct {
 		sync.Mutex
-		closed bool
-		in     inboxItems
-		held   bool         // the last swap left the proposals here, because the disk is behind
-		alone  wire.GroupID // of the last request that mayLeadBurst found alone
+		closed        bool
+		in            inboxItems
+		proposalsHeld bool         // the last swap left the proposals here, because the disk is behind
+		lastLoneGroup wire.GroupID // of the last request that mayStartBurst found alone
 	}
 }
 
@@ -100,12 +100,12 @@ func (b *inbox) putNoWake(f func(in *inboxItems)) bool {
 // propose queues p; false after close. While proposals are held it does not wake the worker: the log writer will.
 func (b *inbox) propose(p *proposal) bool {
 	b.mu.Lock()
-	open, held := !b.mu.closed, b.mu.held
+	open, proposalsHeld := !b.mu.closed, b.mu.proposalsHeld
 	if open {
 		b.mu.in.proposals = append(b.mu.in.proposals, p)
 	}
 	b.mu.Unlock()
-	if !held {
+	if !proposalsHeld {
 		syncutil.Notify(b.wake)
 	}
 	return open
@@ -118,20 +118,20 @@ func (b *inbox) requests() int {
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
 }
 
-// mayLeadBurst reports whether one request waits, of another group than the last that came alone. A client that repeats its
+// mayStartBurst reports whether one request waits, of another group than the last that came alone. A client that repeats its
 // requests to one group is thus never taken for the first of many.
-func (b *inbox) mayLeadBurst() bool {
+func (b *inbox) mayStartBurst() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	in, last := &b.mu.in, b.mu.alone
+	in, last := &b.mu.in, b.mu.lastLoneGroup
 	switch {
 	case len(in.proposals)+len(in.reads) != 1:
 	case len(in.proposals) == 1:
-		b.mu.alone = in.proposals[0].g.id
+		b.mu.lastLoneGroup = in.proposals[0].g.id
 	default:
-		b.mu.alone = in.reads[0].g.id
+		b.mu.lastLoneGroup = in.reads[0].g.id
 	}
-	return b.mu.alone != last
+	return b.mu.lastLoneGroup != last
 }
 
 // read queues r; false after close.
@@ -194,7 +194,7 @@ func (b *inbox) swap(empty *inboxItems, awaited int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.in, *empty = *empty, b.mu.in
-	if b.mu.held = empty.batches < awaited; b.mu.held {
+	if b.mu.proposalsHeld = empty.batches < awaited; b.mu.proposalsHeld {
 		b.mu.in.proposals, empty.proposals = empty.proposals, b.mu.in.proposals
 	}
 }
@@ -214,7 +214,7 @@ func (b *inbox) close() inboxItems {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.mu.closed = true
-	left := b.mu.in
+	remaining := b.mu.in
 	b.mu.in = inboxItems{}
-	return left
+	return remaining
 }

@@ -157,8 +157,8 @@ func (w *worker) ageTenures() {
 	}
 }
 
-// whileLeads returns a context that ends with the tenure of node n. If n is not the known leader, it ends with the engine.
-func (g *group) whileLeads(n wire.NodeID) context.Context {
+// tenureContext returns a context that ends with the tenure of node n. If n is not the known leader, it ends with the engine.
+func (g *group) tenureContext(n wire.NodeID) context.Context {
 	if v := g.view.Load(); v.leader == n && v.tenure != nil {
 		return v.tenure.context()
 	}
@@ -166,8 +166,8 @@ func (g *group) whileLeads(n wire.NodeID) context.Context {
 }
 
 // waitInTenure is caller.wait for a proposal that was given to g's worker.
-func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, left *wire.Error) {
-	tenure := g.whileLeads(g.e.cfg.Self)
+func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
+	tenure := g.tenureContext(g.e.cfg.Self)
 	select {
 	case out = <-p.done:
 		return out, nil

@@ -46,13 +46,13 @@ const (
 	// in its inbox. One that is being written and one that waits keep the disk busy. What comes in meanwhile is packed together.
 	maxOutstandingBatches = 2
 
-	// A commit is late if it takes lateFactor times as long as is usual on its disk, and noticedCommit at least. No fixed time
+	// A commit is late if it takes lateFactor times as long as is usual on its disk, and minLateCommit at least. No fixed time
 	// would do: a local disk syncs in 0.1 ms, and one on a network in 10 ms.
 	lateFactor    = 3
-	noticedCommit = 5 * time.Millisecond
+	minLateCommit = 5 * time.Millisecond
 
-	// behindElections and behindBytes say when an entry is due on every replica (behind.go). The time is beyond any sync of a disk that
-	// does not hang. The bytes are eight times what a leader has in flight to a follower.
+	// behindElections and behindBytes say when an entry is required on every replica (behind.go). The time is beyond any sync of a disk
+	// that does not hang. The bytes are eight times what a leader has in flight to a follower.
 	behindElections = 2
 	behindBytes     = 64 << 20
 	// urgentShare: a transfer is urgent once the log has used 1/urgentShare of the headroom that it had when the transfer began.
@@ -62,8 +62,8 @@ const (
 	// election should wait for its vote.
 	maxCommitBytes = 16 << 20
 
-	// maxRoutineBytes is the largest batch whose end wakes no worker. It is far below the backlog at which a core holds entries back.
-	maxRoutineBytes = 64 << 10
+	// maxDeferredNoticeBytes is the largest batch whose end wakes no worker. It is far below the backlog at which a core holds entries back.
+	maxDeferredNoticeBytes = 64 << 10
 	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not wait long.
 	maxApplyBytes = 4 << 20
 
@@ -77,15 +77,15 @@ const (
 	freeBuffersFactor = 16
 	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes need not be aligned.
 	freshBeaconTicks = 2
-	// answeringTicks is the longest silence of a follower that answers every heartbeat.
-	answeringTicks = 3
+	// responsiveTicks is the longest silence of a follower that answers every heartbeat.
+	responsiveTicks = 3
 	// campaignInterval is after how many ticks GroupConfig.Campaign asks again: the other replicas may not have existed yet.
 	campaignInterval = 2
 	// maxEarlyMessages bounds earlyMessages, at twice the replicas that a steward makes at once.
 	maxEarlyMessages = 1024
 
-	// minSweep is the number of parked reads from which park looks for abandoned ones.
-	minSweep = 64
+	// minPruneReads is the number of parked reads from which park looks for abandoned ones.
+	minPruneReads = 64
 
 	// defaultSnapshotBytes: a start replays up to that much of each group's log, which takes some seconds. With less, writing
 	// states would cost more than writing commands.
@@ -104,14 +104,14 @@ const (
 	// referredShare is stateShare for snapshots that are references. They cost next to nothing, but a new leader can resume a transfer
 	// only until its next one, and a follower that is down needs a transfer the sooner the shorter the log is.
 	referredShare = 8
-	// marksPerTail is the number of logMarks per TailBytes, and so the precision of compaction.
-	marksPerTail = 8
+	// checkpointsPerTail is the number of logSizes per TailBytes, and so the precision of compaction.
+	checkpointsPerTail = 8
 	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small the state is.
 	tailsForFollowers = 4
 	// snapshotRetryElections is how many election timeouts pass between two tries to write a snapshot.
 	snapshotRetryElections = 5
-	// savePieceBytes is how much of a state is written between two checks for a stop.
-	savePieceBytes = 256 << 10
+	// saveChunkBytes is how much of a state is written between two checks for a stop.
+	saveChunkBytes = 256 << 10
 	// maxSnapshotRequests bounds the waiting calls of MakeSnapshot per group, including abandoned ones.
 	maxSnapshotRequests = 64
 	// uncountedEntryBytes is the assumed size of an entry that was applied before this start.

@@ -17,7 +17,7 @@ import (
 // logBatch is one disk commit: updates from any groups and workers, in the order they were submitted.
 type logBatch struct {
 	updates []wire.LogUpdate
-	marks   []durableNotice // one for each update
+	notices []durableNotice // one for each update
 	turns   []logTurn
 }
 
@@ -25,15 +25,15 @@ type logBatch struct {
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// folded counts further turns of w that this one stands for. On a full disk, their updates have all bypassed the queue
-	// or were discarded, but w must still learn that the turns are done (foldEmptyTurns).
-	folded int
+	// merged counts further turns of w that this one stands for. On a full disk, their updates have all bypassed the queue
+	// or were discarded, but w must still learn that the turns are done (mergeEmptyTurns).
+	merged int
 }
 
 // add appends the update of rd.
 func (b *logBatch) add(g *group, rd *raft.Ready) {
 	b.updates = append(b.updates, rd.Update)
-	b.marks = append(b.marks, durableNotice{w: g.w, g: g, token: rd.Token})
+	b.notices = append(b.notices, durableNotice{w: g.w, g: g, token: rd.Token})
 }
 
 // move appends the first n turns of from to b and removes them there.
@@ -43,18 +43,18 @@ func (b *logBatch) move(from *logBatch, n int) {
 		updates += t.updates
 	}
 	b.updates = append(b.updates, from.updates[:updates]...)
-	b.marks = append(b.marks, from.marks[:updates]...)
+	b.notices = append(b.notices, from.notices[:updates]...)
 	b.turns = append(b.turns, from.turns[:n]...)
 	from.updates = slices.Delete(from.updates, 0, updates)
-	from.marks = slices.Delete(from.marks, 0, updates)
+	from.notices = slices.Delete(from.notices, 0, updates)
 	from.turns = slices.Delete(from.turns, 0, n)
 }
 
 func (b *logBatch) reset() {
 	clear(b.updates)
-	clear(b.marks)
+	clear(b.notices)
 	clear(b.turns)
-	b.updates, b.marks, b.turns = b.updates[:0], b.marks[:0], b.turns[:0]
+	b.updates, b.notices, b.turns = b.updates[:0], b.notices[:0], b.turns[:0]
 }
 
 // logWriter is the goroutine that writes the log of all groups.
@@ -97,14 +97,14 @@ type logWriter struct {
 	entered atomic.Int64 // Engine.ticks at the start of that call
 
 	// Who may still write when the disk is full.
-	exhausted atomic.Bool // by the writer: the store has no space even for group 0
-	closing   sync.Map    // by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
+	reserveExhausted atomic.Bool // by the writer: the store has no space even for group 0
+	closing          sync.Map    // by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
 }
 
 // delivery is what one worker is sent after a commit.
 type delivery struct {
-	marks []durableNotice
-	turns int
+	notices []durableNotice
+	turns   int
 }
 
 func newLogWriter(e *Engine) *logWriter {
@@ -167,17 +167,17 @@ func (l *logWriter) finish() {
 	}
 	if errors.Is(err, wire.ErrNoSpace) {
 		l.e.outOfSpace(err)
-		err = l.commitAhead()
+		err = l.commitFromReserve()
 	} else if err == nil {
 		l.e.clearNoSpace()
 		took := l.e.cfg.Now().Sub(l.began)
 		l.e.stats.commit(l.writing.turns, took)
-		l.e.demand.committed(took)
+		l.e.foreground.committed(took)
 		for _, t := range l.writing.turns {
-			l.deliveries[t.w.number].turns += 1 + t.folded
+			l.deliveries[t.w.number].turns += 1 + t.merged
 			l.bytes.Add(int64(-t.bytes))
 		}
-		l.deliver(l.writing.marks)
+		l.deliver(l.writing.notices)
 		l.writing.reset()
 		if l.more {
 			l.notify()
@@ -220,7 +220,7 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 			err = fmt.Errorf("panic in the log store: %v", r)
 		}
 	}()
-	if len(updates) == 0 { // commitAhead has written them all
+	if len(updates) == 0 { // commitFromReserve has written them all
 		return nil
 	}
 	l.entered.Store(l.e.ticks.Load())
@@ -230,18 +230,18 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 }
 
 // deliver tells each worker, in one go, which tokens and how many of its turns became durable.
-func (l *logWriter) deliver(marks []durableNotice) {
-	for _, m := range marks {
+func (l *logWriter) deliver(notices []durableNotice) {
+	for _, m := range notices {
 		d := &l.deliveries[m.w.number]
-		d.marks = append(d.marks, m)
+		d.notices = append(d.notices, m)
 	}
 	for n := range l.deliveries {
 		d := &l.deliveries[n]
-		if len(d.marks) == 0 && d.turns == 0 {
+		if len(d.notices) == 0 && d.turns == 0 {
 			continue
 		}
-		l.e.workers[n].inbox.persisted(d.marks, d.turns)
-		clear(d.marks)
-		d.marks, d.turns = d.marks[:0], 0
+		l.e.workers[n].inbox.persisted(d.notices, d.turns)
+		clear(d.notices)
+		d.notices, d.turns = d.notices[:0], 0
 	}
 }

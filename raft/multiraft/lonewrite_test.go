@@ -54,10 +54,10 @@ func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader := lightLoad(t)
 		var replies atomic.Int64
-		c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 			return m.Type == wire.MsgAppendReply && replies.Add(1) <= 2
 		})
-		if _, err := leader.Propose(within(3*leader.cfg.Heartbeat), 1, nil); err != nil {
+		if _, err := leader.Propose(timeoutCtx(3*leader.cfg.Heartbeat), 1, nil); err != nil {
 			t.Error(err)
 		}
 	})

@@ -37,13 +37,13 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 		leader := c.leader(13)
 		mustPropose(t, leader.engine, 13, "fine")
 		for _, g := range []wire.GroupID{13, 14} {
-			_, err := c.leader(g).engine.Propose(within(5*time.Second), g, []byte("bomb"))
+			_, err := c.leader(g).engine.Propose(timeoutCtx(5*time.Second), g, []byte("bomb"))
 			wantCode(t, err, wire.CodeUnknownOutcome) // in the log, and not applied here
 			time.Sleep(time.Second)
 			for id, n := range c.nodes {
-				_, err = n.engine.Propose(within(time.Second), g, []byte("more"))
+				_, err = n.engine.Propose(timeoutCtx(time.Second), g, []byte("more"))
 				wantCode(t, err, wire.CodeQuarantined)
-				_, err = n.engine.Query(within(time.Second), g, nil)
+				_, err = n.engine.Query(timeoutCtx(time.Second), g, nil)
 				wantCode(t, err, wire.CodeQuarantined)
 				if s, _ := n.engine.GroupStatus(g); s.Err == nil {
 					t.Errorf("node %d: status of group %d without error", id, g)
@@ -76,7 +76,7 @@ func TestQuarantineOnOneNode(t *testing.T) {
 		broken := c.other(leader)
 		broken.machines[1].onApply = func([]Command) error { panic("boom") }
 		mustPropose(t, leader.engine, 1, "fatal")
-		_, err := broken.engine.Query(within(time.Second), 1, nil)
+		_, err := broken.engine.Query(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
 		for i := range 5 {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
@@ -100,14 +100,14 @@ func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 		c.leader(2)
 		n := c.nodes[1]
 		g := n.engine.lookup(1)
-		g.w.inbox.enqueueTask(func(w *worker) { w.visit(g, func(_ *raft.Core) { panic("invariant broken") }) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.withActiveCore(g, func(_ *raft.Core) { panic("invariant broken") }) })
 		synctest.Wait()
-		_, err := n.engine.Propose(within(time.Second), 1, nil)
+		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
 		mustPropose(t, n.engine, 2, "x")
 		mustPropose(t, c.nodes[2].engine, 2, "x")
 		for {
-			if _, err := c.nodes[2].engine.Propose(within(time.Second), 1, []byte("x")); err == nil {
+			if _, err := c.nodes[2].engine.Propose(timeoutCtx(time.Second), 1, []byte("x")); err == nil {
 				break
 			}
 			time.Sleep(50 * time.Millisecond)
@@ -174,7 +174,7 @@ func underLoad(t *testing.T, c *cluster) map[string]Result {
 			writers.Go(func() {
 				for i := 0; !over.Load(); i++ {
 					data := fmt.Sprintf("%d/%d/%d", id, w, i)
-					res, err := engines[id].Load().Propose(within(300*time.Millisecond), 1, []byte(data))
+					res, err := engines[id].Load().Propose(timeoutCtx(300*time.Millisecond), 1, []byte(data))
 					if err == nil {
 						mu.Lock()
 						acked[data] = res
@@ -200,7 +200,7 @@ func underLoad(t *testing.T, c *cluster) map[string]Result {
 			c.start(id)
 			engines[id].Store(c.nodes[id].engine)
 		case 2:
-			_ = c.leader(1).engine.TransferLeader(within(time.Second), 1, id)
+			_ = c.leader(1).engine.TransferLeader(timeoutCtx(time.Second), 1, id)
 		}
 		time.Sleep(500 * time.Millisecond)
 	}
@@ -216,18 +216,18 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 		t.Errorf("only %d commands acknowledged: no load", len(acked))
 	}
 	first := c.nodes[1].machines[1].commands()
-	place := map[string]Command{}
+	byData := map[string]Command{}
 	for i, cmd := range first {
 		if i > 0 && (cmd.Index < first[i-1].Index || cmd.Term < first[i-1].Term) {
 			t.Fatalf("command %d at %d/%d after %d/%d", i, cmd.Index, cmd.Term, first[i-1].Index, first[i-1].Term)
 		}
-		if _, twice := place[string(cmd.Data)]; twice || len(cmd.Data) == 0 {
+		if _, twice := byData[string(cmd.Data)]; twice || len(cmd.Data) == 0 {
 			t.Fatalf("command %q twice, or not data", cmd.Data)
 		}
-		place[string(cmd.Data)] = cmd
+		byData[string(cmd.Data)] = cmd
 	}
 	for data, res := range acked {
-		if cmd := place[data]; cmd.Index != res.Index || cmd.Term != res.Term {
+		if cmd := byData[data]; cmd.Index != res.Index || cmd.Term != res.Term {
 			t.Fatalf("acknowledged %q at %d/%d, applied at %d/%d", data, res.Index, res.Term, cmd.Index, cmd.Term)
 		}
 	}
@@ -335,24 +335,24 @@ func TestWatcher(t *testing.T) {
 			return nil
 		}
 		index := w.Applied() + 1
-		go func() { _, _ = n.engine.Propose(within(time.Minute), 1, []byte("x")) }()
+		go func() { _, _ = n.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x")) }()
 		reached, gone := make(chan error, 1), make(chan error, 1)
-		go func() { reached <- w.Wait(within(time.Minute), index) }()
-		go func() { gone <- w.Wait(within(time.Minute), index+100) }()
+		go func() { reached <- w.Wait(timeoutCtx(time.Minute), index) }()
+		go func() { gone <- w.Wait(timeoutCtx(time.Minute), index+100) }()
 		synctest.Wait()
 		if len(reached) != 0 || w.Applied() != index-1 {
 			t.Fatal("visible before the machine has returned")
 		}
-		wantCode(t, w.Wait(within(time.Second), index), wire.CodeTimeout)
+		wantCode(t, w.Wait(timeoutCtx(time.Second), index), wire.CodeTimeout)
 		close(gate)
 		if err := <-reached; err != nil {
 			t.Errorf("reached: %v", err)
 		}
-		if err := w.Wait(within(0), index); err != nil {
+		if err := w.Wait(timeoutCtx(0), index); err != nil {
 			t.Errorf("already there: %v", err)
 		}
 		n.machines[1].onApply = func([]Command) error { panic("boom") }
-		_, _ = n.engine.Propose(within(time.Second), 1, nil)
+		_, _ = n.engine.Propose(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, <-gone, wire.CodeQuarantined)
 	})
 }
@@ -369,7 +369,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 		slow.machines[1].onApply = func([]Command) error { <-gate; return nil }
 		big := make([]byte, 1<<20)
 		for i := range 30 {
-			if _, err := leader.engine.Propose(within(time.Second), 1, append(big, byte(i))); err != nil {
+			if _, err := leader.engine.Propose(timeoutCtx(time.Second), 1, append(big, byte(i))); err != nil {
 				t.Fatal(err)
 			}
 			for _, g := range []wire.GroupID{2, 3, 4} {
@@ -379,7 +379,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 		}
 		synctest.Wait()
 		held := 0
-		for _, job := range slow.engine.lookup(1).run.queue {
+		for _, job := range slow.engine.lookup(1).apply.queue {
 			for i := range job.entries {
 				held += job.entries[i].Size()
 			}

@@ -9,9 +9,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// machineCall is a call into the embedder's code, a state machine or a Vet, that has not returned yet. Such code may panic, call
-// runtime.Goexit or block for ever, and none of that may harm the other groups. So every call is guarded, and listed where the
-// ticker can see how long it takes.
+// machineCall is a call into the embedder's code, a state machine or a command validator (GroupConfig.Vet), that has not returned yet. Such
+// code may panic, call runtime.Goexit or block for ever, and none of that may harm the other groups. So every call is guarded, and listed
+// where the ticker can see how long it takes.
 type machineCall struct {
 	group    wire.GroupID
 	method   string
@@ -20,16 +20,16 @@ type machineCall struct {
 	position int            // in its callList, guarded by that lock
 	age      atomic.Int64   // ticks since the call last made progress
 	seen     uint64         // the machine's progress at the last tick; owned by the ticker
-	inside   atomic.Bool    // it has called back into the engine, to read or write a snapshot
+	inEngine atomic.Bool    // it has called back into the engine, to read or write a snapshot
 }
 
 // pause stops the call's clock until resume, because time spent in the snapshot store is not the machine's.
-func (c *machineCall) pause() { c.inside.Store(true) }
+func (c *machineCall) pause() { c.inEngine.Store(true) }
 
 // resume starts the call's clock from zero.
 func (c *machineCall) resume() {
 	c.age.Store(0)
-	c.inside.Store(false)
+	c.inEngine.Store(false)
 }
 
 // Progressor is a state machine that shows that a long call is still at work. Without that, a call that takes two election timeouts
@@ -51,19 +51,19 @@ func (g *group) progressed() uint64 {
 
 // Names of the methods that run beside a group's applier.
 const (
-	methodVet             = "Vet"
+	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"
 	methodFlush           = "the flush for a snapshot" // FreezeBeside, after it has let the group continue
 	methodWriteTo         = "Frozen.WriteTo"
 	methodCloseFrozen     = "Frozen.Close"
 )
 
-func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
+func calledBySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
 
 // blocksApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no
-// call. A read of the file does, because the next command may need the same place. So does a flush, because changes pile up behind it.
+// call. A read of the file does, because the next command may need the same page. So does a flush, because changes pile up behind it.
 func blocksApplier(method string) bool {
-	return method != "" && method != methodVet && method != methodQueryConcurrent && !bySaver(method)
+	return method != "" && method != methodValidate && method != methodQueryConcurrent && !calledBySaver(method)
 }
 
 // callWatch knows the machine calls in progress. The zero value is ready.
@@ -175,19 +175,19 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 }
 
 // tick ages the calls. It returns one stuck call of each group, and how many savers of data groups are in a machine's code.
-// That call is the one that holds the applier, or else the oldest. A concurrent query is never stuck: it holds up only its caller,
+// That call is the one that blocks the applier, or else the oldest. A concurrent query is never stuck: it holds up only its caller,
 // who also chose how long it takes. The single reads of a FileMachine are watched instead.
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *machineCall) {
-		if c.inside.Load() || c.method == methodQueryConcurrent {
+		if c.inEngine.Load() || c.method == methodQueryConcurrent {
 			return
 		}
 		g := e.lookup(c.group)
 		if c.method == methodRead && c.reader != g { // of an earlier replica
 			return
 		}
-		if c.group != wire.MetadataGroup && bySaver(c.method) {
+		if c.group != wire.MetadataGroup && calledBySaver(c.method) {
 			savers++
 		}
 		if done := c.progressed(g); done != c.seen {
@@ -235,7 +235,7 @@ func (e *Engine) nodeCapacity() int64 { return int64(e.cfg.NodeBytes) + e.calls.
 // groups share the transport's capacity for them.
 func (g *group) isBackedUp() bool {
 	call, stuck := g.e.calls.stuckNow()[g.id]
-	return stuck && !bySaver(call.Method) && g.bytes.Load() > maxStuckBytes
+	return stuck && !calledBySaver(call.Method) && g.bytes.Load() > maxStuckBytes
 }
 
 // requestAborted returns the error for a request whose query or Vet panicked or called runtime.Goexit. Those change nothing, so

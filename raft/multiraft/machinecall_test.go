@@ -62,8 +62,8 @@ func hookedNode(t *testing.T, last wire.GroupID, hook func(wire.GroupID, string)
 	return c
 }
 
-// running starts a cluster of one node and waits for its leaders.
-func (c *cluster) running() *Engine {
+// startSingle starts a cluster of one node and waits for its leaders.
+func (c *cluster) startSingle() *Engine {
 	c.startAll()
 	for _, g := range c.groups {
 		c.leader(g)
@@ -73,7 +73,7 @@ func (c *cluster) running() *Engine {
 
 // exercise writes, reads and takes a snapshot. It returns the first error.
 func exercise(e *Engine, g wire.GroupID) error {
-	ctx := within(time.Second)
+	ctx := timeoutCtx(time.Second)
 	_, err := e.Propose(ctx, g, []byte{byte(g)})
 	if err == nil {
 		_, err = e.Query(ctx, g, nil)
@@ -100,12 +100,12 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 					c := hookedNode(t, 2, hook)
 					usual := c.config
 					c.config = func(cfg *Config) { usual(cfg); cfg.NoGoexit = how == "inline" }
-					c.vet = func(command []byte) error { hook(wire.GroupID(command[0]), "Vet"); return nil }
-					e := c.running()
+					c.validate = func(command []byte) error { hook(wire.GroupID(command[0]), "Vet"); return nil }
+					e := c.startSingle()
 					err := exercise(e, 1)
 					switch method {
 					case "Close":
-						err = e.RemoveGroup(within(time.Second), 1)
+						err = e.RemoveGroup(timeoutCtx(time.Second), 1)
 					case "Restore":
 						c.kill(1)
 						c.start(1)
@@ -140,7 +140,7 @@ func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 					if g >= 1 && g <= blocked && called == method {
 						<-gate
 					}
-				}).running()
+				}).startSingle()
 				for g := range wire.GroupID(blocked) {
 					_ = exercise(e, g+1)
 				}
@@ -162,10 +162,10 @@ func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 
 func TestSlicesOfAnswersAreCopies(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		e := hookedNode(t, 1, func(wire.GroupID, string) {}).running()
+		e := hookedNode(t, 1, func(wire.GroupID, string) {}).startSingle()
 		clear(mustPropose(t, e, 1, "state").Value)
 		for range 2 {
-			answer, err := e.Query(within(time.Second), 1, nil)
+			answer, err := e.Query(timeoutCtx(time.Second), 1, nil)
 			if string(answer) != "state" {
 				t.Fatalf("the caller changed the machine: %q, %v", answer, err)
 			}
@@ -178,16 +178,16 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		buffer := []byte("mine")
-		c.vet = func([]byte) error { clear(buffer); return nil } // the earliest moment at which the engine has the command
-		e := c.running()
+		c.validate = func([]byte) error { clear(buffer); return nil } // the earliest moment at which the engine has the command
+		e := c.startSingle()
 		defer c.killAll()
-		if r, err := e.Propose(within(time.Second), 1, buffer); string(r.Value) != "1:mine" {
+		if r, err := e.Propose(timeoutCtx(time.Second), 1, buffer); string(r.Value) != "1:mine" {
 			t.Errorf("applied %q, %v", r.Value, err)
 		}
 		gate, seen := make(chan struct{}), make(chan string, 1)
 		c.nodes[1].machines[1].onQuery = func(request []byte) { <-gate; seen <- string(request) }
 		copy(buffer, "mine")
-		_, _ = e.Query(within(time.Second), 1, buffer)
+		_, _ = e.Query(timeoutCtx(time.Second), 1, buffer)
 		clear(buffer)
 		close(gate)
 		if got := <-seen; got != "mine" {
@@ -201,7 +201,7 @@ func TestMachineWithoutRestoreIsNoDamage(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		defer c.killAll()
-		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return struct{ StateMachine }{&recorder{}} }
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return struct{ StateMachine }{&recordingMachine{}} }
 		for _, n := range []*node{behind, leader} {
 			c.kill(n.id)
 			c.start(n.id)
@@ -227,7 +227,7 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 			})
 			usual := c.config
 			c.config = func(cfg *Config) { usual(cfg); cfg.MaxApplyWorkers = 3 }
-			e := c.running()
+			e := c.startSingle()
 			for _, g := range c.groups[1:] {
 				_ = exercise(e, g)
 			}
@@ -249,15 +249,15 @@ func TestStuckGroupLeavesCapacityForOthers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.NodeBytes = maxStuckBytes + commandOverhead }
-		e := c.running()
+		e := c.startSingle()
 		defer c.killAll()
 		gate := make(chan struct{})
 		defer close(gate)
 		c.nodes[1].machines[1].onApply = func([]Command) error { <-gate; return nil }
-		_, _ = e.Propose(within(3*time.Second), 1, make([]byte, maxStuckBytes))
+		_, _ = e.Propose(timeoutCtx(3*time.Second), 1, make([]byte, maxStuckBytes))
 		mustPropose(t, e, 2, "fits")
 		forwarded := forwardRequest{group: 1, op: opPropose}
-		_, err := e.HandleForward(within(time.Second), 2, forwarded.append(nil))
+		_, err := e.HandleForward(timeoutCtx(time.Second), 2, forwarded.append(nil))
 		wantCode(t, err, wire.CodeOverloaded)
 	})
 }
@@ -283,12 +283,12 @@ func TestQueriesBesideApply(t *testing.T) {
 				}
 			}}}
 		}
-		e := c.running()
+		e := c.startSingle()
 		defer c.killAll()
 		defer close(gates["slow"])
 		ask := func(op operation, request string, want wire.Code) {
 			t.Helper()
-			answer, err := e.query(within(time.Second), 1, []byte(request), op)
+			answer, err := e.query(timeoutCtx(time.Second), 1, []byte(request), op)
 			if wire.CodeOf(err) != want || err == nil && string(answer) != request {
 				t.Errorf("%s: %q, %v", request, answer, err)
 			}
@@ -296,7 +296,7 @@ func TestQueriesBesideApply(t *testing.T) {
 		ask(opQuery, "slow", wire.CodeTimeout)
 		ask(opQuery, "bad", wire.CodeInternal)
 		ask(opQuery, "beside the slow one", 0)
-		wait := e.Submit(within(time.Minute), 1, nil)
+		wait := e.Submit(timeoutCtx(time.Minute), 1, nil)
 		synctest.Wait()
 		ask(opQueryStale, "beside Apply", 0)
 		ask(opQuery, "not before what is committed", wire.CodeTimeout)
@@ -305,7 +305,7 @@ func TestQueriesBesideApply(t *testing.T) {
 		if _, err := wait(); err != nil {
 			t.Error(err)
 		}
-		wantCode(t, e.RemoveGroup(within(time.Second), 1), wire.CodeTimeout) // Close waits for the slow query
+		wantCode(t, e.RemoveGroup(timeoutCtx(time.Second), 1), wire.CodeTimeout) // Close waits for the slow query
 	})
 }
 
@@ -320,10 +320,10 @@ func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
 				time.Sleep(time.Second)
 			}}}
 		}
-		e := c.running()
+		e := c.startSingle()
 		defer c.killAll()
-		time.AfterFunc(time.Second/2, func() { _, _ = e.Propose(within(time.Second), 1, nil) })
-		_, err := e.QueryStale(within(time.Minute), 1, nil)
+		time.AfterFunc(time.Second/2, func() { _, _ = e.Propose(timeoutCtx(time.Second), 1, nil) })
+		_, err := e.QueryStale(timeoutCtx(time.Minute), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
 	})
 }
@@ -333,7 +333,7 @@ func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.ApplyWorkers, cfg.MaxApplyWorkers = 1, 1 }
-		e := c.running()
+		e := c.startSingle()
 		defer c.killAll()
 		c.nodes[1].machines[2].onQuery = func([]byte) { time.Sleep(time.Second) }
 		c.nodes[1].machines[1].onApply = func([]Command) error { runtime.Goexit(); return nil }
@@ -343,7 +343,7 @@ func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 			}
 		}
 		queued := func(op operation, size int, want ...wire.Code) {
-			_, _ = e.QueryStale(within(time.Millisecond), 2, nil) // occupies the applier
+			_, _ = e.QueryStale(timeoutCtx(time.Millisecond), 2, nil) // occupies the applier
 			requests := make([]request, len(want))
 			for i, code := range want {
 				requests[i] = request{group: 1, op: op, data: append(make([]byte, size), byte(code))}
@@ -351,7 +351,7 @@ func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 				synctest.Wait()
 			}
 			for i, code := range want {
-				ctx := within(time.Minute)
+				ctx := timeoutCtx(time.Minute)
 				if _, err := requests[i].wait(ctx); wire.CodeOf(err) != code || ctx.Err() != nil {
 					t.Errorf("operation %d, request %d: %v, want %v", op, i, err, code)
 				}

@@ -45,7 +45,7 @@ func (w *worker) promoteLearners() {
 		if node == wire.NoNode || g.promote != 0 || g.view.Load().role != raft.Leader {
 			continue
 		}
-		w.visit(g, func(core *raft.Core) {
+		w.withActiveCore(g, func(core *raft.Core) {
 			index, _, err := core.ProposeChange(wire.OneChange(wire.ChangePromote, node))
 			if err == nil {
 				g.promote = index

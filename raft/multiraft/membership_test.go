@@ -22,7 +22,7 @@ func TestLearnersArePromoted(t *testing.T) {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
 		}
 		for _, id := range []wire.NodeID{4, 5} {
-			for c.nodes[1].engine.Change(within(10*time.Second), 1, wire.OneChange(wire.ChangeAddLearner, id)) != nil {
+			for c.nodes[1].engine.Change(timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeAddLearner, id)) != nil {
 				time.Sleep(10 * time.Millisecond)
 			}
 		}
@@ -68,7 +68,7 @@ func TestVotersAreExchanged(t *testing.T) {
 			{Kind: wire.ChangeRemove, Node: others[0].id}, {Kind: wire.ChangeRemove, Node: others[1].id},
 		}}
 		asked := others[3].engine
-		if err := asked.Change(within(10*time.Second), 1, set); err != nil {
+		if err := asked.Change(timeoutCtx(10*time.Second), 1, set); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
@@ -82,7 +82,7 @@ func TestVotersAreExchanged(t *testing.T) {
 		if len(joint) != 2 || len(joint[0].Membership.Outgoing) != 5 || joint[1].Membership.Joint() {
 			t.Errorf("memberships %+v", joint)
 		}
-		if err := asked.Change(within(10*time.Second), 1, set); wire.CodeOf(err) != wire.CodeConflict {
+		if err := asked.Change(timeoutCtx(10*time.Second), 1, set); wire.CodeOf(err) != wire.CodeConflict {
 			t.Errorf("the same once more: %v", err)
 		}
 		mustPropose(t, leader.engine, 1, "x")
@@ -90,7 +90,7 @@ func TestVotersAreExchanged(t *testing.T) {
 }
 
 // A node that was removed while it was away gets a refusal that says so when it comes back and asks for votes.
-func TestRemovedNodeIsTold(t *testing.T) {
+func TestRemovedNodeIsNotified(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 4, 1)
 		c.startAll()
@@ -98,7 +98,7 @@ func TestRemovedNodeIsTold(t *testing.T) {
 		leader := c.leader(1)
 		removed := c.other(leader)
 		c.net.isolate(removed.id, true)
-		if err := leader.engine.Change(within(10*time.Second), 1, wire.OneChange(wire.ChangeRemove, removed.id)); err != nil {
+		if err := leader.engine.Change(timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeRemove, removed.id)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
@@ -129,12 +129,12 @@ func TestMembershipAheadOfTheStore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, err := New(Config{Self: 1, Log: log, Transport: c.net.port(1)})
+	e, err := New(Config{Self: 1, Log: log, Transport: c.net.transport(1)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer e.Kill()
-	if err := e.AddGroup(GroupConfig{ID: 0, Machine: &recorder{}, Applied: 2}); err != nil {
+	if err := e.AddGroup(GroupConfig{ID: 0, Machine: &recordingMachine{}, Applied: 2}); err != nil {
 		t.Fatal(err)
 	}
 	if s, _ := e.GroupStatus(0); len(s.Voters) != 3 {

@@ -119,8 +119,8 @@ func (l *memLog) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// hook has f called before each commit.
-func (l *memLog) hook(f func([]wire.LogUpdate) error) {
+// onCommit has f called before each commit.
+func (l *memLog) onCommit(f func([]wire.LogUpdate) error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.before = f

@@ -32,8 +32,8 @@ func (o *outbox) put(m *wire.Message, redundant bool) {
 		b = &peerBuffer{id: m.To}
 		o.peers[m.To] = b
 	}
-	o.displace(b, m)
-	if o.clock.admit(m, redundant) {
+	o.releaseLingering(b, m)
+	if o.clock.shouldLinger(m, redundant) {
 		b.lingering.add(m)
 	} else {
 		o.queue(b, m)
@@ -78,7 +78,7 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 		b.busy = false
 		for i := range msgs {
 			if g := e.lookup(msgs[i].Group); g != nil && (i == 0 || msgs[i].Group != msgs[i-1].Group) {
-				w.visit(g, func(core *raft.Core) { core.Unreachable(b.id) })
+				w.withActiveCore(g, func(core *raft.Core) { core.Unreachable(b.id) })
 			}
 		}
 	}
@@ -119,8 +119,8 @@ func (c *lingerClock) start(w *worker) {
 	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
 }
 
-// admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
-func (c *lingerClock) admit(m *wire.Message, redundant bool) bool {
+// shouldLinger reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
+func (c *lingerClock) shouldLinger(m *wire.Message, redundant bool) bool {
 	lingers := false
 	switch {
 	case c.timer == nil || m.Group == wire.MetadataGroup:
@@ -146,9 +146,9 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// displace ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
+// releaseLingering ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
 // Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
-func (o *outbox) displace(b *peerBuffer, next *wire.Message) {
+func (o *outbox) releaseLingering(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {
 		return

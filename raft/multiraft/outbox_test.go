@@ -29,7 +29,7 @@ func TestEmptyAppendsLinger(t *testing.T) {
 		}
 		write(promptPerTick)
 		var appends atomic.Int64
-		c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 			if m.Type == wire.MsgAppend {
 				appends.Add(1)
 			}
@@ -45,14 +45,14 @@ func TestEmptyAppendsLinger(t *testing.T) {
 			t.Errorf("the follower has applied %d of %d", s.Applied, last.Index)
 		}
 		write(promptPerTick)
-		if _, err := follower.Query(within(lingerTime/2), 1, nil); err != nil {
+		if _, err := follower.Query(timeoutCtx(lingerTime/2), 1, nil); err != nil {
 			t.Errorf("a read at the follower waited: %v", err)
 		}
 	})
 }
 
-// Under many reads, a round asks only the quicker follower. If that one falls silent, the other takes its place.
-func TestSpareHeartbeatsLinger(t *testing.T) {
+// Under many reads, a round asks only the quicker follower. If that one stops responding, the other takes its place.
+func TestRedundantHeartbeatsLinger(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 0
@@ -62,7 +62,7 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 		read := func(n int) time.Duration {
 			began := time.Now()
 			for range n {
-				if _, err := leader.Query(within(time.Second), 1, nil); err != nil {
+				if _, err := leader.Query(timeoutCtx(time.Second), 1, nil); err != nil {
 					t.Fatal(err)
 				}
 				synctest.Wait()
@@ -70,7 +70,7 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 			return time.Since(began)
 		}
 		var heartbeats, quick atomic.Uint64
-		c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool {
+		c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool {
 			if m.Type == wire.MsgHeartbeat {
 				heartbeats.Add(1)
 				quick.Store(uint64(to))
@@ -87,7 +87,7 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 		if took := read(50); took != 0 || heartbeats.Load() != 50 {
 			t.Errorf("50 reads took %v and %d heartbeats, want no time and 50", took, heartbeats.Load())
 		}
-		c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return uint64(to) == quick.Load() })
+		c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return uint64(to) == quick.Load() })
 		if took := read(50); took > lingerTime {
 			t.Errorf("without the quicker follower, 50 reads took %v", took)
 		}
@@ -144,7 +144,7 @@ func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 	})
 }
 
-func TestLoneClientLeadsNoBurst(t *testing.T) {
+func TestLoneClientStartsNoBurst(t *testing.T) {
 	b := newInbox(0)
 	for i, step := range []struct {
 		groups []wire.GroupID
@@ -164,7 +164,7 @@ func TestLoneClientLeadsNoBurst(t *testing.T) {
 				b.read(&read{g: g})
 			}
 		}
-		if got := b.mayLeadBurst(); got != step.want {
+		if got := b.mayStartBurst(); got != step.want {
 			t.Errorf("step %d, requests to groups %v: %v", i, step.groups, got)
 		}
 		b.swap(&inboxItems{}, 0)

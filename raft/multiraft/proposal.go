@@ -13,13 +13,13 @@ import (
 // proposal is a command, or a change of the membership, on its way through a group's log.
 type proposal struct {
 	caller
-	g       *group
-	data    []byte
-	change  *wire.ChangeSet // nil for a command
-	empty   bool            // an entry without content
-	cost    int
-	buffer  []byte // memory for data that is reused with the proposal
-	vetting machineCall
+	g            *group
+	data         []byte
+	change       *wire.ChangeSet // nil for a command
+	empty        bool            // an entry without content
+	cost         int
+	buffer       []byte // memory for data that is reused with the proposal
+	validateCall machineCall
 }
 
 // Propose has group id's machine apply data and returns the result. data is copied. If another node leads the group, the request
@@ -36,7 +36,7 @@ func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Res
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
 	r := &request{group: id, op: opPropose, data: data}
 	r.begin(e, context.Cause(ctx))
-	if r.hop != wire.NoNode { // the leader may change before wait is called, so start again then
+	if r.forwardTo != wire.NoNode { // the leader may change before wait is called, so start again then
 		data := bytes.Clone(data)
 		return func() (Result, error) { return e.Propose(ctx, id, data) }
 	}
@@ -61,7 +61,7 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 const maxStampBytes = 16
 
 // beginProposal puts a proposal into the inbox of the group's worker, whatever the role of the replica.
-// The proposal holds copies, because the caller may leave while the worker reads it.
+// The proposal holds copies, because the caller may cancel while the worker reads it.
 func (r *request) beginProposal() error {
 	g := r.g
 	if len(r.data) > int(g.maxCommand) {
@@ -72,12 +72,12 @@ func (r *request) beginProposal() error {
 	}
 	p := g.e.newProposal(g, r.data, r.change)
 	p.empty, p.callback = r.op == opBarrier, r.callback
-	if r.op == opPropose && g.vet != nil {
-		if err := p.vet(); err != nil {
+	if r.op == opPropose && g.validate != nil {
+		if err := p.validate(); err != nil {
 			return err
 		}
 	}
-	if r.op == opPropose && g.stamped && len(p.data)+maxStampBytes <= int(g.maxCommand) {
+	if r.op == opPropose && g.usesStamp && len(p.data)+maxStampBytes <= int(g.maxCommand) {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
 	if err := g.reserve(p.cost); err != nil {
@@ -85,28 +85,28 @@ func (r *request) beginProposal() error {
 	}
 	if !g.w.inbox.propose(p) {
 		g.release(p.cost)
-		return g.stopped()
+		return g.stoppedError()
 	}
 	r.proposal, r.local = p, &p.caller
 	return nil
 }
 
-// NotYet is an error of GroupConfig.Vet that says why the group takes no commands for now. The caller gets CodeNotApplied.
+// NotYet is an error of the validator, GroupConfig.Vet, that says why the group takes no commands for now. The caller gets CodeNotApplied.
 type NotYet string
 
 // Error returns the reason.
 func (n NotYet) Error() string { return string(n) }
 
-// vet refuses a command that the machine could not read.
-func (p *proposal) vet() (err error) {
+// validate refuses a command that the machine could not read.
+func (p *proposal) validate() (err error) {
 	g := p.g
 	if g.e.cfg.NoGoexit { // unlike callIsolated, this allocates nothing
-		g.e.callInline(&p.vetting, g.id, methodVet, func() error { return g.vet(p.data) }, func(result error) { err = result })
+		g.e.callInline(&p.validateCall, g.id, methodValidate, func() error { return g.validate(p.data) }, func(result error) { err = result })
 	} else {
-		err = g.e.callIsolated(g.id, methodVet, func(*machineCall) error { return g.vet(p.data) })
+		err = g.e.callIsolated(g.id, methodValidate, func(*machineCall) error { return g.validate(p.data) })
 	}
 	if abort, ok := err.(*guard.Abort); ok {
-		return g.requestAborted(wire.CodeBadRequest, methodVet, abort)
+		return g.requestAborted(wire.CodeBadRequest, methodValidate, abort)
 	}
 	if why, ok := err.(NotYet); ok {
 		return g.errorf(wire.CodeNotApplied, "%s", why)
@@ -124,7 +124,7 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 		p = &proposal{caller: caller{done: make(chan outcome, 1)}}
 	}
 	p.g, p.change, p.cost = g, set, len(data)+commandOverhead
-	if g.vet != nil || len(data) > maxReusedBytes { // Vet may keep the command
+	if g.validate != nil || len(data) > maxReusedBytes { // Vet may keep the command
 		p.data = append(make([]byte, 0, len(data)+maxStampBytes), data...)
 	} else {
 		p.buffer = append(p.buffer[:0], data...)
@@ -146,11 +146,11 @@ func (p *proposal) finish(result Result, err error) {
 	g := p.g
 	g.release(p.cost)
 	if err != nil {
-		_ = g.e.failed(err)
+		_ = g.e.countFailure(err)
 	} else {
 		g.e.stats.applied.Add(1)
 	}
-	p.answer(outcome{result: result, err: err})
+	p.respond(outcome{result: result, err: err})
 }
 
 // pendingEntry holds the proposals that went into one entry, in the order of the entry's commands.

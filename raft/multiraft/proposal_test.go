@@ -21,7 +21,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 		c.net.isolate(old.id, true)
 		lost := make(chan error, 1)
 		go func() {
-			_, err := old.engine.Propose(within(time.Minute), 1, []byte("lost"))
+			_, err := old.engine.Propose(timeoutCtx(time.Minute), 1, []byte("lost"))
 			lost <- err
 		}()
 		time.Sleep(1900 * time.Millisecond) // the others elect; the old one has stepped down but not given up
@@ -39,7 +39,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 	})
 }
 
-// The outcome is unknown if the caller leaves while the command is in progress, or if no leader ever reveals what became of it.
+// The outcome is unknown if the caller cancels while the command is in progress, or if no leader ever reveals what became of it.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -47,7 +47,7 @@ func TestOutcomeUnknown(t *testing.T) {
 		defer c.killAll()
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
-		_, err := old.engine.Propose(within(100*time.Millisecond), 1, []byte("a"))
+		_, err := old.engine.Propose(timeoutCtx(100*time.Millisecond), 1, []byte("a"))
 		wantCode(t, err, wire.CodeUnknownOutcome)
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("cause is lost: %v", err)
@@ -67,7 +67,7 @@ func TestOutcomeUnknown(t *testing.T) {
 	})
 }
 
-// A caller that leaves before its command was begun knows that nothing happened.
+// A caller that cancels before its command was begun knows that nothing happened.
 func TestOutcomeTimeoutBeforeAccepted(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newManualCluster(c)
@@ -100,23 +100,23 @@ func TestCommitFailsTheProposalsThatItSupersedes(t *testing.T) {
 	n := newManualCluster(c).c.nodes[1]
 	g := n.engine.lookup(1)
 	build := func() *proposal { return n.engine.newProposal(g, nil, nil) }
-	type place struct {
+	type position struct {
 		index wire.Index
 		term  wire.Term
 	}
 	for name, tc := range map[string]struct {
-		pending   []place
-		committed place
+		pending   []position
+		committed position
 		mine      bool
 		settled   int
 	}{
-		"mine":                           {[]place{{5, 2}, {6, 2}}, place{5, 2}, true, 0},
-		"before mine":                    {[]place{{5, 2}}, place{4, 2}, false, 0},
-		"a later term before mine":       {[]place{{5, 2}, {6, 2}}, place{4, 3}, false, 2},
-		"a later term at mine":           {[]place{{5, 2}}, place{5, 3}, false, 1},
-		"mine, after an earlier term's":  {[]place{{5, 2}, {6, 2}, {5, 4}}, place{5, 4}, true, 2},
-		"an earlier term, mine to come":  {[]place{{5, 4}}, place{4, 2}, false, 0},
-		"two terms, a third one decides": {[]place{{5, 2}, {5, 4}, {9, 6}}, place{5, 5}, false, 2},
+		"mine":                           {[]position{{5, 2}, {6, 2}}, position{5, 2}, true, 0},
+		"before mine":                    {[]position{{5, 2}}, position{4, 2}, false, 0},
+		"a later term before mine":       {[]position{{5, 2}, {6, 2}}, position{4, 3}, false, 2},
+		"a later term at mine":           {[]position{{5, 2}}, position{5, 3}, false, 1},
+		"mine, after an earlier term's":  {[]position{{5, 2}, {6, 2}, {5, 4}}, position{5, 4}, true, 2},
+		"an earlier term, mine to come":  {[]position{{5, 4}}, position{4, 2}, false, 0},
+		"two terms, a third one decides": {[]position{{5, 2}, {5, 4}, {9, 6}}, position{5, 5}, false, 2},
 	} {
 		var queue pendingQueue
 		var props []*proposal
@@ -179,15 +179,15 @@ func TestForwardOnce(t *testing.T) {
 			v.leader = pair[1].id
 			pair[0].engine.lookup(1).view.Store(&v)
 		}
-		_, err := a.engine.ProposeAt(within(time.Second), b.id, 1, []byte("x"))
+		_, err := a.engine.ProposeAt(timeoutCtx(time.Second), b.id, 1, []byte("x"))
 		wantCode(t, err, wire.CodeNotLeader)
 		var w *wire.Error
 		if errors.As(err, &w); w.Leader != leader.id {
 			t.Errorf("names leader %d, want %d", w.Leader, leader.id)
 		}
 		mustPropose(t, a.engine, 1, "its sender follows the hint")
-		if a.port.mu.forwards != 3 || b.port.mu.forwards != 0 {
-			t.Errorf("%d and %d hops, want 3 and 0", a.port.mu.forwards, b.port.mu.forwards)
+		if a.transport.mu.forwards != 3 || b.transport.mu.forwards != 0 {
+			t.Errorf("%d and %d hops, want 3 and 0", a.transport.mu.forwards, b.transport.mu.forwards)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 		for _, g := range c.groups {
 			leader := c.leader(g)
 			if leader.id != 1 {
-				if err := leader.engine.TransferLeader(within(time.Second), g, 1); err != nil {
+				if err := leader.engine.TransferLeader(timeoutCtx(time.Second), g, 1); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -286,12 +286,12 @@ func TestSubmitHereIsNotForwarded(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()
 		defer c.killAll()
-		_, err := c.other(c.leader(1)).engine.SubmitHere(within(time.Minute), 1, []byte("x"))()
+		_, err := c.other(c.leader(1)).engine.SubmitHere(timeoutCtx(time.Minute), 1, []byte("x"))()
 		wantCode(t, err, wire.CodeNotLeader)
 	})
 }
 
-// A caller that has left may reuse its slice while the change is still queued.
+// A caller that has cancelled may reuse its slice while the change is still queued.
 func TestChangeSetIsCopied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)

@@ -12,37 +12,37 @@ import (
 
 // serveReads answers the parked reads that the applied index has reached.
 func (a *applier) serveReads(g *group) {
-	if n := g.run.reached(wire.Index(g.applied.Load())); n > 0 {
+	if n := g.apply.reached(wire.Index(g.applied.Load())); n > 0 {
 		g.w.inbox.callers.Expect(n)
 		a.serve(g, n)
 	}
 	if fault := g.fault.Load(); fault != nil {
-		g.run.drop(fault)
+		g.apply.drop(fault)
 	}
 }
 
 // serve answers and removes the first n parked reads. They share one machine call until a query fails, because such a call
 // costs more than a typical query.
 func (a *applier) serve(g *group, n int) {
-	served, asking := 0, false
-	defer func() { g.run.parked = slices.Delete(g.run.parked, 0, served) }() // also after a Goexit
+	served, inQuery := 0, false
+	defer func() { g.apply.parked = slices.Delete(g.apply.parked, 0, served) }() // also after a Goexit
 	ask := func() error {
 		for ; served < n; served++ {
-			asking = false
-			switch r, fault := g.run.parked[served], g.fault.Load(); {
+			inQuery = false
+			switch r, fault := g.apply.parked[served], g.fault.Load(); {
 			case fault != nil:
 				r.finish(nil, fault)
-			case r.gone():
+			case r.cancelled():
 				r.release()
 			case r.op == opWait || r.concurrent:
 				r.finish(nil, nil)
 			default:
-				asking = true
+				inQuery = true
 				value, err := g.machine.Query(r.request)
 				if err != nil {
 					return err
 				}
-				asking = false
+				inQuery = false
 				a.call.age.Store(0)
 				r.finish(bytes.Clone(value), nil)
 			}
@@ -52,8 +52,8 @@ func (a *applier) serve(g *group, n int) {
 	for served < n {
 		a.callMachine(g, "Query", ask, func(err error) {
 			if err != nil {
-				assert.That(asking, "answer a read of group %d: %v", g.id, err)
-				g.run.parked[served].finish(nil, g.queryError("Query", err))
+				assert.That(inQuery, "answer a read of group %d: %v", g.id, err)
+				g.apply.parked[served].finish(nil, g.queryError("Query", err))
 				served++
 			}
 		})
@@ -76,8 +76,8 @@ type ContextQuerier interface {
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
-// askConcurrently calls a ConcurrentQuerier, which answers concurrently with the applier. The caller owns the answer.
-func askConcurrently(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
+// callConcurrentQuery calls a ConcurrentQuerier, which answers concurrently with the applier. The caller owns the answer.
+func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
 	if q, ok := m.(ContextQuerier); ok {
 		return q.QueryContext(ctx, request)
 	}
@@ -87,7 +87,7 @@ func askConcurrently(ctx context.Context, m StateMachine, request []byte) ([]byt
 
 // queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a goroutine of its own,
 // concurrently with the applier, so that neither waits for the other. The results are those of caller.wait.
-func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, left *wire.Error) {
+func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, cancelErr *wire.Error) {
 	if err := g.reserveBytes(r.cost); err != nil {
 		return outcome{err: err}, nil
 	}
@@ -95,37 +95,37 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, le
 	select {
 	case g.readers <- struct{}{}:
 	case <-ctx.Done():
-		return outcome{}, r.leave(g.id, context.Cause(ctx))
+		return outcome{}, r.cancel(g.id, context.Cause(ctx))
 	case <-g.e.done:
-		return outcome{err: g.stopped()}, nil
+		return outcome{err: g.stoppedError()}, nil
 	}
 	started := g.e.appliers.spawn(func() {
 		defer func() { <-g.readers }()
 		if fault := g.fault.Load(); fault != nil { // the machine may be closed
-			r.answer(outcome{err: fault})
+			r.respond(outcome{err: fault})
 			return
 		}
 		var value []byte
 		g.e.callInline(new(machineCall), g.id, "QueryConcurrent", func() (err error) {
-			value, err = askConcurrently(ctx, g.machine, r.request)
+			value, err = callConcurrentQuery(ctx, g.machine, r.request)
 			return err
 		}, func(err error) {
 			err = g.queryError("QueryConcurrent", err)
 			if fault := g.fault.Load(); fault != nil { // the query may have seen what a failed Apply left behind
 				err = fault
 			}
-			r.answer(outcome{result: Result{Value: value}, err: err})
+			r.respond(outcome{result: Result{Value: value}, err: err})
 		})
 	})
 	if !started {
 		<-g.readers
-		return outcome{err: g.stopped()}, nil
+		return outcome{err: g.stoppedError()}, nil
 	}
 	return r.wait(ctx, g.id)
 }
 
-// excludeReaders waits for the concurrent queries in progress. No other one begins before admit is called. Owner: the applier.
-func (g *group) excludeReaders() (admit func()) {
+// excludeReaders waits for the concurrent queries in progress. No other one begins before release is called. Owner: the applier.
+func (g *group) excludeReaders() (release func()) {
 	for range cap(g.readers) {
 		g.readers <- struct{}{}
 	}

@@ -29,20 +29,20 @@ type read struct {
 // finish releases and answers r.
 func (r *read) finish(value []byte, err error) {
 	r.release()
-	r.answer(outcome{result: Result{Value: value}, err: err})
+	r.respond(outcome{result: Result{Value: value}, err: err})
 }
 
-// release returns r's reserved bytes. A read that is skipped because its caller left gets only this, and no answer:
-// caller.wait looks for an answer once more after leaving, and would take an empty one for the machine's.
+// release returns r's reserved bytes. A read that is skipped because its caller cancelled gets only this, and no answer:
+// caller.wait looks for an answer once more after cancelling, and would take an empty one for the machine's.
 func (r *read) release() {
 	if r.cost > 0 {
 		r.g.release(r.cost)
 	}
 }
 
-// recycle returns an answered read to the pool. If its caller left, the engine may still hold it, so it is not reused.
+// recycle returns an answered read to the pool. If its caller cancelled, the engine may still hold it, so it is not reused.
 func (r *read) recycle() {
-	if e := r.g.e; !r.gone() {
+	if e := r.g.e; !r.cancelled() {
 		*r = read{caller: caller{done: r.done}}
 		e.reads.Put(r)
 	}
@@ -86,7 +86,7 @@ func (r *request) queueRead(cost int) error {
 		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
 	rd.g, rd.op, rd.index, rd.cost, rd.callback = g, r.op, r.index, cost, r.callback
-	rd.request = bytes.Clone(r.data) // the caller may leave while the machine reads it
+	rd.request = bytes.Clone(r.data) // the caller may cancel while the machine reads it
 	rd.concurrent = g.readers != nil && r.op != opWait && r.callback == nil
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
@@ -95,7 +95,7 @@ func (r *request) queueRead(cost int) error {
 	}
 	if !ok {
 		rd.release()
-		return g.stopped()
+		return g.stoppedError()
 	}
 	r.read, r.local = rd, &rd.caller
 	return nil
@@ -136,10 +136,10 @@ func (b *readTracker) startRound(core *raft.Core) {
 	core.ReadIndex(b.next)
 }
 
-// dropAbandoned forgets the reads whose callers have left.
+// dropAbandoned forgets the reads whose callers have cancelled.
 func dropAbandoned(reads []*read) []*read {
 	return slices.DeleteFunc(reads, func(r *read) bool {
-		gone := r.gone()
+		gone := r.cancelled()
 		if gone {
 			r.release()
 		}
@@ -163,7 +163,7 @@ func (b *readTracker) answer(g *group, a raft.Read) {
 		for _, r := range round.reads {
 			r.index = a.Index
 			if !g.e.appliers.read(r) {
-				r.finish(nil, g.stopped())
+				r.finish(nil, g.stoppedError())
 			}
 		}
 		if len(b.waiting) > 0 {
@@ -238,7 +238,7 @@ func (g *group) leaderFallback() *wire.Error {
 //
 // A read of group 0 has no fallback. It fails once the disk has held it up for two election timeouts, because operations
 // without a deadline begin with one.
-func (r *read) waitOrFallBack(ctx context.Context) (out outcome, left *wire.Error) {
+func (r *read) waitOrFallBack(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	for stalled := 0; ; {
 		select {
 		case out = <-r.done:
@@ -253,7 +253,7 @@ func (r *read) waitOrFallBack(ctx context.Context) (out outcome, left *wire.Erro
 				}
 			}
 			if refusal != nil {
-				_ = r.leave(r.g.id, refusal) // a read has no effect that could be unknown
+				_ = r.cancel(r.g.id, refusal) // a read has no effect that could be unknown
 				return outcome{err: refusal}, nil
 			}
 		}
@@ -271,11 +271,11 @@ func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request
 	for tries := 0; ; tries++ { // each lasts until the next tick or longer
 		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
-			if err == nil || !g.typed(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {
+			if err == nil || !g.toWireError(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {
 				return answer, err
 			}
 			if tries >= 2*e.cfg.electionTicks() {
-				return nil, e.failed(g.errorf(wire.CodeStorage, "%s, and the leader did not answer (%v): ask another node", refusal.Detail, err))
+				return nil, e.countFailure(g.errorf(wire.CodeStorage, "%s, and the leader did not answer (%v): ask another node", refusal.Detail, err))
 			}
 		}
 		if answer, err := e.query(ctx, id, request, opQuery); !errors.Is(err, errReadAtLeader) {

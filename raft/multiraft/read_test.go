@@ -22,7 +22,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 		follower := c.other(leader)
 		for i := range 20 {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
-			got, err := follower.engine.Query(within(time.Second), 1, nil)
+			got, err := follower.engine.Query(timeoutCtx(time.Second), 1, nil)
 			if err != nil || string(got) != fmt.Sprint(i+1) {
 				t.Fatalf("after %d commands: %q, %v", i+1, got, err)
 			}
@@ -36,7 +36,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 		before := count()
 		for range 100 {
 			go func() {
-				if _, err := follower.engine.Query(within(time.Second), 1, nil); err != nil {
+				if _, err := follower.engine.Query(timeoutCtx(time.Second), 1, nil); err != nil {
 					t.Error(err)
 				}
 			}()
@@ -59,21 +59,21 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		leader := c.leader(1)
 		follower := c.other(leader)
 		mustPropose(t, leader.engine, 1, "x")
-		c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 			return m.Type == wire.MsgReadIndex || m.Type == wire.MsgReadIndexReply
 		})
-		_, err := follower.engine.Query(within(500*time.Millisecond), 1, nil)
+		_, err := follower.engine.Query(timeoutCtx(500*time.Millisecond), 1, nil)
 		wantCode(t, err, wire.CodeTimeout)
 		answered := make(chan error, 1)
 		go func() {
-			got, err := follower.engine.Query(within(20*time.Second), 1, nil)
+			got, err := follower.engine.Query(timeoutCtx(20*time.Second), 1, nil)
 			if string(got) != "1" {
 				err = fmt.Errorf("answer %q: %w", got, err)
 			}
 			answered <- err
 		}()
 		time.Sleep(time.Second)
-		c.net.lose(nil)
+		c.net.dropIf(nil)
 		c.kill(leader.id)
 		if err := <-answered; err != nil {
 			t.Errorf("read across a leader change: %v", err)
@@ -84,9 +84,9 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 			}
 		}
 		time.Sleep(5 * time.Second)
-		_, err = follower.engine.Query(within(time.Second), 1, nil)
+		_, err = follower.engine.Query(timeoutCtx(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeNoLeader) // without a majority, the error is typed
-		if got, err := follower.engine.QueryStale(within(time.Second), 1, nil); err != nil || string(got) != "1" {
+		if got, err := follower.engine.QueryStale(timeoutCtx(time.Second), 1, nil); err != nil || string(got) != "1" {
 			t.Errorf("stale read alone: %q, %v", got, err)
 		}
 		time.Sleep(200 * time.Millisecond)
@@ -104,7 +104,7 @@ func TestNoReadFromADeposedLeader(t *testing.T) {
 		defer c.killAll()
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
-		if got, err := old.engine.Query(within(3*time.Second), 1, nil); err == nil {
+		if got, err := old.engine.Query(timeoutCtx(3*time.Second), 1, nil); err == nil {
 			t.Errorf("read answered %q by a leader alone", got)
 		}
 	})
@@ -117,10 +117,10 @@ func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 		c.start(1)
 		defer c.killAll()
 		e := c.leader(1).engine
-		if _, err := e.Query(within(time.Second), 1, []byte("fail")); err == nil || wire.CodeOf(err) != 0 {
+		if _, err := e.Query(timeoutCtx(time.Second), 1, []byte("fail")); err == nil || wire.CodeOf(err) != 0 {
 			t.Errorf("machine's error came as %v", err)
 		}
-		if _, err := e.Query(within(time.Second), 1, nil); err != nil {
+		if _, err := e.Query(timeoutCtx(time.Second), 1, nil); err != nil {
 			t.Error(err)
 		}
 		ctx, cancel := context.WithCancel(context.Background())
@@ -133,7 +133,7 @@ func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 }
 
 // Waiters who gave up do not pile up.
-func TestParkedReadsAreSwept(t *testing.T) {
+func TestCancelledParkedReadsArePruned(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
@@ -144,10 +144,10 @@ func TestParkedReadsAreSwept(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 1000 {
-			wantCode(t, w.Wait(within(time.Millisecond), 1000), wire.CodeTimeout)
+			wantCode(t, w.Wait(timeoutCtx(time.Millisecond), 1000), wire.CodeTimeout)
 		}
 		synctest.Wait()
-		if got := len(e.lookup(1).run.parked); got > 2*minSweep {
+		if got := len(e.lookup(1).apply.parked); got > 2*minPruneReads {
 			t.Errorf("%d waiters parked, all of them gone", got)
 		}
 	})
@@ -176,7 +176,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	}
 }
 
-// The engine may skip a read between its caller's leaving and that caller's last check for an answer. That is no success.
+// The engine may skip a read between its caller's cancellation and that caller's last check for an answer. That is no success.
 func TestSkippedReadIsNotAnswered(t *testing.T) {
 	c := newCluster(t, 1, 1)
 	h := newManualCluster(c)
@@ -185,7 +185,7 @@ func TestSkippedReadIsNotAnswered(t *testing.T) {
 	for _, op := range []operation{opQuery, opQueryStale} {
 		r := request{group: 1, op: op}
 		r.begin(e, nil)
-		_ = r.local.leave(1, nil)
+		_ = r.local.cancel(1, nil)
 		h.settle()
 		if len(r.local.done) != 0 || e.bytes.Load() != 0 {
 			t.Errorf("operation %d: %d answers, %d bytes reserved", op, len(r.local.done), e.bytes.Load())

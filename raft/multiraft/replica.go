@@ -11,7 +11,7 @@ import (
 )
 
 // CreateGroup durably creates and starts this node's replica of a group whose first membership is origin. An existing replica is
-// left alone. If only its log exists, as after a crash or LayGroup, the replica starts from that. If ctx ends, the work goes on,
+// left alone. If only its log exists, as after a crash or a call of LayGroup, the replica starts from that. If ctx ends, the work goes on,
 // and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
 	return e.await(ctx, cfg.ID, func(then func(error)) { e.createGroup(cfg, origin, then) })
@@ -19,19 +19,19 @@ func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.M
 
 // HasGroup reports whether a group has a replica here. While one is being created or removed, the error is CodeOverloaded.
 func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
-	if _, claimed := e.claimed.Load(id); claimed {
-		return false, busy(id)
+	if _, locked := e.lockedGroups.Load(id); locked {
+		return false, busyError(id)
 	}
 	return e.lookup(id) != nil, nil
 }
 
 // createGroup is CreateGroup with a callback, which must not block.
 func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
-	made, ok := e.claim(cfg.ID, then)
+	made, ok := e.lockGroup(cfg.ID, then)
 	if !ok {
 		return
 	}
-	_, held := e.cfg.Log.State(cfg.ID)
+	_, exists := e.cfg.Log.State(cfg.ID)
 	switch {
 	case e.lookup(cfg.ID) != nil:
 		made(nil)
@@ -39,7 +39,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 	case cfg.Machine == nil && cfg.Fault == nil:
 		made(fmt.Errorf("create group %d: state machine is missing", cfg.ID))
 		return
-	case held:
+	case exists:
 		made(e.AddGroup(cfg))
 		return
 	}
@@ -49,39 +49,39 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
 		}
-		e.enqueueTask(cfg.ID, made, func(w *worker) { w.commitAlone(func() { made(e.AddGroup(cfg)) }, update) })
+		e.enqueueTask(cfg.ID, made, func(w *worker) { w.commitUpdates(func() { made(e.AddGroup(cfg)) }, update) })
 	})
 }
 
 // LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must be in the store. CreateGroup
 // then starts the replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	return e.await(ctx, id, func(then func(error)) { e.layGroup(id, s, then) })
+	return e.await(ctx, id, func(then func(error)) { e.createLog(id, s, then) })
 }
 
-func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
-	done, ok := e.claim(id, then)
+func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, then func(error)) {
+	done, ok := e.lockGroup(id, then)
 	if !ok {
 		return
 	}
-	if _, held := e.cfg.Log.State(id); held || e.lookup(id) != nil {
+	if _, exists := e.cfg.Log.State(id); exists || e.lookup(id) != nil {
 		done(&wire.Error{Code: wire.CodeConflict, Group: id, Detail: "there is a log of it already"})
 		return
 	}
 	made := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
-	moved := raft.MoveTo(id, wire.HardState{}, s, s.Term)
-	e.enqueueTask(id, done, func(w *worker) { w.commitAlone(func() { done(nil) }, made, moved) })
+	reset := raft.MoveTo(id, wire.HardState{}, s, s.Term)
+	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, made, reset) })
 }
 
-// claim reserves group id for one creation or removal. If another is in progress, it calls then and returns false. Otherwise the
-// operation must end with done, which frees the group and calls then, even if its caller has left.
-func (e *Engine) claim(id wire.GroupID, then func(error)) (done func(error), ok bool) {
-	if _, held := e.claimed.LoadOrStore(id, true); held {
-		then(busy(id))
+// lockGroup reserves group id for one creation or removal. If another is in progress, it calls then and returns false. Otherwise the
+// operation must end with done, which frees the group and calls then, even if its caller has cancelled.
+func (e *Engine) lockGroup(id wire.GroupID, then func(error)) (done func(error), ok bool) {
+	if _, exists := e.lockedGroups.LoadOrStore(id, true); exists {
+		then(busyError(id))
 		return nil, false
 	}
 	return func(err error) {
-		e.claimed.Delete(id)
+		e.lockedGroups.Delete(id)
 		then(err)
 	}, true
 }
@@ -93,7 +93,7 @@ func (e *Engine) enqueueTask(id wire.GroupID, refused func(error), do task) {
 	}
 }
 
-func busy(id wire.GroupID) *wire.Error {
+func busyError(id wire.GroupID) *wire.Error {
 	return &wire.Error{Code: wire.CodeOverloaded, Group: id, Detail: "its replica here is being made or ended"}
 }
 
@@ -107,7 +107,7 @@ func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
 
 // removeGroup is RemoveGroup with a callback, which must not block.
 func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
-	done, ok := e.claim(id, then)
+	done, ok := e.lockGroup(id, then)
 	if !ok {
 		return
 	}
@@ -125,34 +125,34 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 		e.stats.quarantined.Add(^uint64(0)) // it was out of service, and is no longer counted
 	}
 	var closed error
-	leave := func(w *worker) {
+	remove := func(w *worker) {
 		w.removeGroup(g)
 		e.dropLog(w, g.id, func(err error) { done(errors.Join(closed, err)) })
 	}
 	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier
 	// writes.
-	ordered := e.appliers.submitLast(g, func() {
+	queued := e.appliers.submitLast(g, func() {
 		closed = g.closeMachine()
-		e.enqueueTask(id, then, leave)
+		e.enqueueTask(id, then, remove)
 	})
-	if !ordered {
-		then(g.stopped())
+	if !queued {
+		then(g.stoppedError())
 	}
 }
 
-// removeLeftovers drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
+// removeLeftovers drops what a locked group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
 func (e *Engine) removeLeftovers(id wire.GroupID, then func(error)) {
-	if _, held := e.cfg.Log.State(id); !held {
+	if _, exists := e.cfg.Log.State(id); !exists {
 		e.dropSnapshots(id, then)
 		return
 	}
 	e.enqueueTask(id, then, func(w *worker) { e.dropLog(w, id, then) })
 }
 
-// dropLog drops the log of a claimed group, then its snapshots. In the other order, a crash between the two would look like
+// dropLog drops the log of a locked group, then its snapshots. In the other order, a crash between the two would look like
 // damage.
 func (e *Engine) dropLog(w *worker, id wire.GroupID, then func(error)) {
-	w.commitAlone(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
+	w.commitUpdates(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
 }
 
 // closeMachine closes a machine that is an io.Closer.
@@ -182,13 +182,13 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then fun
 	}
 }
 
-// commitAlone submits updates that come from no core, behind this worker's earlier ones. The worker calls done when they are
+// commitUpdates submits updates that come from no core, behind this worker's earlier ones. The worker calls done when they are
 // durable.
-func (w *worker) commitAlone(done func(), updates ...wire.LogUpdate) {
+func (w *worker) commitUpdates(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
 	for range updates[1:] {
-		b.marks = append(b.marks, durableNotice{w: w, done: func() {}})
+		b.notices = append(b.notices, durableNotice{w: w, done: func() {}})
 	}
-	b.marks = append(b.marks, durableNotice{w: w, done: done})
+	b.notices = append(b.notices, durableNotice{w: w, done: done})
 	w.submitLog(&b)
 }

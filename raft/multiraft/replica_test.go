@@ -14,7 +14,7 @@ import (
 
 // closable is a machine that records that it was closed.
 type closable struct {
-	recorder
+	recordingMachine
 	closed atomic.Int32
 	panics bool
 }
@@ -38,7 +38,7 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 		machines := map[wire.NodeID]*closable{}
 		for round := range 8 {
 			victim := c.nodes[wire.NodeID(1+round%3)]
-			endUnderLoad(t, c, victim, round)
+			removeUnderLoad(t, c, victim, round)
 			if m := machines[victim.id]; m != nil && m.closed.Load() != 1 {
 				t.Errorf("the machine of node %d was closed %d times", victim.id, m.closed.Load())
 			}
@@ -53,13 +53,13 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 			machines[victim.id] = machine
 			cfg := GroupConfig{ID: 1, Machine: machine, Since: s.Members.Index}
 			for range 2 { // twice does no harm
-				if err := victim.engine.CreateGroup(within(10*time.Second), cfg, origin); err != nil {
+				if err := victim.engine.CreateGroup(timeoutCtx(10*time.Second), cfg, origin); err != nil {
 					t.Fatal(err)
 				}
 			}
 			r := mustProposeSoon(t, leader.engine, 1)
 			w, _ := victim.engine.Watch(1)
-			if err := w.Wait(within(time.Minute), r.Index); err != nil { // it gets the whole log
+			if err := w.Wait(timeoutCtx(time.Minute), r.Index); err != nil { // it gets the whole log
 				t.Fatal(err)
 			}
 			for s, _ := victim.engine.GroupStatus(1); len(s.Voters) < 3; s, _ = victim.engine.GroupStatus(1) {
@@ -69,30 +69,30 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 	})
 }
 
-// endUnderLoad ends victim's replica of group 1 while many wait for it.
-func endUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
+// removeUnderLoad ends victim's replica of group 1 while many wait for it.
+func removeUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 	t.Helper()
 	ends := make(chan error, 61)
 	for i := range 50 {
 		go func() {
-			_, err := victim.engine.Propose(within(10*time.Second), 1, fmt.Append(nil, round, i))
+			_, err := victim.engine.Propose(timeoutCtx(10*time.Second), 1, fmt.Append(nil, round, i))
 			ends <- err
 		}()
 	}
 	for range 10 {
-		go func() { _, err := victim.engine.Query(within(10*time.Second), 1, nil); ends <- err }()
+		go func() { _, err := victim.engine.Query(timeoutCtx(10*time.Second), 1, nil); ends <- err }()
 	}
 	w, err := victim.engine.Watch(1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { ends <- w.Wait(within(time.Minute), 1<<40) }()
-	if err := victim.engine.RemoveGroup(within(10*time.Second), 1); err != nil {
+	go func() { ends <- w.Wait(timeoutCtx(time.Minute), 1<<40) }()
+	if err := victim.engine.RemoveGroup(timeoutCtx(10*time.Second), 1); err != nil {
 		t.Fatal(err)
 	}
 	for range 61 {
 		if err := <-ends; err != nil {
-			checkEnd(t, err, wire.CodeUnknownGroup, wire.CodeUnknownOutcome, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
+			wantNilOrCode(t, err, wire.CodeUnknownGroup, wire.CodeUnknownOutcome, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
 		}
 	}
 	if _, here := victim.log.State(1); here {
@@ -101,14 +101,14 @@ func endUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 	if _, here := victim.engine.GroupStatus(1); here {
 		t.Error("the status shows it")
 	}
-	if err := victim.engine.RemoveGroup(within(time.Second), 1); err != nil {
+	if err := victim.engine.RemoveGroup(timeoutCtx(time.Second), 1); err != nil {
 		t.Errorf("ended twice: %v", err)
 	}
 }
 
 func mustChange(t *testing.T, leader *node, set wire.ChangeSet) {
 	t.Helper()
-	ctx := within(20 * time.Second)
+	ctx := timeoutCtx(20 * time.Second)
 	for {
 		err := leader.engine.Change(ctx, 1, set)
 		if err == nil {
@@ -141,7 +141,7 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 		if err := n.snaps.Save(9, left, func(io.Writer) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.engine.RemoveGroup(within(time.Second), 9); err != nil {
+		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 9); err != nil {
 			t.Fatal(err)
 		}
 		if s, _, ok := n.snaps.Newest(9); ok {
@@ -151,24 +151,24 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 }
 
 // RemoveGroup also drops a log from LayGroup whose replica was never started.
-func TestLaidLogEnds(t *testing.T) {
+func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.startAll()
 		defer c.killAll()
 		n := c.leader(1)
 		at := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
-		if err := n.engine.LayGroup(within(time.Second), 9, at); err != nil {
+		if err := n.engine.LayGroup(timeoutCtx(time.Second), 9, at); err != nil {
 			t.Fatal(err)
 		}
-		if _, held := n.log.State(9); !held {
+		if _, exists := n.log.State(9); !exists {
 			t.Fatal("there is no log: this test would check nothing")
 		}
 		for range 2 { // twice does no harm
-			if err := n.engine.RemoveGroup(within(time.Second), 9); err != nil {
+			if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 9); err != nil {
 				t.Fatal(err)
 			}
-			if _, held := n.log.State(9); held {
+			if _, exists := n.log.State(9); exists {
 				t.Error("the log is still there")
 			}
 		}
@@ -184,7 +184,7 @@ func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		n.engine.lookup(1).quarantine(errors.New("found out"))
-		if err := n.engine.RemoveGroup(within(time.Second), 1); err != nil {
+		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 1); err != nil {
 			t.Fatal(err)
 		}
 		if s := n.engine.Stats(); s.Quarantined != 0 || s.Led != 0 {
@@ -203,17 +203,17 @@ func TestMachinePanicsInClose(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		n := c.leader(1)
-		if err := n.engine.RemoveGroup(within(time.Second), 1); err == nil {
+		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 1); err == nil {
 			t.Error("the panic was not reported")
 		}
-		if _, held := n.log.State(1); held {
+		if _, exists := n.log.State(1); exists {
 			t.Error("the log is still there")
 		}
 		mustProposeSoon(t, n.engine, 2)
 	})
 }
 
-// On a full disk, a removal finishes once there is space. Its caller may leave, and the group cannot be created again before
+// On a full disk, a removal finishes once there is space. Its caller may cancel, and the group cannot be created again before
 // that.
 func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
@@ -221,13 +221,13 @@ func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		n := c.leader(1)
-		n.log.hook(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
-		wantCode(t, n.engine.RemoveGroup(within(time.Second), 1), wire.CodeTimeout)
-		cfg := GroupConfig{ID: 1, Machine: &recorder{}}
+		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
+		wantCode(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 1), wire.CodeTimeout)
+		cfg := GroupConfig{ID: 1, Machine: &recordingMachine{}}
 		origin := wire.Membership{Voters: []wire.NodeID{1}}
-		wantCode(t, n.engine.CreateGroup(within(time.Second), cfg, origin), wire.CodeOverloaded)
-		n.log.hook(nil)
-		ctx := within(10 * time.Second)
+		wantCode(t, n.engine.CreateGroup(timeoutCtx(time.Second), cfg, origin), wire.CodeOverloaded)
+		n.log.onCommit(nil)
+		ctx := timeoutCtx(10 * time.Second)
 		for n.engine.CreateGroup(ctx, cfg, origin) != nil {
 			if ctx.Err() != nil {
 				t.Fatal("never made again")
@@ -242,7 +242,7 @@ func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 
 func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 	t.Helper()
-	ctx := within(10 * time.Second)
+	ctx := timeoutCtx(10 * time.Second)
 	for {
 		r, err := e.Propose(ctx, g, []byte("x"))
 		if err == nil {
@@ -263,16 +263,16 @@ func TestBarrier(t *testing.T) {
 		defer c.killAll()
 		leader := c.leader(1)
 		before := mustPropose(t, leader.engine, 1, "a").Index
-		at, err := leader.engine.Barrier(within(time.Second), 1)
+		at, err := leader.engine.Barrier(timeoutCtx(time.Second), 1)
 		if err != nil || at != before+1 {
 			t.Errorf("at %d, %v; want %d", at, err, before+1)
 		}
 		if got := leader.machines[1].commands(); len(got) != 1 {
 			t.Errorf("the machine saw %d commands", len(got))
 		}
-		_, err = c.other(leader).engine.Barrier(within(time.Second), 1)
+		_, err = c.other(leader).engine.Barrier(timeoutCtx(time.Second), 1)
 		wantCode(t, err, wire.CodeNotLeader)
-		_, err = leader.engine.Barrier(within(time.Second), 99)
+		_, err = leader.engine.Barrier(timeoutCtx(time.Second), 99)
 		wantCode(t, err, wire.CodeUnknownGroup)
 	})
 }
@@ -284,15 +284,15 @@ func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		n := c.leader(1)
-		n.log.hook(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
-		cfg := GroupConfig{ID: 2, Machine: &recorder{}}
-		wantCode(t, n.engine.CreateGroup(within(time.Second), cfg, wire.Membership{Voters: []wire.NodeID{1}}), wire.CodeTimeout)
-		wantCode(t, n.engine.RemoveGroup(within(time.Second), 2), wire.CodeOverloaded)
+		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
+		cfg := GroupConfig{ID: 2, Machine: &recordingMachine{}}
+		wantCode(t, n.engine.CreateGroup(timeoutCtx(time.Second), cfg, wire.Membership{Voters: []wire.NodeID{1}}), wire.CodeTimeout)
+		wantCode(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 2), wire.CodeOverloaded)
 		_, err := n.engine.HasGroup(2)
 		wantCode(t, err, wire.CodeOverloaded)
-		n.log.hook(nil)
+		n.log.onCommit(nil)
 		mustProposeSoon(t, n.engine, 2)
-		if err := n.engine.RemoveGroup(within(time.Second), 2); err != nil {
+		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 2); err != nil {
 			t.Error(err)
 		}
 	})

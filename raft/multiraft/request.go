@@ -12,10 +12,10 @@ import (
 // request is one proposal, query, membership change, leader transfer, barrier or wait, from its start to its outcome.
 // The Engine blocks on it in wait. The Stepper drives it with callbacks (stepper.go).
 //
-//	begin --> waits here (local) -- answered, left --> done (out)
+//	begin --> waits here (local) -- reply or cancel -> done (out)
 //	  |            | answered "not the leader"           ^
 //	  |            v                                     |
-//	  +-----> goes to the leader (hop) ----- reply ------+
+//	  +-----> goes to the leader (forwardTo) -- reply ---+
 //
 // A proposal that the other node refuses because the leadership has moved goes round again (redirected).
 // A request that is refused, or has nothing to wait for, is done when begin returns.
@@ -35,9 +35,9 @@ type request struct {
 	local     *caller     // not nil while the request waits here
 	proposal  *proposal   // holds local for opPropose, opChange and opBarrier
 	read      *read       // holds local for opQuery, opQueryStale and opWait
-	hop       wire.NodeID // the node to forward it to, else NoNode
+	forwardTo wire.NodeID // the node to forward it to, else NoNode
 	redirects int         // how often it was redirected
-	out       outcome     // valid when neither local nor hop is set
+	out       outcome     // valid when neither local nor forwardTo is set
 }
 
 // do runs r to its end.
@@ -57,8 +57,8 @@ func (r *request) begin(e *Engine, expired error) {
 	case r.op == opWait:
 		r.fail(r.beginWait())
 	case r.op == opTransfer && leader == r.target: // nothing to do
-	case r.mayHop() && leader != wire.NoNode && leader != e.cfg.Self:
-		r.hop = leader
+	case r.mayForward() && leader != wire.NoNode && leader != e.cfg.Self:
+		r.forwardTo = leader
 	case expired != nil:
 		r.fail(&wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: expired})
 	case r.op == opTransfer:
@@ -70,9 +70,9 @@ func (r *request) begin(e *Engine, expired error) {
 	}
 }
 
-// mayHop reports whether r may be forwarded to the leader. The node that gets it never passes it on, because two
+// mayForward reports whether r may be forwarded to the leader. The node that gets it never passes it on, because two
 // nodes can each take the other for the leader.
-func (r *request) mayHop() bool {
+func (r *request) mayForward() bool {
 	return !r.fromPeer && !r.onlyHere && (r.op == opPropose || r.op == opChange || r.op == opTransfer)
 }
 
@@ -87,15 +87,15 @@ func (r *request) fail(err error) {
 	}
 }
 
-// answered takes the local answer. Afterwards r is done, or goes to the leader that the answer names.
-func (r *request) answered(out outcome) {
+// handleResponse takes the local answer. Afterwards r is done, or goes to the leader that the answer names.
+func (r *request) handleResponse(out outcome) {
 	e := r.g.e
 	r.local, r.out = nil, out
-	if w, ok := errors.AsType[*wire.Error](out.err); ok && r.mayHop() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
-		r.hop = w.Leader
+	if w, ok := errors.AsType[*wire.Error](out.err); ok && r.mayForward() && w.Code == wire.CodeNotLeader && w.Leader != e.cfg.Self {
+		r.forwardTo = w.Leader
 	}
-	if p := r.proposal; p != nil { // settle has counted it
-		if r.hop != wire.NoNode {
+	if p := r.proposal; p != nil { // proposal.finish has counted it
+		if r.forwardTo != wire.NoNode {
 			r.data = bytes.Clone(p.data) // the caller of Submit may have reused its buffer
 		}
 		p.recycle()
@@ -113,8 +113,8 @@ func (r *request) answered(out outcome) {
 	}
 }
 
-// left ends r after its caller gave up. err is what caller.leave returned.
-func (r *request) left(err *wire.Error) {
+// handleCancel ends r after its caller gave up. err is what caller.cancel returned.
+func (r *request) handleCancel(err *wire.Error) {
 	if r.read != nil && r.g.view.Load().leader == wire.NoNode {
 		err.Code = wire.CodeNoLeader
 	}
@@ -126,18 +126,18 @@ func (r *request) left(err *wire.Error) {
 func (r *request) wait(ctx context.Context) (Result, error) {
 	for {
 		if r.local != nil {
-			if out, left := r.waitHere(ctx); left != nil {
-				r.left(left)
+			if out, cancelErr := r.waitHere(ctx); cancelErr != nil {
+				r.handleCancel(cancelErr)
 			} else {
-				r.answered(out)
+				r.handleResponse(out)
 			}
 		}
-		if r.hop == wire.NoNode {
+		if r.forwardTo == wire.NoNode {
 			return r.out.result, r.out.err
 		}
-		result, err := r.g.e.forward(ctx, r.g.whileLeads(r.hop), r.hop, r.forwardRequest())
+		result, err := r.g.e.forward(ctx, r.g.tenureContext(r.forwardTo), r.forwardTo, r.forwardRequest())
 		if r.op == opPropose && wire.CodeOf(err) == wire.CodeStopped {
-			r.g.awaitSuccessor(ctx, r.hop)
+			r.g.awaitSuccessor(ctx, r.forwardTo)
 		}
 		if ctx.Err() != nil || !r.redirected(err) {
 			return result, err
@@ -154,13 +154,13 @@ func (r *request) redirected(err error) bool {
 	}
 	e := r.g.e
 	leader := cmp.Or(refusal.Leader, r.g.view.Load().leader)
-	if leader == r.hop || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
+	if leader == r.forwardTo || leader == wire.NoNode && refusal.Code != wire.CodeStopped || e.closing.Load() {
 		return false
 	}
 	r.redirects++
-	r.proposal, r.hop, r.out = nil, leader, outcome{}
+	r.proposal, r.forwardTo, r.out = nil, leader, outcome{}
 	if leader == e.cfg.Self || leader == wire.NoNode { // the local worker proposes it, or holds it until the hand-over ends
-		r.hop = wire.NoNode
+		r.forwardTo = wire.NoNode
 		r.fail(r.beginProposal())
 	}
 	return true
@@ -181,17 +181,17 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 // waitHere waits for the local answer, as caller.wait does. It adds three things that need a goroutine, so a Stepper lacks them:
 // a read may be sent on to the leader (waitOrFallBack), a proposal gives up on a leader that was replaced (waitInTenure), and a
 // ConcurrentQuerier is asked concurrently with the applier (queryConcurrently).
-func (r *request) waitHere(ctx context.Context) (out outcome, left *wire.Error) {
+func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Error) {
 	switch {
 	case r.op == opQuery:
-		out, left = r.read.waitOrFallBack(ctx)
+		out, cancelErr = r.read.waitOrFallBack(ctx)
 	case r.proposal != nil:
-		out, left = r.proposal.waitInTenure(ctx, r.g)
+		out, cancelErr = r.proposal.waitInTenure(ctx, r.g)
 	default:
-		out, left = r.local.wait(ctx, r.group)
+		out, cancelErr = r.local.wait(ctx, r.group)
 	}
-	if r.read != nil && r.read.concurrent && left == nil && out.err == nil {
+	if r.read != nil && r.read.concurrent && cancelErr == nil && out.err == nil {
 		return r.g.queryConcurrently(ctx, r.read)
 	}
-	return out, left
+	return out, cancelErr
 }

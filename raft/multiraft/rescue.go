@@ -8,7 +8,7 @@ import (
 )
 
 // Rescue calls raft.Core.Rescue at this node's replica of group id, and has the same conditions. If the replica wins, command is the
-// first that its term commits; it is not vetted. Rescue does not block, and GroupStatus shows the result.
+// first that its term commits; it does not pass GroupConfig.Vet. Rescue does not block, and GroupStatus shows the result.
 func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte) error {
 	g, err := e.group(id)
 	if err != nil {
@@ -17,11 +17,11 @@ func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte
 	survivors, first := slices.Clone(survivors), packOne(command)
 	campaign := func(w *worker) {
 		if !w.halted {
-			w.visit(g, func(core *raft.Core) { core.Rescue(survivors, first) })
+			w.withActiveCore(g, func(core *raft.Core) { core.Rescue(survivors, first) })
 		}
 	}
 	if !g.w.inbox.enqueueTask(campaign) {
-		return g.stopped()
+		return g.stoppedError()
 	}
 	return nil
 }

@@ -27,8 +27,8 @@ var ErrLogUnread = errors.New("the disk failed a read of the log")
 // transient, so the replica starts again. But the earlier machine is not closed then, and one that has a Close may hold what its
 // successor needs. A FileMachine expects to be replaced in this way.
 func afterFailedRead(m StateMachine) error {
-	_, holds := m.(io.Closer)
-	if _, expects := m.(FileMachine); holds && !expects {
+	_, hasClose := m.(io.Closer)
+	if _, expects := m.(FileMachine); hasClose && !expects {
 		return ErrLogUnread
 	}
 	return ErrReopen
@@ -51,7 +51,7 @@ func Passing(err error) bool {
 		return true
 	}
 	return errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError)) &&
-		(Obstacle(err) || errors.Is(err, errUnmoved) || errors.Is(err, snapshotstream.ErrNotHeld)) // the last: a newer one has replaced it
+		(Obstacle(err) || errors.Is(err, errLogNotReset) || errors.Is(err, snapshotstream.ErrNotHeld)) // the last: a newer one has replaced it
 }
 
 // Obstacle reports whether err is a failure of the environment that says nothing about the data: disk space, descriptors or memory were
@@ -67,7 +67,7 @@ type Restart struct {
 	// Config returns its configuration. It is called once nothing uses the earlier machine, which is not closed. If that
 	// machine can serve again, intact is the configuration with it. Otherwise intact is nil.
 	Config func(intact *GroupConfig) GroupConfig
-	// Pace is called with the size of each piece that is read from a snapshot. It may wait, and its error ends the attempt.
+	// Pace is called with the size of each chunk that is read from a snapshot. It may wait, and its error ends the attempt.
 	Pace func(bytes int) error
 }
 
@@ -75,9 +75,9 @@ type Restart struct {
 // its votes, and needs no peer. It stays out of service until the new one is restored, which takes as long as a snapshot takes to
 // load. nil means that the new replica has taken over; its status says whether it serves. The engine must be started.
 func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) error {
-	done, ok := e.claim(id, func(error) {})
+	done, ok := e.lockGroup(id, func(error) {})
 	if !ok {
-		return busy(id)
+		return busyError(id)
 	}
 	defer done(nil)
 	old, err := e.group(id)
@@ -102,7 +102,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // reads.next derives from the earlier seed, so no two salts are equal
 	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(then func(error)) {
-			e.enqueueTask(id, then, func(w *worker) { w.commitAlone(func() { then(nil) }, u) })
+			e.enqueueTask(id, then, func(w *worker) { w.commitUpdates(func() { then(nil) }, u) })
 		})
 	}
 	g, err := e.newGroup(cfg)
@@ -121,20 +121,20 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 // Without that wait, the next core could start from a log that changes under it.
 func (g *group) quiesce(then func(error)) {
 	e := g.e
-	settle := func(w *worker) {
+	flushLog := func(w *worker) {
 		if state, _ := e.cfg.Log.State(g.id); state.Err != nil { // the store takes no update of a damaged log
 			then(nil)
 			return
 		}
-		w.commitAlone(func() { then(nil) }, wire.LogUpdate{Group: g.id})
+		w.commitUpdates(func() { then(nil) }, wire.LogUpdate{Group: g.id})
 	}
-	ordered := e.appliers.submitLast(g, func() {
+	queued := e.appliers.submitLast(g, func() {
 		g.excludeReaders()() // waits for the concurrent queries in progress; later ones see the fault
 		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next task.
-		e.enqueueTask(g.id, then, settle)
+		e.enqueueTask(g.id, then, flushLog)
 	})
-	if !ordered {
-		then(g.stopped())
+	if !queued {
+		then(g.stoppedError())
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 func (n *node) reopen(t *testing.T, pace func(int) error) {
 	t.Helper()
 	n.engine.Quarantine(1, ErrReopen)
-	err := n.engine.RestartGroup(within(time.Minute), 1, Restart{Pace: pace, Config: func(*GroupConfig) GroupConfig {
-		n.machines[1] = &recorder{}
+	err := n.engine.RestartGroup(timeoutCtx(time.Minute), 1, Restart{Pace: pace, Config: func(*GroupConfig) GroupConfig {
+		n.machines[1] = &recordingMachine{}
 		return GroupConfig{ID: 1, Machine: n.machines[1]}
 	}})
 	if err != nil {
@@ -37,11 +37,11 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 			acked   sync.Map
 		)
 		for id, n := range c.nodes {
-			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are in progress at a restart
+			n.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are in progress at a restart
 			writers.Go(func() {
 				for i := 0; !over.Load(); i++ {
 					data := fmt.Sprintf("%d/%d", id, i)
-					if result, err := n.engine.Propose(within(time.Second), 1, []byte(data)); err == nil {
+					if result, err := n.engine.Propose(timeoutCtx(time.Second), 1, []byte(data)); err == nil {
 						acked.Store(data, result.Index)
 					}
 					time.Sleep(10 * time.Millisecond)
@@ -58,7 +58,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 		over.Store(true)
 		writers.Wait()
 		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)
-		c.same(1)
+		c.wantSameCommands(1)
 		applied := map[string]wire.Index{}
 		for _, command := range c.nodes[1].machines[1].commands() {
 			if applied[string(command.Data)] != 0 {
@@ -85,7 +85,7 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		n, damage := c.leader(1), errors.New("a bad record")
-		fill(t, n.engine, 1, 60)
+		proposeMany(t, n.engine, 1, 60)
 		n.reopen(t, func(int) error {
 			n.log.mu.Lock()
 			n.log.mu.groups[1].state.Err = damage
@@ -93,7 +93,7 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 			n.engine.Quarantine(1, damage)
 			return nil
 		})
-		if s, _ := n.engine.GroupStatus(1); !errors.Is(s.Err, damage) || Passing(s.Err) {
+		if s, _ := n.engine.GroupStatus(1); !errors.Is(s.Err, damage) || Passing(s.Err) { // Passing means transient
 			t.Errorf("the replica's error is %v", s.Err)
 		}
 	})
@@ -120,7 +120,7 @@ func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 		leader.log.unreadable.Store(false)
 		leader.reopen(t, nil)
 		c.waitApplied(1, mustPropose(t, c.leader(1).engine, 1, "last").Index)
-		c.same(1)
+		c.wantSameCommands(1)
 	})
 	type holding struct {
 		StateMachine

@@ -45,13 +45,13 @@ func (e *Engine) LastCommand(id wire.GroupID) (index wire.Index, ok bool) {
 		return 0, false
 	}
 	_, ok = g.machine.(Comparable)
-	return wire.Index(g.run.given.Load()), ok
+	return wire.Index(g.apply.lastCommand.Load()), ok
 }
 
 // Sample has the state of group id at its first entry without commands after the index after written to w, by another goroutine and
 // while the machine continues. ctx ends the wait for that entry, and an error of w ends the writing. It wakes no group.
 func (e *Engine) Sample(ctx context.Context, id wire.GroupID, after wire.Index, w io.Writer) (*Sample, error) {
-	g, err := e.receiver(id)
+	g, err := e.servingGroup(id)
 	if err != nil {
 		return nil, err
 	}

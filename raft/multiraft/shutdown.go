@@ -77,7 +77,7 @@ func (w *worker) checkDrained() {
 		}
 		v := g.view.Load()
 		leads := v.role == raft.Leader && len(v.members.AllVoters()) > 1
-		if leads || len(g.incoming)+g.pending.len() > 0 || g.handed > wire.Index(g.applied.Load()) {
+		if leads || len(g.incoming)+g.pending.len() > 0 || g.handedOut > wire.Index(g.applied.Load()) {
 			return
 		}
 	}
@@ -88,10 +88,10 @@ func (w *worker) checkDrained() {
 // shutDown closes the queues, joins the goroutines and fails the waiting requests. A closed queue accepts nothing, so none is
 // missed.
 func (e *Engine) shutDown(ctx context.Context) error {
-	e.end(errStopped)
-	left := make([]inboxItems, len(e.workers))
+	e.cancel(errStopped)
+	remaining := make([]inboxItems, len(e.workers))
 	for n, w := range e.workers {
-		left[n] = w.inbox.close()
+		remaining[n] = w.inbox.close()
 	}
 	close(e.done)
 	e.appliers.close()
@@ -100,7 +100,7 @@ func (e *Engine) shutDown(ctx context.Context) error {
 	e.remover.close()
 	e.looping.Wait() // a turn waits for nothing
 	for n, w := range e.workers {
-		w.abandon(&left[n])
+		w.abandon(&remaining[n])
 	}
 	err := e.join(ctx)
 	for _, w := range e.workers {
@@ -138,20 +138,20 @@ func (e *Engine) join(ctx context.Context) error {
 }
 
 // abandon fails the requests that wait for this worker. Its goroutine must have returned.
-func (w *worker) abandon(left *inboxItems) {
-	for _, p := range left.proposals {
-		p.finish(Result{}, p.g.stopped())
+func (w *worker) abandon(remaining *inboxItems) {
+	for _, p := range remaining.proposals {
+		p.finish(Result{}, p.g.stoppedError())
 	}
-	for _, r := range left.reads {
-		r.finish(nil, r.g.stopped())
+	for _, r := range remaining.reads {
+		r.finish(nil, r.g.stoppedError())
 	}
-	for _, do := range left.tasks {
+	for _, do := range remaining.tasks {
 		do(w)
 	}
 	for _, g := range w.groups {
-		g.answerAll(g.stopped())
+		g.failAll(g.stoppedError())
 	}
 	for i := range w.toApply {
-		w.toApply[i].refuse(w.toApply[i].g.stopped())
+		w.toApply[i].refuse(w.toApply[i].g.stoppedError())
 	}
 }

@@ -31,7 +31,7 @@ func TestCloseMissesNobody(t *testing.T) {
 					callers.Go(func() {
 						for !over.Load() {
 							_, err := leader.engine.Propose(context.Background(), 1, []byte("x"))
-							checkEnd(t, err, wire.CodeUnknownOutcome, wire.CodeStopped, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
+							wantNilOrCode(t, err, wire.CodeUnknownOutcome, wire.CodeStopped, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
 							calls.Add(1)
 							time.Sleep(time.Microsecond)
 						}
@@ -39,7 +39,7 @@ func TestCloseMissesNobody(t *testing.T) {
 					callers.Go(func() {
 						for !over.Load() {
 							_, err := leader.engine.Query(context.Background(), 1, nil)
-							checkEnd(t, err, wire.CodeStopped)
+							wantNilOrCode(t, err, wire.CodeStopped)
 							time.Sleep(time.Microsecond)
 						}
 					})
@@ -72,12 +72,12 @@ func stop(t *testing.T, e *Engine, how string) {
 		e.Kill()
 		return
 	}
-	if err := e.Close(within(5 * time.Second)); err != nil {
+	if err := e.Close(timeoutCtx(5 * time.Second)); err != nil {
 		t.Errorf("close: %v", err)
 	}
 }
 
-func checkEnd(t *testing.T, err error, codes ...wire.Code) {
+func wantNilOrCode(t *testing.T, err error, codes ...wire.Code) {
 	t.Helper()
 	if err == nil {
 		return
@@ -107,7 +107,7 @@ func TestCloseHandsOver(t *testing.T) {
 		leaving := c.leader(1)
 		time.Sleep(heartbeat - time.Since(started)%heartbeat + time.Millisecond) // no tick is near
 		began := time.Now()
-		if err := leaving.engine.Close(within(10 * time.Second)); err != nil {
+		if err := leaving.engine.Close(timeoutCtx(10 * time.Second)); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 50*time.Millisecond {
@@ -128,7 +128,7 @@ func TestCloseHandsOver(t *testing.T) {
 		leaving.engine.Start() // too late: does nothing
 		_, err := leaving.engine.Propose(context.Background(), 1, nil)
 		wantCode(t, err, wire.CodeStopped)
-		wantCode(t, leaving.engine.AddGroup(GroupConfig{ID: 9, Machine: &recorder{}}), wire.CodeStopped)
+		wantCode(t, leaving.engine.AddGroup(GroupConfig{ID: 9, Machine: &recordingMachine{}}), wire.CodeStopped)
 	})
 }
 
@@ -200,14 +200,14 @@ func TestCloseWithHungDisk(t *testing.T) {
 		n := c.leader(1)
 		gate := make(chan struct{})
 		defer close(gate)
-		n.log.hook(func([]wire.LogUpdate) error { <-gate; return nil })
+		n.log.onCommit(func([]wire.LogUpdate) error { <-gate; return nil })
 		lost := make(chan error, 1)
 		go func() {
 			_, err := n.engine.Propose(context.Background(), 1, []byte("x"))
 			lost <- err
 		}()
 		synctest.Wait()
-		if err := n.engine.Close(within(time.Second)); !errors.Is(err, errStopped) {
+		if err := n.engine.Close(timeoutCtx(time.Second)); !errors.Is(err, errStopped) {
 			t.Errorf("close with a hung disk: %v", err)
 		}
 		wantCode(t, <-lost, wire.CodeUnknownOutcome)
@@ -260,7 +260,7 @@ func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
 		leaving := c.leader(1)
 		staying := c.other(leaving)
 		c.leader(2)
-		_ = leaving.engine.TransferLeader(within(time.Second), 2, staying.id)
+		_ = leaving.engine.TransferLeader(timeoutCtx(time.Second), 2, staying.id)
 		before, _ := c.leader(2).engine.GroupStatus(2)
 		c.kill(leaving.id)
 		began := time.Now()

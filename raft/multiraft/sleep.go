@@ -31,18 +31,18 @@ import (
 //
 //   - A request. A proposal, a linearizable read, a membership change or a transfer wakes the core that it is given to, and the
 //     messages that it causes wake the others. A stale read goes straight to the machine and wakes nobody.
-//   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (sleepsThrough).
+//   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (isStaleHeartbeatReply).
 //   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
 //     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left. If the
 //     node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, handleDeaths).
 //   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change, group.publish has
-//     the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.handleBeacon, recheck).
+//     the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.handleBeacon, wakeIfReliesOn).
 //   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two nodes leads and the other follows
-//     wakes for a round of heartbeats (recheck).
+//     wakes for a round of heartbeats (wakeIfReliesOn).
 //   - A problem on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the log runs full (handleFullLog), a
 //     write to the log hangs or the node closes (handOver). A follower that is fit again also wakes its group (handleCondition).
 //
-// Any call of a core through worker.call or worker.activate puts the group back on worker.ticking, and publishWake shows it as
+// Any call of a core through worker.withCore or worker.activate puts the group back on worker.ticking, and publishWake shows it as
 // awake if the core has woken. Core.Wake wakes one replica, which is enough on a leader. Core.Rouse works from any replica,
 // because a follower then wakes its leader too.
 
@@ -51,12 +51,12 @@ type sleepState struct {
 	ticking        bool // the group is in worker.ticking
 	slept          bool // it has slept since its view last changed, so other replicas may still sleep in reliance on that view
 	commitUnstored bool // a command was written to the log since storeCommit last ran
-	unfit          bool // what the core was told last; an unfit replica is still ticked, so that its leader learns when it is fit
+	unfit          bool // what the core was last set to; an unfit replica is still ticked, so that its leader learns when it is fit
 
-	dueTicks int32         // since dueTracker.index last moved by time
-	awakeFor int32         // ticks for which it stays awake after a request
-	watched  int32         // ticks since it woke or the state of a member became uncertain; a follower must have answered within them
-	members  []wire.NodeID // the other members, as the beacons count them
+	requiredTicks int32         // since requiredTracker.index last moved by time
+	awakeFor      int32         // ticks for which it stays awake after a request
+	observedTicks int32         // ticks since it woke or the state of a member became uncertain; a follower must have answered within them
+	members       []wire.NodeID // the other members, as the beacons count them
 }
 
 // maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
@@ -81,8 +81,8 @@ func (w *worker) tickSleep(g *group) {
 	case v.role != raft.Leader:
 		// If beacons arrive and heartbeats do not, MsgSleep was probably lost. Asking is cheaper than an election.
 		if g.core.MissesLeader() {
-			if p := w.e.beacons.of(v.leader); p.alive && p.silent <= freshBeaconTicks {
-				g.core.Rouse()
+			if p := w.e.beacons.peerState(v.leader); p.alive && p.silentTicks <= freshBeaconTicks {
+				g.core.Rouse() // wakes the leader too
 			}
 		}
 	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
@@ -92,8 +92,8 @@ func (w *worker) tickSleep(g *group) {
 	}
 	g.publishWake()
 	r.awakeFor = max(r.awakeFor-1, 0)
-	if r.watched++; g.core.Asleep() {
-		r.watched = 0
+	if r.observedTicks++; g.core.Asleep() {
+		r.observedTicks = 0
 	}
 }
 
@@ -110,7 +110,7 @@ func (g *group) storeCommit() {
 
 // awaitsPromotion reports whether learner n can be reached and is to become a voter.
 func (g *group) awaitsPromotion(n wire.NodeID) bool {
-	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.of(n).alive
+	return (g.e.cfg.Promote == nil || g.e.cfg.Promote(g.id, n)) && g.e.beacons.peerState(n).alive
 }
 
 // presence tells the leader's core how to count follower n, which it last heard quiet ticks ago. Present: beacons pass both
@@ -118,10 +118,10 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 // woken when it is back. Anything else is Doubtful and keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
-	switch p := g.e.beacons.of(n); {
-	case p.alive && !p.mute && !refuses && quiet < int(g.sleep.watched):
+	switch p := g.e.beacons.peerState(n); {
+	case p.alive && !p.noBeacons && !refuses && quiet < int(g.sleep.observedTicks):
 		return raft.Present
-	case !p.alive && !p.mute:
+	case !p.alive && !p.noBeacons:
 		return raft.Absent
 	}
 	return raft.Doubtful
@@ -131,7 +131,7 @@ func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 // condition for sleep, and says nothing about whether the core sleeps.
 func (g *group) hasNoWork() bool {
 	requests := len(g.incoming) + g.pending.len() + len(g.transfer) + len(g.reads.waiting) + len(g.reads.rounds)
-	return requests == 0 && g.snaps.applied >= g.handed
+	return requests == 0 && g.snaps.applied >= g.handedOut
 }
 
 // finishSleep is the loop's half of falling asleep, and runs at the end of each tick. If g's core sleeps and the loop has no
@@ -145,7 +145,7 @@ func (g *group) finishSleep() (stopTicking bool) {
 		return false
 	}
 	g.setAsleep(true)
-	g.due.index = max(g.due.index, g.snaps.applied) // no tick will make it due
+	g.required.index = max(g.required.index, g.snaps.applied) // no tick will make it required
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
 	v := g.view.Load()
@@ -198,29 +198,29 @@ func (w *worker) freeBuffers() {
 func (p *applyPool) freeQueue(g *group) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(g.run.queue) == 0 {
-		g.run.queue = nil
+	if len(g.apply.queue) == 0 {
+		g.apply.queue = nil
 	}
 }
 
-// stampSleep writes into a MsgSleep which process sends it and how many wake-ups that has raised so far. The follower's
+// attachBeaconState writes into a MsgSleep which process sends it and how many wake-ups that has raised so far. The follower's
 // checkSleep can then tell a MsgSleep that was overtaken by a restart or a wake-up.
-func (w *worker) stampSleep(m *wire.Message) {
-	m.Context, m.Hint = w.e.beacons.boot, wire.Index(w.e.beacons.of(m.To).raised)
+func (w *worker) attachBeaconState(m *wire.Message) {
+	m.Context, m.Hint = w.e.beacons.bootID, wire.Index(w.e.beacons.peerState(m.To).wakeUpsOut)
 }
 
 // checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the beacons to tell it when its
 // leader is gone. If that notification may have come before m, it will not come again, so the group is woken at once.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
-	if p := w.e.beacons.of(m.From); !p.alive || m.Context != p.boot || uint64(m.Hint) < p.received {
+	if p := w.e.beacons.peerState(m.From); !p.alive || m.Context != p.bootID || uint64(m.Hint) < p.wakeUpsIn {
 		g.core.Rouse()
 	}
 }
 
-// sleepsThrough reports whether m merely answers a heartbeat from before g fell asleep. If such replies woke the leader, a group
+// isStaleHeartbeatReply reports whether m merely answers a heartbeat from before g fell asleep. If such replies woke the leader, a group
 // whose round trip is longer than a tick would never sleep.
-func (g *group) sleepsThrough(m *wire.Message) bool {
+func (g *group) isStaleHeartbeatReply(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeatReply && m.Hint == 0 && g.core.Asleep() && m.Term == g.view.Load().term
 }
 
@@ -230,20 +230,20 @@ func (g *group) reliesOn(n wire.NodeID) bool {
 	return g.core != nil && (v.leader == n || v.role == raft.Leader && slices.Contains(g.sleep.members, n))
 }
 
-// recheck wakes g if it relies on node n. If all is well, the group sleeps again after one round of heartbeats.
-func (w *worker) recheck(g *group, n wire.NodeID) {
+// wakeIfReliesOn wakes g if it relies on node n. If all is well, the group sleeps again after one round of heartbeats.
+func (w *worker) wakeIfReliesOn(g *group, n wire.NodeID) {
 	if !g.reliesOn(n) {
 		return
 	}
-	if g.sleep.watched = 0; g.core.Asleep() {
-		w.visit(g, (*raft.Core).Rouse)
+	if g.sleep.observedTicks = 0; g.core.Asleep() {
+		w.withActiveCore(g, (*raft.Core).Rouse)
 	}
 }
 
 // wakeGroup wakes group id because the condition of its replica has changed, which handleCondition notices only during a tick.
 func (e *Engine) wakeGroup(id wire.GroupID) {
 	if g := e.lookup(id); g != nil && g.asleep.Load() {
-		g.w.inbox.enqueueTask(func(w *worker) { w.visit(g, (*raft.Core).Rouse) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.withActiveCore(g, (*raft.Core).Rouse) })
 	}
 }
 
@@ -252,7 +252,7 @@ func (w *worker) peerLost(g *group, n wire.NodeID) {
 	if !g.reliesOn(n) {
 		return
 	}
-	defer w.contain(g)
+	defer w.quarantineOnPanic(g)
 	if g.core.PeerLost(n); !g.core.Asleep() {
 		w.activate(g)
 	}

@@ -31,29 +31,29 @@ func newSleepCluster(t *testing.T, groups int, config func(*Config)) sleepCluste
 	return d
 }
 
-func sleeping(t *testing.T, groups int) sleepCluster {
+func newSleepingCluster(t *testing.T, groups int) sleepCluster {
 	d := newSleepCluster(t, groups, nil)
 	d.asleepWithin(6, 1, 2, 3)
 	return d
 }
 
-func (d sleepCluster) on(id wire.NodeID) *Engine { return d.c.nodes[id].engine }
+func (d sleepCluster) engine(id wire.NodeID) *Engine { return d.c.nodes[id].engine }
 
 // advance ticks all nodes at the same moment, which is the worst case for elections.
 func (d sleepCluster) advance(ticks int) {
 	for range ticks {
 		for id := range wire.NodeID(3) {
-			d.on(id + 1).tick()
+			d.engine(id + 1).tick()
 		}
 		d.settle()
 	}
 }
 
-func (d sleepCluster) within(ticks int, what string, holds func() bool) {
+func (d sleepCluster) within(ticks int, what string, cond func() bool) {
 	d.t.Helper()
-	for n := 0; !holds(); n++ {
+	for n := 0; !cond(); n++ {
 		if n == ticks {
-			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v", ticks, what, d.on(1).Totals(), d.on(2).Totals(), d.on(3).Totals())
+			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v", ticks, what, d.engine(1).Totals(), d.engine(2).Totals(), d.engine(3).Totals())
 		}
 		d.advance(1)
 	}
@@ -62,18 +62,18 @@ func (d sleepCluster) within(ticks int, what string, holds func() bool) {
 func (d sleepCluster) asleepWithin(ticks int, nodes ...wire.NodeID) {
 	d.t.Helper()
 	d.within(ticks, "all sleep", func() bool {
-		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return d.on(id).Totals().Asleep < len(d.c.groups) })
+		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return d.engine(id).Totals().Asleep < len(d.c.groups) })
 	})
 }
 
 func (d sleepCluster) takenOverWithin(ticks, groups int) {
 	d.t.Helper()
-	d.within(ticks, "nodes 2 and 3 take over", func() bool { return d.on(2).Totals().Led+d.on(3).Totals().Led == groups })
+	d.within(ticks, "nodes 2 and 3 take over", func() bool { return d.engine(2).Totals().Led+d.engine(3).Totals().Led == groups })
 }
 
 func (d sleepCluster) wantTerm(term wire.Term) {
 	d.t.Helper()
-	for _, s := range d.on(2).Status() {
+	for _, s := range d.engine(2).Status() {
 		if s.Term != term {
 			d.t.Fatalf("group %d is in term %d, want %d", s.ID, s.Term, term)
 		}
@@ -97,22 +97,22 @@ func (d sleepCluster) write(g wire.GroupID) {
 
 // cost returns what node 1 does in the given number of ticks.
 func (d sleepCluster) cost(ticks int) (visits uint64, frames, messages int) {
-	port, before := d.c.nodes[1].port, d.on(1).Stats().Visits
+	port, before := d.c.nodes[1].transport, d.engine(1).Stats().Visits
 	port.mu.record, port.mu.sends = true, nil
 	d.advance(ticks)
 	for _, s := range port.mu.sends {
 		messages += len(s.msgs)
 	}
-	return d.on(1).Stats().Visits - before, len(port.mu.sends), messages
+	return d.engine(1).Stats().Visits - before, len(port.mu.sends), messages
 }
 
 func TestCostFollowsTheGroupsAwake(t *testing.T) {
-	d := sleeping(t, *manyGroups)
-	follower := d.on(2).Stats()
+	d := newSleepingCluster(t, *manyGroups)
+	follower := d.engine(2).Stats()
 	if visits, frames, messages := d.cost(50); visits != 0 || frames != 2*50 || messages != 2*50 {
 		t.Errorf("50 ticks while idle: %d visits, %d frames, %d messages", visits, frames, messages)
 	}
-	if now := d.on(2).Stats(); now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
+	if now := d.engine(2).Stats(); now.Visits != follower.Visits || now.Sends != follower.Sends || now.Beacons != follower.Beacons+2*50 {
 		t.Errorf("a follower while idle went from %+v to %+v", follower, now)
 	}
 	d.write(7)
@@ -120,7 +120,7 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	if visits, frames, messages := d.cost(10); visits != 3*10 || frames != 4*10 || messages != 4*10 {
 		t.Errorf("10 ticks with one group awake: %d visits, %d frames, %d messages", visits, frames, messages)
 	}
-	if awake := d.on(2).Awake(); len(awake) != 1 || awake[0].ID != 7 {
+	if awake := d.engine(2).Awake(); len(awake) != 1 || awake[0].ID != 7 {
 		t.Errorf("awake: %+v", awake)
 	}
 	d.asleepWithin(12, 1, 2, 3)
@@ -136,7 +136,7 @@ func TestMemoryOfASleepingReplica(t *testing.T) {
 		return int(m.HeapAlloc)
 	}
 	before := heap()
-	d := sleeping(t, *manyGroups)
+	d := newSleepingCluster(t, *manyGroups)
 	each := (heap() - before) / (3 * *manyGroups)
 	if t.Logf("%d bytes a replica", each); each > 4<<10 {
 		t.Error("more than 4 KiB")
@@ -146,15 +146,15 @@ func TestMemoryOfASleepingReplica(t *testing.T) {
 
 func TestLossOfTheLeadersNode(t *testing.T) {
 	n := *manyGroups
-	d := sleeping(t, n)
-	commits := d.on(2).Stats().Commits
+	d := newSleepingCluster(t, n)
+	commits := d.engine(2).Stats().Commits
 	d.c.net.isolate(1, true)
 	d.takenOverWithin(16, n)
 	d.wantTerm(2) // no vote was split
-	if s := d.on(2).Stats(); s.Led < n/3 || s.Led > 2*n/3 || s.Commits-commits > 20 {
+	if s := d.engine(2).Stats(); s.Led < n/3 || s.Led > 2*n/3 || s.Commits-commits > 20 {
 		t.Errorf("node 2 leads %d of %d after %d commits", s.Led, n, s.Commits-commits)
 	}
-	if got := d.on(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
+	if got := d.engine(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
 		t.Errorf("the isolated node has %+v", got)
 	}
 	d.asleepWithin(12, 2, 3)
@@ -164,15 +164,15 @@ func TestLossOfTheLeadersNode(t *testing.T) {
 }
 
 func TestLossOfAFollowersNode(t *testing.T) {
-	d := sleeping(t, 5)
+	d := newSleepingCluster(t, 5)
 	d.c.net.isolate(3, true)
-	d.on(1).HandlePeer(3, wire.PeerDown)
+	d.engine(1).HandlePeer(3, wire.PeerDown)
 	if visits, _, _ := d.cost(30); visits != 0 {
 		t.Errorf("%d visits", visits)
 	}
 	d.write(1)
 	d.asleepWithin(22, 1, 2)
-	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
+	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
 	d.restart(3)
 	d.c.net.isolate(3, false)
 	d.asleepWithin(8, 1, 2, 3)
@@ -182,40 +182,40 @@ func TestLossOfAFollowersNode(t *testing.T) {
 }
 
 func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
-	quarantine := func(d sleepCluster) { d.on(1).Quarantine(1, errors.New("damage")) }
+	quarantine := func(d sleepCluster) { d.engine(1).Quarantine(1, errors.New("damage")) }
 	for name, c := range map[string]struct {
 		fault         func(sleepCluster)
 		ticks, groups int
 	}{
 		"quarantined": {quarantine, 40, 1},
-		"removed":     {func(d sleepCluster) { d.on(1).removeGroup(1, func(error) {}) }, 40, 1},
+		"removed":     {func(d sleepCluster) { d.engine(1).removeGroup(1, func(error) {}) }, 40, 1},
 		"wake-up lost": {func(d sleepCluster) {
-			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
+			d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
 			quarantine(d)
 		}, 40, 1},
 		"halted, last word lost": {func(d sleepCluster) {
-			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
-			d.on(1).halt(errors.New("I/O error"))
+			d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
+			d.engine(1).halt(errors.New("I/O error"))
 		}, 16, 4},
 		"deaf": {func(d sleepCluster) {
-			d.c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
+			d.c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
 		}, 17, 4},
 		"dumb": {func(d sleepCluster) {
-			d.c.net.lose(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
+			d.c.net.dropIf(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
 		}, 16, 4},
 		"restarted": {func(d sleepCluster) {
 			d.restart(1)
-			d.on(2).tick() // its first beacon then says that it hears them
-			d.on(3).tick()
+			d.engine(2).tick() // its first beacon then says that it hears them
+			d.engine(3).tick()
 		}, 6, 4},
-		"closing": {func(d sleepCluster) { d.on(1).beginDrain() }, 1, 4},
+		"closing": {func(d sleepCluster) { d.engine(1).beginDrain() }, 1, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := sleeping(t, 4)
+			d := newSleepingCluster(t, 4)
 			c.fault(d)
 			d.takenOverWithin(c.ticks, c.groups)
-			if d.advance(30); d.on(1).Totals().Led != 4-c.groups {
-				t.Errorf("node 1 has %+v", d.on(1).Totals())
+			if d.advance(30); d.engine(1).Totals().Led != 4-c.groups {
+				t.Errorf("node 1 has %+v", d.engine(1).Totals())
 			}
 		})
 	}
@@ -229,7 +229,7 @@ func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 	c := newCluster(t, 3, ids...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
 	d := sleepCluster{newManualCluster(c), t}
-	e := d.on(1)
+	e := d.engine(1)
 	e.workers[0].overload.recordTurn(&e.cfg, time.Second)
 	for range 2 * e.cfg.electionTicks() {
 		e.tick()
@@ -243,7 +243,7 @@ func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 func TestOverloadedWorkerWithManyGroupsSkipsTicks(t *testing.T) {
 	for groups, rounds := range map[int]int{3: 12, minOverloadGroups: 4} {
 		d := newSleepCluster(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
-		d.on(1).workers[0].overload.recordTurn(&d.on(1).cfg, time.Second)
+		d.engine(1).workers[0].overload.recordTurn(&d.engine(1).cfg, time.Second)
 		if _, frames, _ := d.cost(12); frames != 2*rounds {
 			t.Errorf("%d groups: %d frames in 12 ticks of overload", groups, frames)
 		}
@@ -256,22 +256,22 @@ func TestOverloadedWorkerWithManyGroupsSkipsTicks(t *testing.T) {
 }
 
 func TestHungWorkerEndsTheBeacons(t *testing.T) {
-	d := sleeping(t, 1)
-	before := d.on(1).Stats().Beacons
+	d := newSleepingCluster(t, 1)
+	before := d.engine(1).Stats().Beacons
 	for range 50 {
-		d.on(1).tick()
+		d.engine(1).tick()
 	}
-	if sent := d.on(1).Stats().Beacons - before; sent != 2*30 {
+	if sent := d.engine(1).Stats().Beacons - before; sent != 2*30 {
 		t.Errorf("%d beacons without a turn", sent)
 	}
 }
 
 func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
-	d := sleeping(t, 4)
-	d.on(3).Quarantine(2, errors.New("damage"))
+	d := newSleepingCluster(t, 4)
+	d.engine(3).Quarantine(2, errors.New("damage"))
 	d.advance(40)
-	if awake := d.on(1).Awake(); len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.on(1).Stats().Wakes != 1 {
-		t.Errorf("awake after %d wakes: %+v", d.on(1).Stats().Wakes, awake)
+	if awake := d.engine(1).Awake(); len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.engine(1).Stats().Wakes != 1 {
+		t.Errorf("awake after %d wakes: %+v", d.engine(1).Stats().Wakes, awake)
 	}
 }
 
@@ -280,25 +280,25 @@ func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 	wantUnfit := func(t *testing.T, d sleepCluster, want ...wire.NodeID) {
 		t.Helper()
 		d.advance(10)
-		if s, _ := d.on(1).GroupStatus(1); !s.Asleep || !slices.Equal(s.Unfit, want) {
+		if s, _ := d.engine(1).GroupStatus(1); !s.Asleep || !slices.Equal(s.Unfit, want) {
 			t.Fatalf("asleep: %v, unfit: %v, want true and %v", s.Asleep, s.Unfit, want)
 		}
 	}
 	withSlowFollower := func(t *testing.T) sleepCluster {
 		d := newSleepCluster(t, 1, nil)
-		d.on(3).slowness.slow.Store(true)
+		d.engine(3).slowness.slow.Store(true)
 		return d
 	}
 	t.Run("while the group sleeps", func(t *testing.T) {
 		d := withSlowFollower(t)
 		wantUnfit(t, d, 3)
-		d.on(3).slowness.slow.Store(false)
+		d.engine(3).slowness.slow.Store(false)
 		wantUnfit(t, d)
 	})
 	t.Run("between its last reply and the sleep", func(t *testing.T) {
 		d := withSlowFollower(t)
 		deliver := d.withhold(wire.MsgSleep)
-		d.on(3).slowness.slow.Store(false)
+		d.engine(3).slowness.slow.Store(false)
 		d.advance(1)
 		deliver()
 		wantUnfit(t, d)
@@ -308,17 +308,17 @@ func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 // withhold takes the next two messages of a type off the network, and returns a function that delivers them.
 func (d sleepCluster) withhold(kind wire.MessageType) (deliver func()) {
 	var held []wire.Message
-	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 		if m.Type == kind {
 			held = append(held, *m)
 		}
 		return m.Type == kind
 	})
 	d.within(6, "two messages", func() bool { return len(held) == 2 })
-	d.c.net.lose(nil)
+	d.c.net.dropIf(nil)
 	return func() {
 		for _, m := range held {
-			d.on(m.To).HandleMessages(m.From, []wire.Message{m})
+			d.engine(m.To).HandleMessages(m.From, []wire.Message{m})
 		}
 	}
 }
@@ -334,7 +334,7 @@ func TestLostSleepCausesNoElection(t *testing.T) {
 func TestSleepThatArrivesAfterItsWakeUp(t *testing.T) {
 	d := newSleepCluster(t, 1, nil)
 	deliver := d.withhold(wire.MsgSleep)
-	d.on(1).Quarantine(1, errors.New("damage"))
+	d.engine(1).Quarantine(1, errors.New("damage"))
 	d.advance(2)
 	deliver()
 	d.settle()
@@ -352,35 +352,35 @@ func TestLateRepliesDoNotWake(t *testing.T) {
 }
 
 func TestSleeperGrantsNoVote(t *testing.T) {
-	d := sleeping(t, 1)
-	d.on(2).HandleMessages(3, []wire.Message{{Type: wire.MsgVote, Group: 1, From: 3, To: 2, Term: 2, Index: 1, LogTerm: 1}})
+	d := newSleepingCluster(t, 1)
+	d.engine(2).HandleMessages(3, []wire.Message{{Type: wire.MsgVote, Group: 1, From: 3, To: 2, Term: 2, Index: 1, LogTerm: 1}})
 	d.advance(5)
 	d.wantTerm(1)
 }
 
 func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
 	d := newSleepCluster(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
-	if d.advance(50); d.on(1).Stats().Sleeps != 0 {
+	if d.advance(50); d.engine(1).Stats().Sleeps != 0 {
 		t.Fatal("a group has slept")
 	}
 	d.c.net.isolate(3, true)
 	d.asleepWithin(13, 1, 2)
 	d.c.net.isolate(3, false)
-	d.on(1).HandlePeer(3, wire.PeerUp)
-	d.within(1, "the groups wake", func() bool { return d.on(2).Totals().Asleep == 0 })
+	d.engine(1).HandlePeer(3, wire.PeerUp)
+	d.within(1, "the groups wake", func() bool { return d.engine(2).Totals().Asleep == 0 })
 	d.wantTerm(1)
 }
 
 // The beacons of its earlier process are still fresh, but the new one would not notice the loss of a sleeping leader.
 func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
-	d := sleeping(t, 1)
+	d := newSleepingCluster(t, 1)
 	d.write(1)
 	d.advance(15)
 	d.c.config = func(cfg *Config) { cfg.NoSleep = true }
 	d.restart(3)
-	d.on(1).HandlePeer(3, wire.PeerUp)
+	d.engine(1).HandlePeer(3, wire.PeerUp)
 	sleeps := 0
-	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+	d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 		if m.Type == wire.MsgSleep {
 			sleeps++
 		}
@@ -406,8 +406,8 @@ func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
 	c.net.isolate(3, true) // two of its refusals are missing
 	d.advance(2)
 	c.net.isolate(3, false)
-	machine := &recorder{}
-	d.on(3).createGroup(GroupConfig{ID: 1, Machine: machine}, wire.Membership{Voters: []wire.NodeID{2}}, func(error) {})
+	machine := &recordingMachine{}
+	d.engine(3).createGroup(GroupConfig{ID: 1, Machine: machine}, wire.Membership{Voters: []wire.NodeID{2}}, func(error) {})
 	d.within(100, "the learner gets the write", func() bool { return len(machine.commands()) == 1 })
 }
 
@@ -422,27 +422,27 @@ func TestSleepingLeaderPromotes(t *testing.T) {
 	d.lead(c.nodes[1])
 	d.asleepWithin(6, 1, 2, 3)
 	promote = true
-	d.within(2, "node 3 votes", func() bool { return len(d.on(3).Status()[0].Voters) == 3 })
+	d.within(2, "node 3 votes", func() bool { return len(d.engine(3).Status()[0].Voters) == 3 })
 }
 
 func TestNewGroupsShareCommits(t *testing.T) {
 	d := newSleepCluster(t, 0, nil)
 	for id := wire.NodeID(1); id <= 3; id++ { // the first campaign finds no other replica
 		for g := range wire.GroupID(*manyGroups) {
-			cfg := GroupConfig{ID: g + 1, Machine: &recorder{}, Campaign: id == 1}
-			d.on(id).createGroup(cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, func(error) {})
+			cfg := GroupConfig{ID: g + 1, Machine: &recordingMachine{}, Campaign: id == 1}
+			d.engine(id).createGroup(cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}, func(error) {})
 		}
 		d.settle()
 	}
-	d.within(campaignInterval, "node 1 leads", func() bool { return d.on(1).Totals().Led == *manyGroups })
-	if commits := d.on(1).Stats().Commits; commits != 3 {
+	d.within(campaignInterval, "node 1 leads", func() bool { return d.engine(1).Totals().Led == *manyGroups })
+	if commits := d.engine(1).Stats().Commits; commits != 3 {
 		t.Errorf("%d commits, want one each for the logs, the votes and the first entries", commits)
 	}
 }
 
 func TestFeedNamesWhatChanged(t *testing.T) {
-	d := sleeping(t, 4)
-	feed := d.on(2).Follow()
+	d := newSleepingCluster(t, 4)
+	feed := d.engine(2).Follow()
 	want := func(ids ...wire.GroupID) {
 		t.Helper()
 		if got := feed.Take(); !slices.Equal(got, ids) {
@@ -453,12 +453,12 @@ func TestFeedNamesWhatChanged(t *testing.T) {
 	d.advance(5)
 	want()
 	d.write(3)
-	d.on(2).Quarantine(1, errors.New("damage"))
-	d.on(2).removeGroup(4, func(error) {})
+	d.engine(2).Quarantine(1, errors.New("damage"))
+	d.engine(2).removeGroup(4, func(error) {})
 	d.settle()
 	want(1, 3, 4)
-	if got := d.on(2).Totals(); got != (Totals{Groups: 3, Asleep: 1, Quarantined: 1}) || len(d.on(2).Awake()) != 2 {
-		t.Errorf("totals %+v, awake %+v", got, d.on(2).Awake())
+	if got := d.engine(2).Totals(); got != (Totals{Groups: 3, Asleep: 1, Quarantined: 1}) || len(d.engine(2).Awake()) != 2 {
+		t.Errorf("totals %+v, awake %+v", got, d.engine(2).Awake())
 	}
 	feed.Close()
 	d.write(2)

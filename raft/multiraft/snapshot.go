@@ -21,33 +21,33 @@ import (
 //   - A snapshot is begun only when the group is free: none is being made or installed, and no backoff follows a failure.
 //   - The log is never compacted beyond newest or applied, so snapshot and log together give the whole state. If the snapshot is
 //     a reference, that is true only while the machine has its file (snapshotrefer.go).
-//   - Each caller in asked, and the caller of an install, is answered once, at the latest by drop when the replica stops.
+//   - Each caller in requests, and the caller of an install, is answered once, at the latest by drop when the replica stops.
 //   - While tick has something to do or to wait for, the group is ticked even in its sleep (needsNoTicks).
 type snapshots struct {
 	machine Snapshotter // nil if the group makes no snapshots; it never changes
 
 	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
-	newest wire.Index // of the newest stored snapshot, 0 for none
-	bytes  int64      // the size of its state
-	grown  int64      // bytes of log since a snapshot last came due
+	newest         wire.Index // of the newest stored snapshot, 0 for none
+	bytes          int64      // the size of its state
+	bytesSinceLast int64      // bytes of log since a snapshot last came due
 
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
-	asked      []snapshotRequest // waiting callers of MakeSnapshot
-	beyond     wire.Index        // if not 0, only a snapshot after this index satisfies wanted
-	quietTicks int32             // since the machine was last given an entry
-	backoff    int32             // ticks until the next try after a failure
-	making     bool              // a state is being frozen or written
-	wanted     bool              // one is to be made as soon as the group is free
-	missed     bool              // one came due while the group was not free; after a quiet election timeout, this becomes wanted
-	referable  bool              // GroupConfig.Referable
-	refers     bool              // the newest snapshot is a reference
+	requests    []snapshotRequest // waiting callers of MakeSnapshot
+	wantedAfter wire.Index        // if not 0, only a snapshot after this index satisfies wanted
+	quietTicks  int32             // since the machine was last given an entry
+	backoff     int32             // ticks until the next try after a failure
+	saving      bool              // a state is being frozen or written
+	wanted      bool              // one is to be made as soon as the group is free
+	missed      bool              // one came due while the group was not free; after a quiet election timeout, this becomes wanted
+	referable   bool              // GroupConfig.Referable
+	isReference bool              // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
-	compact   bool       // try it in the next turn
-	catching  bool       // a transfer moves, or its follower is still behind after it
-	compactIn int        // ticks until compact is set again, 0 for never
-	applied   wire.Index // the applied index that the core has been told; it lags behind group.applied
-	log       logMarks   // how many bytes of log follow an index
+	compact            bool       // try it in the next turn
+	followerCatchingUp bool       // a transfer moves, or its follower is still behind after it
+	compactIn          int        // ticks until compact is set again, 0 for never
+	applied            wire.Index // the applied index that the core has been told; it lags behind group.applied
+	log                logSizes   // how many bytes of log follow an index
 
 	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
 	needs      []raft.SnapshotNeed // the followers that the core has named in this turn, and the postponed ones
@@ -72,62 +72,62 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	if s.machine == nil {
 		return false
 	}
-	if s.log.add(e.Index, size, w.tail(s)/marksPerTail) {
+	if s.log.add(e.Index, size, w.tail(s)/checkpointsPerTail) {
 		s.compact = true
 	}
-	s.grown += size
+	s.bytesSinceLast += size
 	s.quietTicks = 0
-	worth := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
+	threshold := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
 	share := int64(stateShare)
-	if s.refers {
+	if s.isReference {
 		share = referredShare
 	}
-	for worth < s.bytes/share {
-		worth *= 2
+	for threshold < s.bytes/share {
+		threshold *= 2
 	}
-	if s.grown < worth {
+	if s.bytesSinceLast < threshold {
 		return false
 	}
-	s.grown = 0
+	s.bytesSinceLast = 0
 	// If the group is not free, skip this snapshot: a delayed one would match no other replica's. tick makes up for it once the
 	// group is quiet.
-	s.missed = !s.free()
+	s.missed = !s.canStart()
 	return !s.missed
 }
 
 // takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not possible now, wanted stays set,
-// and tick or saved tries again.
+// and tick or finishSave tries again.
 func (w *worker) takeSnapshot(g *group) {
 	s := &g.snaps
 	s.wanted = true
-	if !s.free() || g.handed == 0 {
+	if !s.canStart() || g.handedOut == 0 {
 		return
 	}
-	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.asked, func(a snapshotRequest) bool { return a.file })
+	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.requests, func(a snapshotRequest) bool { return a.file })
 	s.refresh(w.e, g)
-	if have := w.e.readable(g.id, file); have.Index >= g.handed { // made here, or sent by a peer
-		s.wanted = have.Index <= s.beyond
+	if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut { // made here, or sent by a peer
+		s.wanted = have.Index <= s.wantedAfter
 		s.serve(have, file)
 		return
 	}
-	state, err := g.core.SnapshotAt(g.handed)
+	state, err := g.core.SnapshotAt(g.handedOut)
 	if err != nil {
 		w.snapshotFailed(g, err)
 		return
 	}
-	s.making, s.wanted, s.beyond = true, false, 0
+	s.saving, s.wanted, s.wantedAfter = true, false, 0
 	w.e.appliers.submit(applyJob{g: g, freeze: &freezeRequest{state: state, mayRefer: !file}})
 }
 
-// free reports whether a snapshot could be made now.
-func (s *snapshots) free() bool {
-	return s.machine != nil && !s.making && s.installing == nil && s.backoff == 0
+// canStart reports whether a snapshot could be made now.
+func (s *snapshots) canStart() bool {
+	return s.machine != nil && !s.saving && s.installing == nil && s.backoff == 0
 }
 
-// saved handles the end of an attempt to make a snapshot.
-func (w *worker) saved(g *group, state wire.Snapshot, err error) {
+// finishSave handles the end of an attempt to make a snapshot.
+func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	s := &g.snaps
-	s.making = false
+	s.saving = false
 	if g.core == nil || w.halted {
 		return
 	}
@@ -139,10 +139,10 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	s.refresh(w.e, g)
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
-	s.serve(state, !s.refers)
+	s.serve(state, !s.isReference)
 	w.activate(g)
-	if s.wanted || len(s.asked) > 0 {
-		w.call(g, func(*raft.Core) { w.takeSnapshot(g) })
+	if s.wanted || len(s.requests) > 0 {
+		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }
 
@@ -152,9 +152,9 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 		return
 	}
 	file, bytes, _ := e.cfg.Snapshots.Newest(g.id)
-	s.newest, s.bytes, s.refers = file.Index, bytes, false
-	if at, source := e.referred(g.id); source != nil {
-		s.newest, s.bytes, s.refers = at.Index, source.Size(), true
+	s.newest, s.bytes, s.isReference = file.Index, bytes, false
+	if at, source := e.newestReference(g.id); source != nil {
+		s.newest, s.bytes, s.isReference = at.Index, source.Size(), true
 	}
 	if at := uint64(s.newest); g.snapshot.Swap(at) != at {
 		g.changed()
@@ -172,7 +172,7 @@ func (w *worker) snapshotFailed(g *group, err error) {
 
 // serve answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
 func (s *snapshots) serve(state wire.Snapshot, isFile bool) {
-	s.asked = slices.DeleteFunc(s.asked, func(a snapshotRequest) bool {
+	s.requests = slices.DeleteFunc(s.requests, func(a snapshotRequest) bool {
 		served := state.Index >= a.from && (isFile || !a.file)
 		if served {
 			a.then(state, nil)
@@ -183,10 +183,10 @@ func (s *snapshots) serve(state wire.Snapshot, isFile bool) {
 
 // answer fails all callers of MakeSnapshot.
 func (s *snapshots) answer(why *wire.Error) {
-	for _, a := range s.asked {
+	for _, a := range s.requests {
 		a.then(wire.Snapshot{}, why)
 	}
-	s.asked = nil
+	s.requests = nil
 }
 
 // tick advances the counters and retries what was put off.
@@ -212,7 +212,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.making && !s.wanted && !s.missed && !s.compact && int(s.backoff)+s.compactIn+len(s.sends) == 0
+	return !s.saving && !s.wanted && !s.missed && !s.compact && int(s.backoff)+s.compactIn+len(s.sends) == 0
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
@@ -261,7 +261,7 @@ func (e *Engine) makeSnapshot(id wire.GroupID, file bool, then func(wire.Snapsho
 		return
 	}
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, file, then) }) {
-		then(wire.Snapshot{}, g.stopped())
+		then(wire.Snapshot{}, g.stoppedError())
 	}
 }
 
@@ -269,39 +269,39 @@ func (w *worker) requestSnapshot(g *group, file bool, then func(wire.Snapshot, e
 	s := &g.snaps
 	switch {
 	case w.halted:
-		then(wire.Snapshot{}, g.logHalted())
+		then(wire.Snapshot{}, g.haltedError())
 	case g.core == nil:
 		then(wire.Snapshot{}, g.fault.Load())
 	case s.machine == nil:
 		then(wire.Snapshot{}, g.errorf(wire.CodeBadRequest, "its state machine makes no snapshots"))
-	case g.handed == 0:
+	case g.handedOut == 0:
 		then(wire.Snapshot{}, &wire.Error{Code: wire.CodeNoLeader, Group: g.id, Cause: fmt.Errorf("nothing is applied yet")})
 	default:
-		if have := w.e.readable(g.id, file); have.Index >= g.handed {
+		if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
 			then(have, nil)
 			return
 		}
-		if len(s.asked) >= maxSnapshotRequests {
-			then(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.asked)))
+		if len(s.requests) >= maxSnapshotRequests {
+			then(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.requests)))
 			return
 		}
-		s.asked = append(s.asked, snapshotRequest{from: g.handed, file: file, then: then})
-		w.call(g, func(*raft.Core) { w.takeSnapshot(g) })
+		s.requests = append(s.requests, snapshotRequest{from: g.handedOut, file: file, then: then})
+		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }
 
-// keepSnapshots is the phase of a turn that starts snapshot transfers and compacts logs.
-func (w *worker) keepSnapshots() {
+// maintainSnapshots is the phase of a turn that starts snapshot transfers and compacts logs.
+func (w *worker) maintainSnapshots() {
 	for _, g := range w.active {
 		if g.core == nil {
 			continue
 		}
 		if len(g.snaps.needs) > 0 {
-			w.call(g, func(*raft.Core) { w.startTransfers(g) })
+			w.withCore(g, func(*raft.Core) { w.startTransfers(g) })
 		}
 		if g.snaps.compact && g.core != nil {
 			g.snaps.compact = false
-			w.call(g, func(core *raft.Core) { w.compact(g, core, false) })
+			w.withCore(g, func(core *raft.Core) { w.compact(g, core, false) })
 		}
 	}
 }

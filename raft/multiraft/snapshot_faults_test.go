@@ -14,18 +14,18 @@ import (
 // A follower's Restore takes longer than the leader waits for progress of a transfer. The follower then continues from the log
 // and gets no second snapshot, whether or not the leader has a free slot for one meanwhile.
 func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
-	for name, taken := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
-		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, taken, true) }) })
+	for name, usedSlots := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
+		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, true) }) })
 		t.Run(name+", and the transfer fails at its end", func(t *testing.T) {
-			inBubble(t, func(t *testing.T) { installSlowly(t, taken, false) })
+			inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, false) })
 		})
 	}
 }
 
-func installSlowly(t *testing.T, taken int64, away bool) {
+func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 	c := withSnapshots(newCluster(t, 3, 1), 4000)
 	for _, n := range c.nodes {
-		n.courier.away = away
+		n.courier.asyncInstall = asyncInstall
 	}
 	c.startAll()
 	defer c.killAll()
@@ -34,23 +34,23 @@ func installSlowly(t *testing.T, taken int64, away bool) {
 	c.net.isolate(behind.id, false)
 	waitFor(t, "an install", func() bool { s, _ := behind.snaps.get(1); return s.s.Index > 200 })
 	for _, n := range c.nodes {
-		n.engine.sends.Add(taken)
+		n.engine.sends.Add(usedSlots)
 	}
 	var last Result
 	for range 60 {
-		last = fill(t, c.leader(1).engine, 1, 2)
+		last = proposeMany(t, c.leader(1).engine, 1, 2)
 		time.Sleep(time.Second)
 	}
 	waitFor(t, "the end of it", func() bool { return behind.machines[1].restored() > 0 })
 	for _, n := range c.nodes {
-		n.engine.sends.Add(-taken)
+		n.engine.sends.Add(-usedSlots)
 	}
 	c.waitApplied(1, last.Index)
 	time.Sleep(2 * time.Minute)
 	if n := behind.machines[1].restored(); n != 1 {
 		t.Errorf("%d states were taken over", n)
 	}
-	c.same(1)
+	c.wantSameCommands(1)
 }
 
 // A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is recent enough.
@@ -61,15 +61,15 @@ func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 300)
 		behind.snaps.failWith(errors.New("no disk"))
-		_, err := behind.engine.MakeSnapshot(within(time.Minute), 1)
+		_, err := behind.engine.MakeSnapshot(timeoutCtx(time.Minute), 1)
 		wantCode(t, err, wire.CodeStorage)
 		behind.snaps.failWith(nil)
 		made := make(chan error, 1)
 		go func() { // nothing is tried for a while after a failure
-			_, err := behind.engine.MakeSnapshot(within(time.Hour), 1)
+			_, err := behind.engine.MakeSnapshot(timeoutCtx(time.Hour), 1)
 			made <- err
 		}()
-		if _, err := leader.engine.MakeSnapshot(within(time.Minute), 1); err != nil { // nothing comes behind it
+		if _, err := leader.engine.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil { // nothing comes behind it
 			t.Fatal(err)
 		}
 		c.net.isolate(behind.id, false)
@@ -92,7 +92,7 @@ func (m *memSnaps) failWith(err error) {
 
 // customMachine freezes a state whose Close and WriteTo the test supplies.
 type customMachine struct {
-	recorder
+	recordingMachine
 	frozen Frozen
 }
 
@@ -116,13 +116,13 @@ func TestFrozenThatPanics(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
-				odd := &customMachine{frozen: frozen}
-				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return odd }
+				custom := &customMachine{frozen: frozen}
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 				c.startAll()
 				defer c.killAll()
 				e := c.leader(1).engine
 				mustPropose(t, e, 1, "one")
-				_, err := e.MakeSnapshot(within(time.Minute), 1)
+				_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
 				wantCode(t, err, wire.CodeQuarantined)
 				st, _ := e.GroupStatus(1)
 				wantCode(t, st.Err, wire.CodeQuarantined)
@@ -151,11 +151,11 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		config := c.config
 		c.config = func(cfg *Config) { config(cfg); cfg.Snapshots = slowSnaps{c.nodes[1].snaps} }
-		odd := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
+		custom := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
 			n, err := w.Write(make([]byte, 60<<20))
 			return int64(n), err
 		}}}
-		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return odd }
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 		c.startAll()
 		e := c.leader(1).engine
 		mustPropose(t, e, 1, "one")
@@ -172,8 +172,8 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 // Restoring a large state delays neither the stop of the node nor the removal of the replica.
 func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 	for name, end := range map[string]func(n *node) error{
-		"node":    func(n *node) error { return n.engine.Close(within(time.Minute)) },
-		"replica": func(n *node) error { return n.engine.RemoveGroup(within(time.Minute), 1) },
+		"node":    func(n *node) error { return n.engine.Close(timeoutCtx(time.Minute)) },
+		"replica": func(n *node) error { return n.engine.RemoveGroup(timeoutCtx(time.Minute), 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
@@ -183,14 +183,14 @@ func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 					if id == 3 {
 						return slow
 					}
-					return &recorder{}
+					return &recordingMachine{}
 				}
 				c.startAll()
 				defer c.killAll()
 				c.net.isolate(3, true)
 				leader := c.leaderOf(1, 1, 2)
-				fill(t, leader.engine, 1, 200)
-				waitFor(t, "a compacted log", func() bool { return leader.first(1) > 100 })
+				proposeMany(t, leader.engine, 1, 200)
+				waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > 100 })
 				c.net.isolate(3, false)
 				<-slow.began
 				began := time.Now()
@@ -207,14 +207,14 @@ func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 
 // slowReader is a machine that takes a second for each hundred bytes of a state.
 type slowReader struct {
-	recorder
+	recordingMachine
 	began chan struct{}
 }
 
 func (m *slowReader) Restore(_ wire.Index, state io.Reader) (err error) {
 	close(m.began)
-	for piece := make([]byte, 100); err == nil; time.Sleep(time.Second) {
-		_, err = io.ReadFull(state, piece)
+	for chunk := make([]byte, 100); err == nil; time.Sleep(time.Second) {
+		_, err = io.ReadFull(state, chunk)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil
@@ -228,7 +228,7 @@ func TestInstallFailsIfTheCorePanics(t *testing.T) {
 	g := n.engine.lookup(1)
 	var err error
 	g.snaps.installing = &installation{state: wire.Snapshot{Index: 9, Term: 1}, then: func(e error) { err = e }}
-	g.w.installed(g, g.snaps.installing, nil) // it panics: no install was begun
+	g.w.finishInstall(g, g.snaps.installing, nil) // it panics: no install was begun
 	wantCode(t, err, wire.CodeQuarantined)
 	if reported := eventsOf[SnapshotInstalled](n.events); len(reported) > 0 {
 		t.Errorf("reported %+v", reported)
@@ -242,15 +242,15 @@ func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 	if !n.engine.beginSend(true) {
 		t.Fatal("no place")
 	}
-	g.w.call(g, func(*raft.Core) {
+	g.w.withCore(g, func(*raft.Core) {
 		g.core = nil // it panics when it is asked for anything
 		g.w.send(g, raft.SnapshotNeed{Node: 2}, wire.Snapshot{Index: 9, Term: 1})
 	})
 	if st, _ := n.engine.GroupStatus(1); wire.CodeOf(st.Err) != wire.CodeQuarantined {
 		t.Fatalf("%+v", st)
 	}
-	if taken := n.engine.sends.Load(); taken != 0 {
-		t.Errorf("%d places are taken by nothing", taken)
+	if usedSlots := n.engine.sends.Load(); usedSlots != 0 {
+		t.Errorf("%d places are taken by nothing", usedSlots)
 	}
 }
 
@@ -265,18 +265,18 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 		n := c.nodes[1]
 		c.leader(1)
 		for len(n.snaps.saved()) < 2 {
-			fill(t, n.engine, 1, 1)
+			proposeMany(t, n.engine, 1, 1)
 		}
 		time.Sleep(time.Second)
 		saved := n.snaps.saved()
-		if n.first(1) > saved[0]+1 {
-			t.Fatalf("the log begins at %d already, the first snapshot is at %d", n.first(1), saved[0])
+		if n.firstIndex(1) > saved[0]+1 {
+			t.Fatalf("the log begins at %d already, the first snapshot is at %d", n.firstIndex(1), saved[0])
 		}
 		n.snaps.setAside(1)
 		n.snaps.failWith(errors.New("no disk"))
-		fill(t, n.engine, 1, 300)
-		if n.first(1) > saved[0]+1 {
-			t.Errorf("the log begins at %d, the only snapshot is at %d", n.first(1), saved[0])
+		proposeMany(t, n.engine, 1, 300)
+		if n.firstIndex(1) > saved[0]+1 {
+			t.Errorf("the log begins at %d, the only snapshot is at %d", n.firstIndex(1), saved[0])
 		}
 		c.kill(1)
 		n.snaps.failWith(nil)
@@ -291,7 +291,7 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 func (m *memSnaps) setAside(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.held[g] = slices.Delete(m.mu.held[g], 0, 1)
+	m.mu.stored[g] = slices.Delete(m.mu.stored[g], 0, 1)
 }
 
 // A machine that panics in Restore is quarantined, even if the cause is a damaged snapshot that ends early.
@@ -335,29 +335,29 @@ func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 	})
 }
 
-// Callers who wait for a snapshot are bounded, also those who have left.
+// Callers who wait for a snapshot are bounded, also those who have cancelled.
 func TestMakeSnapshotIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		release := make(chan struct{})
-		odd := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
+		custom := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
 			<-release
 			return 0, nil
 		}}}
-		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return odd }
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 		c.startAll()
 		defer c.killAll()
 		e := c.leader(1).engine
 		mustPropose(t, e, 1, "one")
 		for range maxSnapshotRequests {
-			_, err := e.MakeSnapshot(within(time.Millisecond), 1)
+			_, err := e.MakeSnapshot(timeoutCtx(time.Millisecond), 1)
 			wantCode(t, err, wire.CodeTimeout)
 		}
-		_, err := e.MakeSnapshot(within(time.Millisecond), 1)
+		_, err := e.MakeSnapshot(timeoutCtx(time.Millisecond), 1)
 		wantCode(t, err, wire.CodeOverloaded)
 		close(release)
 		time.Sleep(time.Second)
-		if _, err := e.MakeSnapshot(within(time.Minute), 1); err != nil {
+		if _, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1); err != nil {
 			t.Error(err)
 		}
 	})
@@ -398,10 +398,10 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 			e.makeSnapshot(g+1, true, func(wire.Snapshot, error) {})
 			time.Sleep(time.Second)
 		}
-		if err := e.RemoveGroup(within(time.Minute), 2); err != nil {
+		if err := e.RemoveGroup(timeoutCtx(time.Minute), 2); err != nil {
 			t.Fatal(err)
 		}
-		if err := e.CreateGroup(within(time.Minute), GroupConfig{ID: 3, Machine: machine(1)}, wire.Membership{Voters: []wire.NodeID{1}}); err != nil {
+		if err := e.CreateGroup(timeoutCtx(time.Minute), GroupConfig{ID: 3, Machine: machine(1)}, wire.Membership{Voters: []wire.NodeID{1}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(3 * time.Minute)

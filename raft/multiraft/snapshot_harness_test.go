@@ -19,13 +19,13 @@ import (
 
 // memSnaps is a SnapshotStore in memory. It outlives engines, as a disk does.
 type memSnaps struct {
-	understates atomic.Bool // Newest gives the size 0, as for a state whose keys are overwritten
+	reportsZeroSize atomic.Bool // Newest gives the size 0, as for a state whose keys are overwritten
 
 	slow time.Duration // what a Save takes
 
 	mu struct {
 		sync.Mutex
-		held    map[wire.GroupID][]memSnap // newest first
+		stored  map[wire.GroupID][]memSnap // newest first
 		saves   []wire.Snapshot
 		dropped int
 		fail    error // of Save
@@ -41,15 +41,15 @@ type memSnap struct {
 
 func newMemSnaps() *memSnaps {
 	m := &memSnaps{}
-	m.mu.held = map[wire.GroupID][]memSnap{}
+	m.mu.stored = map[wire.GroupID][]memSnap{}
 	return m
 }
 
 func (m *memSnaps) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if held := m.mu.held[g]; len(held) > 0 {
-		return held[0].s, int64(len(held[0].state)) * oneIf(!m.understates.Load()), true
+	if stored := m.mu.stored[g]; len(stored) > 0 {
+		return stored[0].s, int64(len(stored[0].state)) * oneIf(!m.reportsZeroSize.Load()), true
 	}
 	return wire.Snapshot{}, 0, false
 }
@@ -66,31 +66,31 @@ func (m *memSnaps) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) e
 		return m.mu.fail
 	}
 	m.mu.saves = append(m.mu.saves, s)
-	m.hold(g, memSnap{s: s, state: state.Bytes()})
+	m.store(g, memSnap{s: s, state: state.Bytes()})
 	return nil
 }
 
-// hold keeps x as the newest, if it is; the caller holds the lock.
-func (m *memSnaps) hold(g wire.GroupID, x memSnap) {
-	held := m.mu.held[g]
-	if len(held) > 0 && held[0].s.Index >= x.s.Index {
+// store keeps x as the newest, if it is; the caller holds the lock.
+func (m *memSnaps) store(g wire.GroupID, x memSnap) {
+	stored := m.mu.stored[g]
+	if len(stored) > 0 && stored[0].s.Index >= x.s.Index {
 		return
 	}
-	m.mu.held[g] = append([]memSnap{x}, held[:min(len(held), 1)]...)
+	m.mu.stored[g] = append([]memSnap{x}, stored[:min(len(stored), 1)]...)
 }
 
 func (m *memSnaps) receive(g wire.GroupID, x memSnap) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.hold(g, x)
+	m.store(g, x)
 }
 
 // get returns the newest snapshot of g.
 func (m *memSnaps) get(g wire.GroupID) (memSnap, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if held := m.mu.held[g]; len(held) > 0 {
-		return held[0], true
+	if stored := m.mu.stored[g]; len(stored) > 0 {
+		return stored[0], true
 	}
 	return memSnap{}, false
 }
@@ -99,8 +99,8 @@ func (m *memSnaps) get(g wire.GroupID) (memSnap, bool) {
 func (m *memSnaps) corruptAll(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i := range m.mu.held[g] {
-		m.mu.held[g][i].bad = true
+	for i := range m.mu.stored[g] {
+		m.mu.stored[g][i].bad = true
 	}
 }
 
@@ -115,19 +115,19 @@ func (m *memSnaps) keepDamaged() {
 func (m *memSnaps) corrupt(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mu.held[g][0].bad = true
+	m.mu.stored[g][0].bad = true
 }
 
 func (m *memSnaps) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error {
 	m.mu.Lock()
-	at := slices.IndexFunc(m.mu.held[g], func(x memSnap) bool { return x.s.Index == i })
+	at := slices.IndexFunc(m.mu.stored[g], func(x memSnap) bool { return x.s.Index == i })
 	if at < 0 {
 		m.mu.Unlock()
 		return snapshotstream.ErrNotHeld
 	}
-	x := m.mu.held[g][at]
+	x := m.mu.stored[g][at]
 	if x.bad && !m.mu.stuck {
-		m.mu.held[g] = slices.Delete(m.mu.held[g], at, at+1)
+		m.mu.stored[g] = slices.Delete(m.mu.stored[g], at, at+1)
 	}
 	m.mu.Unlock()
 	if x.bad { // half of the state, then the error
@@ -143,7 +143,7 @@ func (corruptReader) Read([]byte) (int, error) { return 0, snapshotstream.ErrCor
 func (m *memSnaps) Drop(g wire.GroupID) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.mu.held, g)
+	delete(m.mu.stored, g)
 	m.mu.dropped++
 	return nil
 }
@@ -160,10 +160,10 @@ func (m *memSnaps) saved() []wire.Index {
 
 // fakeCourier is a Courier that takes a while. It reports progress halfway, and delivers the snapshot at the end.
 type fakeCourier struct {
-	c    *cluster
-	from wire.NodeID
-	time time.Duration
-	away bool // as the real one it does not wait for the install
+	c            *cluster
+	from         wire.NodeID
+	time         time.Duration
+	asyncInstall bool // as the real one it does not wait for the install
 
 	mu struct {
 		sync.Mutex
@@ -181,7 +181,7 @@ func (r *fakeCourier) Send(ctx context.Context, m wire.Message, minIndex wire.In
 	fail := r.mu.fail
 	r.mu.Unlock()
 	go func() {
-		err := r.carry(ctx, m, minIndex, moved)
+		err := r.transfer(ctx, m, minIndex, moved)
 		if err == nil {
 			err = fail
 		}
@@ -192,12 +192,12 @@ func (r *fakeCourier) Send(ctx context.Context, m wire.Message, minIndex wire.In
 	}()
 }
 
-func (r *fakeCourier) carry(ctx context.Context, m wire.Message, minIndex wire.Index, moved func()) error {
+func (r *fakeCourier) transfer(ctx context.Context, m wire.Message, minIndex wire.Index, moved func()) error {
 	x, ok := r.c.nodes[r.from].snaps.get(m.Group)
 	if !ok || x.s.Index < minIndex {
 		return snapshotstream.ErrNotHeld
 	}
-	e := r.c.net.reach(r.from, m.To)
+	e := r.c.net.reachable(r.from, m.To)
 	if e == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
@@ -212,7 +212,7 @@ func (r *fakeCourier) carry(ctx context.Context, m wire.Message, minIndex wire.I
 		}
 		moved()
 	}
-	if e = r.c.net.reach(r.from, m.To); e == nil {
+	if e = r.c.net.reachable(r.from, m.To); e == nil {
 		return &wire.Error{Code: wire.CodeUnreachable}
 	}
 	r.mu.Lock()
@@ -225,7 +225,7 @@ func (r *fakeCourier) carry(ctx context.Context, m wire.Message, minIndex wire.I
 	if arrived != nil && !arrived(m.To) {
 		return errors.New("the receiver is gone")
 	}
-	if r.away {
+	if r.asyncInstall {
 		go func() { _ = e.InstallSnapshot(context.Background(), m.Group, x.s) }()
 		return nil
 	}
@@ -233,14 +233,14 @@ func (r *fakeCourier) carry(ctx context.Context, m wire.Message, minIndex wire.I
 }
 
 // Freeze implements Snapshotter: all that was applied.
-func (r *recorder) Freeze() (Frozen, error) {
+func (r *recordingMachine) Freeze() (Frozen, error) {
 	r.enter()
 	defer r.leave()
 	return &frozenLog{log: r.commands()}, nil
 }
 
 // Restore implements Snapshotter.
-func (r *recorder) Restore(at wire.Index, state io.Reader) error {
+func (r *recordingMachine) Restore(at wire.Index, state io.Reader) error {
 	r.enter()
 	defer r.leave()
 	raw, err := io.ReadAll(state)
@@ -314,13 +314,13 @@ func (c *cluster) leaveBehind(t testing.TB, count int) (leader, behind *node) {
 	leader = c.leader(1)
 	behind = c.other(leader)
 	c.net.isolate(behind.id, true)
-	fill(t, leader.engine, 1, count)
-	waitFor(t, "a compacted log", func() bool { return leader.first(1) > wire.Index(count-100) })
+	proposeMany(t, leader.engine, 1, count)
+	waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > wire.Index(count-100) })
 	return leader, behind
 }
 
-// fill has count commands of some 100 bytes applied in group g.
-func fill(t testing.TB, e *Engine, g wire.GroupID, count int) (last Result) {
+// proposeMany has count commands of some 100 bytes applied in group g.
+func proposeMany(t testing.TB, e *Engine, g wire.GroupID, count int) (last Result) {
 	t.Helper()
 	for i := range count {
 		last = mustPropose(t, e, g, fmt.Sprintf("%0100d", i))
@@ -341,13 +341,13 @@ func waitFor(t testing.TB, what string, ok func() bool) {
 	t.Fatalf("in 40 s never: %s", what)
 }
 
-func (n *node) first(g wire.GroupID) wire.Index {
-	first, _ := n.log.Bounds(g)
-	return first
+func (n *node) firstIndex(g wire.GroupID) wire.Index {
+	firstIndex, _ := n.log.Bounds(g)
+	return firstIndex
 }
 
-// same fails unless all machines of group g hold the same commands, each once and in order.
-func (c *cluster) same(g wire.GroupID) {
+// wantSameCommands fails unless all machines of group g hold the same commands, each once and in order.
+func (c *cluster) wantSameCommands(g wire.GroupID) {
 	c.t.Helper()
 	want := c.nodes[1].machines[g].commands()
 	for i := 1; i < len(want); i++ {
@@ -376,7 +376,7 @@ func (c *cluster) waitApplied(g wire.GroupID, index wire.Index) {
 	}
 }
 
-func (r *recorder) restored() int {
+func (r *recordingMachine) restored() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.restores

@@ -16,16 +16,16 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
 		defer c.killAll()
-		last := fill(t, c.leader(1).engine, 1, 200)
+		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		for _, n := range c.nodes {
 			w, _ := n.engine.Watch(1)
-			if err := w.Wait(within(time.Minute), last.Index); err != nil {
+			if err := w.Wait(timeoutCtx(time.Minute), last.Index); err != nil {
 				t.Fatal(err)
 			}
 			waitFor(t, "five snapshots at each node", func() bool { return len(n.snaps.saved()) >= 5 })
-			waitFor(t, "a log that was compacted", func() bool { return n.first(1) > 100 })
-			if s, _, _ := n.snaps.Newest(1); n.first(1) > s.Index+1 {
-				t.Errorf("node %d: the log begins at %d, after its newest snapshot at %d", n.id, n.first(1), s.Index)
+			waitFor(t, "a log that was compacted", func() bool { return n.firstIndex(1) > 100 })
+			if s, _, _ := n.snaps.Newest(1); n.firstIndex(1) > s.Index+1 {
+				t.Errorf("node %d: the log begins at %d, after its newest snapshot at %d", n.id, n.firstIndex(1), s.Index)
 			}
 		}
 		if a, b := c.nodes[1].snaps.saved(), c.nodes[2].snaps.saved(); !slices.Equal(a[:5], b[:5]) {
@@ -39,9 +39,9 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 				t.Errorf("node %d restored its machine %d times", id, n.restored())
 			}
 		}
-		last = fill(t, c.leader(1).engine, 1, 1)
+		last = proposeMany(t, c.leader(1).engine, 1, 1)
 		c.waitApplied(1, last.Index)
-		c.same(1)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -51,19 +51,19 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		defer c.killAll()
-		last := fill(t, leader.engine, 1, 100)
+		last := proposeMany(t, leader.engine, 1, 100)
 		w, _ := behind.engine.Watch(1)
 		jumped := make(chan int, 1)
 		far := last.Index - 50
 		go func() {
-			_ = w.Wait(within(time.Minute), far)
+			_ = w.Wait(timeoutCtx(time.Minute), far)
 			jumped <- len(behind.machines[1].commands())
 		}()
 		c.net.isolate(behind.id, false)
 		for c.leaderNow(1) == nil {
 			time.Sleep(20 * time.Millisecond)
 		}
-		last = fill(t, c.leader(1).engine, 1, 100)
+		last = proposeMany(t, c.leader(1).engine, 1, 100)
 		c.waitApplied(1, last.Index)
 		if seen := <-jumped; seen < int(last.Index)-200 {
 			t.Errorf("a watcher was woken when the machine held %d commands", seen)
@@ -78,7 +78,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 		if sends != 1 {
 			t.Errorf("%d transfers for one follower", sends)
 		}
-		c.same(1)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -90,25 +90,25 @@ func TestSnapshotToANewLearner(t *testing.T) {
 		defer c.killAll()
 		victim := c.other(c.leader(1))
 		mustChange(t, c.leader(1), wire.OneChange(wire.ChangeRemove, victim.id))
-		if err := victim.engine.RemoveGroup(within(time.Minute), 1); err != nil {
+		if err := victim.engine.RemoveGroup(timeoutCtx(time.Minute), 1); err != nil {
 			t.Fatal(err)
 		}
-		last := fill(t, c.leaderOf(1, c.others(victim.id)...).engine, 1, 200)
+		last := proposeMany(t, c.leaderOf(1, c.others(victim.id)...).engine, 1, 200)
 		leader := c.leaderOf(1, c.others(victim.id)...)
-		waitFor(t, "a compacted log", func() bool { return leader.first(1) > 100 })
+		waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > 100 })
 		mustChange(t, leader, wire.OneChange(wire.ChangeAddLearner, victim.id))
 		s, _ := leader.engine.GroupStatus(1)
-		victim.machines[1] = &recorder{}
+		victim.machines[1] = &recordingMachine{}
 		cfg := GroupConfig{ID: 1, Machine: victim.machines[1], Since: s.Members.Index}
-		if err := victim.engine.CreateGroup(within(time.Minute), cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}); err != nil {
+		if err := victim.engine.CreateGroup(timeoutCtx(time.Minute), cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}); err != nil {
 			t.Fatal(err)
 		}
 		waitFor(t, "the learner is a voter", func() bool {
 			s, _ := victim.engine.GroupStatus(1)
 			return slices.Contains(s.Voters, victim.id) && s.Applied >= last.Index
 		})
-		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-		c.same(1)
+		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -125,11 +125,11 @@ func TestInstallIsFinishedAtTheStart(t *testing.T) {
 		}
 		c.start(behind.id)
 		st, _ := behind.engine.GroupStatus(1)
-		if st.Err != nil || st.Applied < s.Index || behind.machines[1].restored() != 1 || behind.first(1) != s.Index+1 {
-			t.Fatalf("after the start: %+v, log from %d, %d restored", st, behind.first(1), behind.machines[1].restored())
+		if st.Err != nil || st.Applied < s.Index || behind.machines[1].restored() != 1 || behind.firstIndex(1) != s.Index+1 {
+			t.Fatalf("after the start: %+v, log from %d, %d restored", st, behind.firstIndex(1), behind.machines[1].restored())
 		}
-		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-		c.same(1)
+		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -159,7 +159,7 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 		defer c.killAll()
 		c.killOnArrival(behind)
 		tries := 0
-		full := &recorder{onRestore: func(wire.Index) error {
+		full := &recordingMachine{onRestore: func(wire.Index) error {
 			if tries++; tries == 1 {
 				return wire.ErrNoSpace
 			}
@@ -171,8 +171,8 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 		if st, _ := behind.engine.GroupStatus(1); st.Err != nil || tries != 1 {
 			t.Fatalf("after the start: %+v, tried %d times", st, tries)
 		}
-		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-		c.same(1)
+		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -185,9 +185,9 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		c.config = func(cfg *Config) { config(cfg); cfg.TailBytes = 16000 } // back to the one before
 		c.startAll()
 		defer c.killAll()
-		last := fill(t, c.leader(1).engine, 1, 200)
+		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		c.waitApplied(1, last.Index)
-		waitFor(t, "a compacted log", func() bool { return c.nodes[2].first(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5 })
+		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5 })
 		time.Sleep(time.Second)
 		c.kill(2)
 		c.nodes[2].snaps.corrupt(1)
@@ -198,8 +198,8 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		if reported := eventsOf[SnapshotDamaged](c.nodes[2].events); len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, snapshotstream.ErrCorrupt) {
 			t.Errorf("reported damage: %+v", reported)
 		}
-		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-		c.same(1)
+		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+		c.wantSameCommands(1)
 
 		c.kill(3)
 		c.nodes[3].snaps.corruptAll(1)
@@ -221,7 +221,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		n := c.leader(1)
-		last := fill(t, n.engine, 1, 100).Index
+		last := proposeMany(t, n.engine, 1, 100).Index
 		var end wire.Index
 		for range 100 { // more than a tail of entries without commands
 			at, err := n.engine.Barrier(t.Context(), 1)
@@ -235,14 +235,14 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 			t.Fatalf("a snapshot at %d after %d: %v", s.Index, end, err)
 		}
 		time.Sleep(time.Second) // lets all nodes become idle
-		if first := n.first(1); first > last+1 || first == 1 {
+		if first := n.firstIndex(1); first > last+1 || first == 1 {
 			t.Errorf("the log begins at %d, the machine was given %d last", first, last)
 		}
-		fill(t, n.engine, 1, 1)
+		proposeMany(t, n.engine, 1, 1)
 		if _, err := n.engine.MakeSnapshot(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "a log that begins behind it", func() bool { return n.first(1) > last+1 })
+		waitFor(t, "a log that begins behind it", func() bool { return n.firstIndex(1) > last+1 })
 	})
 }
 
@@ -252,8 +252,8 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
 		defer c.killAll()
-		fill(t, c.leader(1).engine, 1, 200)
-		waitFor(t, "a compacted log", func() bool { return c.nodes[2].first(1) > 50 })
+		proposeMany(t, c.leader(1).engine, 1, 200)
+		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 })
 		c.kill(2)
 		c.nodes[2].snaps.corruptAll(1)
 		c.nodes[2].snaps.keepDamaged()
@@ -288,8 +288,8 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 					return
 				}
 				waitFor(t, "an install", func() bool { return behind.machines[1].restored() == 1 })
-				c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-				c.same(1)
+				c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+				c.wantSameCommands(1)
 			})
 		})
 	}
@@ -309,8 +309,8 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 		for _, n := range c.nodes {
 			n.courier.failWith(nil)
 		}
-		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
-		c.same(1)
+		c.waitApplied(1, proposeMany(t, c.leader(1).engine, 1, 1).Index)
+		c.wantSameCommands(1)
 	})
 }
 
@@ -348,7 +348,7 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 || c.leaderNow(1) != leader })
 		if c.leaderNow(1) == leader {
 			third := c.nodes[6-leader.id-behind.id]
-			if err := leader.engine.TransferLeader(within(time.Minute), 1, third.id); err != nil {
+			if err := leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, third.id); err != nil {
 				t.Fatal(err)
 			}
 			waitFor(t, "the end of the transfer of who leads no more", func() bool { return leader.courier.running() == 0 })
@@ -366,10 +366,10 @@ func TestMakeSnapshot(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		c.startAll()
 		defer c.killAll()
-		last := fill(t, c.leader(1).engine, 1, 3)
+		last := proposeMany(t, c.leader(1).engine, 1, 3)
 		e := c.nodes[1].engine
 		for range 2 {
-			s, err := e.MakeSnapshot(within(time.Minute), 1)
+			s, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
 			if err != nil || s.Index < last.Index || len(s.Membership.Voters) != 1 {
 				t.Fatalf("%+v, %v", s, err)
 			}
@@ -378,17 +378,17 @@ func TestMakeSnapshot(t *testing.T) {
 			t.Errorf("%d snapshots of one state", n)
 		}
 		c.nodes[1].snaps.mu.fail = errors.New("no disk")
-		fill(t, e, 1, 1)
-		_, err := e.MakeSnapshot(within(time.Minute), 1)
+		proposeMany(t, e, 1, 1)
+		_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
 		wantCode(t, err, wire.CodeStorage)
-		_, err = e.MakeSnapshot(within(time.Minute), 9)
+		_, err = e.MakeSnapshot(timeoutCtx(time.Minute), 9)
 		wantCode(t, err, wire.CodeUnknownGroup)
 	})
 }
 
-// logMarks never overestimates how many bytes of log follow an index.
+// logSizes never overestimates how many bytes of log follow an index.
 func TestLogMarks(t *testing.T) {
-	var m logMarks
+	var m logSizes
 	m.start(0, 0, 0)
 	for i := wire.Index(1); i <= 100; i++ {
 		m.add(i, 10, 50)
@@ -412,7 +412,7 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 		n.snaps.failWith(errors.New("no disk"))
 		c.startAll()
 		defer c.killAll()
-		fill(t, c.leader(1).engine, 1, 50)
+		proposeMany(t, c.leader(1).engine, 1, 50)
 		waitFor(t, "a try that failed", func() bool { return len(eventsOf[SnapshotFailed](n.events)) > 0 })
 		n.snaps.failWith(nil)
 		waitFor(t, "a snapshot", func() bool { return len(n.snaps.saved()) == 1 })
@@ -428,8 +428,8 @@ func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 		n.snaps.slow = time.Second
 		c.startAll()
 		defer c.killAll()
-		last := fill(t, c.leader(1).engine, 1, 300)
+		last := proposeMany(t, c.leader(1).engine, 1, 300)
 		waitFor(t, "a snapshot of all there is", func() bool { s, _, _ := n.snaps.Newest(1); return s.Index == last.Index })
-		waitFor(t, "a short log", func() bool { return n.first(1) > last.Index-50 })
+		waitFor(t, "a short log", func() bool { return n.firstIndex(1) > last.Index-50 })
 	})
 }

@@ -25,7 +25,7 @@ func (e *Engine) OfferSnapshot(ctx context.Context, m wire.Message) error {
 
 // offerSnapshot is OfferSnapshot with a callback, which must not block.
 func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
-	g, err := e.receiver(m.Group)
+	g, err := e.servingGroup(m.Group)
 	if err == nil && (m.Type != wire.MsgSnapshot || m.To != e.cfg.Self || m.From == e.cfg.Self) {
 		e.stats.foreign.Add(1)
 		err = g.errorf(wire.CodeBadRequest, "the message in front of a snapshot is not one for node %d", e.cfg.Self)
@@ -34,11 +34,11 @@ func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
 		then(err)
 		return
 	}
-	e.enqueueTask(g.id, then, func(w *worker) { w.offered(g, m, then) })
+	e.enqueueTask(g.id, then, func(w *worker) { w.handleSnapshotOffer(g, m, then) })
 }
 
-// receiver returns group id if it is in service.
-func (e *Engine) receiver(id wire.GroupID) (*group, error) {
+// servingGroup returns group id if it is in service.
+func (e *Engine) servingGroup(id wire.GroupID) (*group, error) {
 	g, err := e.group(id)
 	if err != nil {
 		return nil, err
@@ -53,13 +53,13 @@ func (g *group) takesNoSnapshots() *wire.Error {
 	return g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
 }
 
-func (w *worker) offered(g *group, m wire.Message, then func(error)) {
+func (w *worker) handleSnapshotOffer(g *group, m wire.Message, then func(error)) {
 	if w.halted || g.core == nil {
 		then(g.outOfService())
 		return
 	}
 	wanted := false
-	w.visit(g, func(core *raft.Core) {
+	w.withActiveCore(g, func(core *raft.Core) {
 		if m.Relayed() { // only the catalog is passed on without a leader
 			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
 			return
@@ -81,7 +81,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 		then(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
-	g.due.index = max(g.due.index, g.handed+1) // a leader of an older release does not say so
+	g.required.index = max(g.required.index, g.handedOut+1) // a leader of an older release does not say so
 	then(nil)
 }
 
@@ -90,7 +90,7 @@ func (g *group) outOfService() *wire.Error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
 	}
-	return g.logHalted()
+	return g.haltedError()
 }
 
 // InstallSnapshot installs snapshot s of group id, which must be complete and durable in the store. It returns nil when the
@@ -102,7 +102,7 @@ func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Sn
 
 // installSnapshot is InstallSnapshot with a callback, which must not block.
 func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(error)) {
-	g, err := e.receiver(id)
+	g, err := e.servingGroup(id)
 	if err == nil && g.snaps.machine == nil { // safe to read: it never changes
 		err = g.takesNoSnapshots()
 	}
@@ -121,7 +121,7 @@ func (w *worker) beginInstall(g *group, t *installation) {
 		return
 	}
 	err := error(g.errorf(wire.CodeQuarantined, "the core failed"))
-	w.visit(g, func(core *raft.Core) { err = core.BeginInstall(t.state) })
+	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(t.state) })
 	switch {
 	case errors.Is(err, raft.ErrSnapshotOld):
 		t.then(nil)
@@ -137,12 +137,12 @@ func (w *worker) beginInstall(g *group, t *installation) {
 // data.
 func (a *applier) install(g *group, t *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
-	g.run.awaitFreeze()
+	g.apply.awaitFreeze()
 	if fault := g.fault.Load(); fault != nil { // the freeze may have broken the machine
 		return fault
 	}
-	admit := g.excludeReaders()
-	defer admit()
+	release := g.excludeReaders()
+	defer release()
 	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
 	if err == nil {
 		var duty *throttle.Duty
@@ -162,27 +162,27 @@ func (a *applier) install(g *group, t *installation) error {
 		crashpoint.Here(crashpoint.InstallRestored)
 		g.commit.Store(max(g.commit.Load(), uint64(t.state.Index)))
 		g.applied.Store(uint64(t.state.Index))
-		g.run.given.Store(uint64(t.state.Index))
-		g.kept.Store(uint64(t.state.Index))
+		g.apply.lastCommand.Store(uint64(t.state.Index))
+		g.durableApplied.Store(uint64(t.state.Index))
 	}
-	g.w.inbox.enqueueTask(func(w *worker) { w.installed(g, t, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.finishInstall(g, t, err) })
 	return nil
 }
 
-// installed is the worker's part after the restore. If err is not nil, the machine is unchanged.
-func (w *worker) installed(g *group, t *installation, err error) {
+// finishInstall is the worker's part after the restore. If err is not nil, the machine is unchanged.
+func (w *worker) finishInstall(g *group, t *installation, err error) {
 	if g.snaps.installing != t || g.core == nil {
 		return // the replica stopped meanwhile, and drop has answered
 	}
 	g.snaps.installing = nil
 	if err != nil {
-		w.visit(g, func(core *raft.Core) { core.AbandonInstall() })
+		w.withActiveCore(g, func(core *raft.Core) { core.AbandonInstall() })
 		w.e.emit(SnapshotFailed{Group: g.id, Err: err})
 		t.then(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "the snapshot was not installed"})
 		return
 	}
 	err = g.errorf(wire.CodeQuarantined, "the core failed")
-	w.visit(g, func(core *raft.Core) {
+	w.withActiveCore(g, func(core *raft.Core) {
 		core.Installed()
 		if core.Err() == nil {
 			w.advanceToSnapshot(g, &t.state)
@@ -194,7 +194,7 @@ func (w *worker) installed(g *group, t *installation, err error) {
 
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.
 func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
-	g.handed, g.appliedTerm = s.Index, s.Term
+	g.handedOut, g.appliedTerm = s.Index, s.Term
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index))) // what the log had beyond s was never committed
 	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
@@ -221,7 +221,7 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes
 	s.log.start(base, applied, uncounted)
-	s.grown = uncounted
+	s.bytesSinceLast = uncounted
 }
 
 // advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because

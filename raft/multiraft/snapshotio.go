@@ -45,14 +45,14 @@ func (e *restoreError) Error() string { return fmt.Sprintf("restore the state ma
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
 
-// load restores m from the stored snapshot s. onPiece is called with the size of each piece that was read, and its error ends the
+// load restores m from the stored snapshot s. onChunk is called with the size of each chunk that was read, and its error ends the
 // reading. After a *restoreError the machine's state is undefined. Other errors leave it unchanged: those of the store and of
-// onPiece, wire.ErrNoSpace, and a stop of the engine.
-func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onPiece func(bytes int) error) error {
+// onChunk, wire.ErrNoSpace, and a stop of the engine.
+func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onChunk func(bytes int) error) error {
 	var broken error
 	undefined := false // even if a damaged snapshot was the cause
 	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
-		from := &restoreReader{from: r, e: e, onPiece: onPiece}
+		from := &restoreReader{from: r, e: e, onChunk: onChunk}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
 			from.call = c
 			return m.Restore(s.Index, from)
@@ -85,13 +85,13 @@ var errReturned = errors.New("the state machine uses a snapshot after its Restor
 type restoreReader struct {
 	from    io.Reader
 	e       *Engine
-	onPiece func(bytes int) error
+	onChunk func(bytes int) error
 	call    *machineCall
 
 	mu     sync.Mutex // a machine may have left a goroutine behind
 	closed bool
 	bytes  int64
-	last   int // the size of the last piece
+	last   int // the size of the last chunk
 	eof    bool
 	err    error
 }
@@ -110,7 +110,7 @@ func (w *restoreReader) Read(p []byte) (n int, err error) {
 	}
 	w.call.pause()
 	defer w.call.resume()
-	if err = cmp.Or(w.e.ended(nil), w.onPiece(w.last)); err == nil {
+	if err = cmp.Or(w.e.ended(nil), w.onChunk(w.last)); err == nil {
 		n, err = w.from.Read(p)
 	}
 	w.last, w.bytes = n, w.bytes+int64(n)
@@ -173,7 +173,7 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	for len(p) > 0 && w.err == nil {
 		if w.err = w.g.e.ended(w.g); w.err == nil {
 			var written int
-			written, w.err = w.to.Write(p[:min(len(p), savePieceBytes)])
+			written, w.err = w.to.Write(p[:min(len(p), saveChunkBytes)])
 			n, p = n+written, p[written:]
 		}
 	}
@@ -181,7 +181,7 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	return n, w.err
 }
 
-// bufioBytes is the size of the pieces in which a bufio.Writer passes small writes on.
+// bufioBytes is the size of the chunks in which a bufio.Writer passes small writes on.
 const bufioBytes = 4096
 
 // finish ends the machine's access, and returns the outcome of a WriteTo that has returned counted and err.

@@ -48,16 +48,16 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	}
 	state, _ := log.State(1)
 	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, ctx: t.Context()}
-	for note, refused := range map[RestoreNote]bool{{1, 1, false}: false, {1, 2, false}: true, {1, 1, true}: true} {
-		if _, err := e.restore(&GroupConfig{ID: 1, Machine: &recorder{}, Applied: 1, Restored: note}, state); errors.Is(err, raft.ErrInconsistent) != refused {
-			t.Errorf("%+v: %v", note, err)
+	for record, refused := range map[RestoreNote]bool{{1, 1, false}: false, {1, 2, false}: true, {1, 1, true}: true} {
+		if _, err := e.restore(&GroupConfig{ID: 1, Machine: &recordingMachine{}, Applied: 1, Restored: record}, state); errors.Is(err, raft.ErrInconsistent) != refused {
+			t.Errorf("%+v: %v", record, err)
 		}
 	}
 }
 
 // carelessMachine is a machine whose state is written by writeTo. If that is nil, Freeze returns nothing at all.
 type carelessMachine struct {
-	sink
+	nopMachine
 	writeTo func(io.Writer) (int64, error)
 }
 
@@ -94,10 +94,10 @@ func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &carelessMachine{writeTo: tc.writeTo} }
-				e := c.running()
+				e := c.startSingle()
 				defer c.killAll()
 				mustPropose(t, e, 1, "x")
-				_, err := e.MakeSnapshot(within(time.Minute), 1)
+				_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
 				s, _ := e.GroupStatus(1)
 				if err == nil || s.Snapshot != 0 || !strings.Contains(allCauses(err), tc.want) {
 					t.Errorf("a snapshot at %d: %s", s.Snapshot, allCauses(err))

@@ -20,8 +20,8 @@ type referable interface {
 	Source() snapshotstream.Source
 }
 
-// referenceStore is a SnapshotStore that also keeps references, as snapshotstream.Shelf does. Its Newest knows only of files, and
-// its Referred only of a reference that is newer than those.
+// referenceStore is a SnapshotStore that also keeps references, as the file-based one (snapshotstream.Shelf) does. Its Newest knows only of
+// files, and its Referred only of a reference that is newer than those.
 type referenceStore interface {
 	Refer(g wire.GroupID, s wire.Snapshot, source snapshotstream.Source)
 	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
@@ -33,42 +33,42 @@ func (g *group) mayRefer(members *wire.Membership) bool {
 	return keeps && g.snaps.referable && len(members.Voters) > 1 && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
 }
 
-// referred returns the newest snapshot of group id if that is a reference. Otherwise the Source is nil.
-func (e *Engine) referred(id wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
+// newestReference returns the newest snapshot of group id if that is a reference. Otherwise the Source is nil.
+func (e *Engine) newestReference(id wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
 	if store, ok := e.cfg.Snapshots.(referenceStore); ok {
 		return store.Referred(id)
 	}
 	return wire.Snapshot{}, nil
 }
 
-// readable returns the newest snapshot of group id that can be read. Its index is 0 if there is none. With fileOnly, references do not
-// count.
-func (e *Engine) readable(id wire.GroupID, fileOnly bool) wire.Snapshot {
+// newestReadable returns the newest snapshot of group id that can be read. Its index is 0 if there is none. With fileOnly, references do
+// not count.
+func (e *Engine) newestReadable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	file, _, ok := e.cfg.Snapshots.Newest(id)
 	if !ok {
 		file = wire.Snapshot{}
 	}
-	if s, source := e.referred(id); !fileOnly && source != nil && !source.Lapsed() {
+	if s, source := e.newestReference(id); !fileOnly && source != nil && !source.Lapsed() {
 		return s
 	}
 	return file
 }
 
-// small reports whether a state of size bytes is always copied. That costs little beside the log that led to it, and lets the
+// isSmallState reports whether a state of size bytes is always copied. That costs little beside the log that led to it, and lets the
 // replica repair itself.
-func (e *Engine) small(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
+func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
 // WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take no disk space, if its state has size
 // bytes.
 func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	g := e.lookup(id)
-	return g != nil && !e.small(size) && g.mayRefer(&g.view.Load().members)
+	return g != nil && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
 }
 
-// refer has a reference to frozen stored if the state is large, and reports whether it will be.
+// saveReference has a reference to frozen stored if the state is large, and reports whether it will be.
 //
 // The only work for the disk is to remove older files, so the remover does it, and no copy of another group is waited for.
-func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
+func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
 	if !ok {
 		return false
@@ -79,7 +79,7 @@ func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
 		g.quarantine(errors.Unwrap(err))
 		return false
 	}
-	if e.small(size) {
+	if e.isSmallState(size) {
 		return false
 	}
 	e.remover.put(saverJob{
@@ -102,5 +102,5 @@ func (g *group) lacksOwnCopy(members *wire.Membership) bool {
 	}
 	first, _ := g.e.cfg.Log.Bounds(g.id)
 	// A reference that is being made, or has just been, is yet to shorten the log.
-	return g.snaps.making || g.snaps.refers || g.e.readable(g.id, true).Index+1 < first
+	return g.snaps.saving || g.snaps.isReference || g.e.newestReadable(g.id, true).Index+1 < first
 }

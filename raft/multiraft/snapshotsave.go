@@ -96,7 +96,7 @@ type freezeRequest struct {
 	state    wire.Snapshot
 	mayRefer bool
 
-	given uint64 // group.run.given when the applier reached the request
+	lastCommand uint64 // group.run.lastCommand when the applier reached the request
 }
 
 // concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
@@ -107,19 +107,19 @@ type concurrentFreezer interface {
 }
 
 // freeze has the machine freeze its state, which is then written while the machine continues.
-func (a *applier) freeze(g *group, order *freezeRequest) error {
+func (a *applier) freeze(g *group, req *freezeRequest) error {
 	e := a.e
-	order.given = g.run.given.Load()
+	req.lastCommand = g.apply.lastCommand.Load()
 	m, ok := g.snaps.machine.(concurrentFreezer)
 	if !ok || !e.started.Load() {
-		return e.freezeBy(g, order, func(*machineCall) (Frozen, error) { return g.snaps.machine.Freeze() })
+		return e.freezeAndSave(g, req, func(*machineCall) (Frozen, error) { return g.snaps.machine.Freeze() })
 	}
 	resumed := make(chan error, 2) // for resume and the end; the applier takes the first
 	ended := make(chan struct{})
-	g.run.frozen = ended
+	g.apply.frozen = ended
 	e.running.Go(func() {
 		defer close(ended)
-		err := e.freezeBy(g, order, func(c *machineCall) (Frozen, error) {
+		err := e.freezeAndSave(g, req, func(c *machineCall) (Frozen, error) {
 			return m.FreezeBeside(func(progress *atomic.Uint64) {
 				e.calls.continueAsFlush(c, progress)
 				resumed <- nil
@@ -140,8 +140,8 @@ func (s *applyState) awaitFreeze() {
 	}
 }
 
-// freezeBy calls freeze and has the state saved. It returns only errors that must take the replica out of service.
-func (e *Engine) freezeBy(g *group, order *freezeRequest, freeze func(*machineCall) (Frozen, error)) error {
+// freezeAndSave calls freeze and has the state saved. It returns only errors that must take the replica out of service.
+func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machineCall) (Frozen, error)) error {
 	var frozen Frozen
 	err := e.callIsolated(g.id, "Freeze", func(c *machineCall) (err error) {
 		frozen, err = freeze(c)
@@ -153,14 +153,14 @@ func (e *Engine) freezeBy(g *group, order *freezeRequest, freeze func(*machineCa
 	case err == nil && frozen == nil:
 		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
-		g.w.inbox.enqueueTask(func(w *worker) { w.saved(g, order.state, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req.state, err) })
 	default:
-		g.kept.Store(order.given)
-		if order.mayRefer && e.refer(g, order.state, frozen) {
+		g.durableApplied.Store(req.lastCommand)
+		if req.mayRefer && e.saveReference(g, req.state, frozen) {
 			break
 		}
 		e.saverOf(g).put(saverJob{
-			do:     func() { e.endSave(g, order.state, frozen, e.write(g, order.state, frozen)) },
+			do:     func() { e.endSave(g, req.state, frozen, e.write(g, req.state, frozen)) },
 			refuse: func() { e.discard(g, frozen) },
 		})
 	}
@@ -172,7 +172,7 @@ func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error
 	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
-	g.w.inbox.enqueueTask(func(w *worker) { w.saved(g, state, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, state, err) })
 }
 
 // write copies a frozen state to a file of the store.

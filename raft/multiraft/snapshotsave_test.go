@@ -32,9 +32,9 @@ func (m *slowFreezer) FreezeBeside(resume func(*atomic.Uint64)) (Frozen, error) 
 func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
 	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
-	e := c.running()
+	e := c.startSingle()
 	t.Cleanup(func() { close(m.disk); c.killAll() })
-	fill(t, e, 1, 100)
+	proposeMany(t, e, 1, 100)
 	return c, e, m
 }
 
@@ -62,12 +62,12 @@ func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		_, e, m := hangInFlush(t)
 		e.lookup(1).quarantine(ErrReopen)
-		restart := Restart{Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recorder)} }}
-		if err := e.RestartGroup(within(time.Minute), 1, restart); !errors.Is(err, context.DeadlineExceeded) {
+		restart := Restart{Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recordingMachine)} }}
+		if err := e.RestartGroup(timeoutCtx(time.Minute), 1, restart); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("a restart during the flush: %v", err)
 		}
 		m.disk <- wire.ErrNoSpace
-		if err := e.RestartGroup(within(time.Minute), 1, restart); err != nil {
+		if err := e.RestartGroup(timeoutCtx(time.Minute), 1, restart); err != nil {
 			t.Errorf("a restart after the flush: %v", err)
 		}
 	})
@@ -79,8 +79,8 @@ func TestAGroupGoesOnBesideAFreezeButItsSnapshotWaits(t *testing.T) {
 			c, e, m := hangInFlush(t)
 			time.Sleep(time.Minute)
 			n := c.nodes[1]
-			if s, _ := e.GroupStatus(1); len(n.snaps.saved()) > 0 || n.first(1) > 1 || s.Stuck == nil {
-				t.Fatalf("while the disk hangs: snapshots %v, a log from %d, stuck: %v", n.snaps.saved(), n.first(1), s.Stuck)
+			if s, _ := e.GroupStatus(1); len(n.snaps.saved()) > 0 || n.firstIndex(1) > 1 || s.Stuck == nil {
+				t.Fatalf("while the disk hangs: snapshots %v, a log from %d, stuck: %v", n.snaps.saved(), n.firstIndex(1), s.Stuck)
 			}
 			m.disk <- outcome
 			time.Sleep(time.Second)

@@ -13,8 +13,8 @@ import (
 // errNotAwaited cancels a transfer whose follower has caught up, has left the group or has another leader.
 var errNotAwaited = errors.New("the snapshot is not awaited any more")
 
-// errSilent cancels a transfer that made no progress for too long; a new one replaces it.
-var errSilent = errors.New("nothing was heard of it for too long: another transfer goes on")
+// errStalled cancels a transfer that made no progress for too long; a new one replaces it.
+var errStalled = errors.New("nothing was heard of it for too long: another transfer goes on")
 
 // snapshotSend is one transfer to a follower. It lasts until the follower accepts entries again, and holds back compaction until
 // then.
@@ -24,7 +24,7 @@ type snapshotSend struct {
 	term     wire.Term  // in which the transfer began
 	minIndex wire.Index // the log after this index is kept for the follower
 	cancel   context.CancelCauseFunc
-	// urgentFrom is the logMarks.total beyond which the transfer no longer yields to clients.
+	// urgentFrom is the logSizes.total beyond which the transfer no longer yields to clients.
 	urgentFrom int64
 }
 
@@ -42,10 +42,10 @@ func (w *worker) startTransfers(g *group) {
 		if need.Term != term || slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
 			continue
 		}
-		g.due.index = max(g.due.index, min(need.Index, g.snaps.applied))
-		state := w.e.readable(g.id, false)
+		g.required.index = max(g.required.index, min(need.Index, g.snaps.applied))
+		state := w.e.newestReadable(g.id, false)
 		if state.Index == 0 || state.Index < need.Index { // the newest was damaged, or a reference that has lapsed
-			if !g.snaps.making {
+			if !g.snaps.saving {
 				w.takeSnapshot(g)
 			}
 			g.snaps.postpone(need)
@@ -53,7 +53,7 @@ func (w *worker) startTransfers(g *group) {
 		}
 		for _, x := range g.snaps.sends {
 			if x.to == need.Node { // failed or silent; it holds back compaction until it is replaced
-				x.cancel(errSilent)
+				x.cancel(errStalled)
 			}
 		}
 		urgent := g.id == wire.MetadataGroup || !slices.Contains(g.view.Load().members.Learners, need.Node)
@@ -66,16 +66,16 @@ func (w *worker) startTransfers(g *group) {
 // postpone keeps need until the snapshot that is being made is there. If the core had to name the follower again, the file of a
 // busy machine could be replaced each time before it does.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
-	if s.making && s.referable {
+	if s.saving && s.referable {
 		s.needs = append(s.needs, need)
 	}
 }
 
 // send starts a transfer. The caller has taken a slot with beginSend.
 func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
-	left := true
+	releaseSlot := true
 	defer func() {
-		if left {
+		if releaseSlot {
 			w.e.endSend()
 		}
 	}()
@@ -83,7 +83,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	if err != nil {
 		return // the follower caught up, or the core wants a newer snapshot and will ask again
 	}
-	left = false
+	releaseSlot = false
 	ctx, cancel := context.WithCancelCause(w.e.ctx)
 	x := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps
@@ -95,20 +95,20 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	w.e.emit(SnapshotSending{Group: g.id, Peer: x.to, Index: state.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
 		w.e.endSend()
-		g.w.inbox.enqueueTask(func(w *worker) { w.sent(g, x, state.Index, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.finishSend(g, x, state.Index, err) })
 	})
 }
 
 // report tells the core about x's progress. If x was dropped, it does not: the core would credit the transfer that replaced x.
 func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, x) {
-		g.snaps.catching = r != raft.SnapshotFailed
-		w.visit(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
+		g.snaps.followerCatchingUp = r != raft.SnapshotFailed
+		w.withActiveCore(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
 	}
 }
 
-// sent handles the end of a transfer. The follower counts as caught up only when it acknowledges that its log has moved.
-func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
+// finishSend handles the end of a transfer. The follower counts as caught up only when it acknowledges that its log has moved.
+func (w *worker) finishSend(g *group, x *snapshotSend, index wire.Index, err error) {
 	x.cancel(nil)
 	w.e.emit(SnapshotSent{Group: g.id, Peer: x.to, Index: index, Err: err})
 	if w.halted || g.core == nil {
@@ -124,8 +124,8 @@ func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
 		report = raft.SnapshotFailed
 	}
 	w.report(g, x, report)
-	if useless(err) {
-		w.visit(g, func(core *raft.Core) { w.requestNewerSnapshot(g, core) })
+	if isSnapshotUnusable(err) {
+		w.withActiveCore(g, func(core *raft.Core) { w.requestNewerSnapshot(g, core) })
 	}
 }
 
@@ -153,15 +153,15 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 // requestNewerSnapshot asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
 func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
-	g.snaps.beyond = g.snaps.newest
-	if st := core.Status(); g.snaps.beyond >= g.handed && st.Last == st.Commit { // with uncommitted entries, one more would not help
+	g.snaps.wantedAfter = g.snaps.newest
+	if st := core.Status(); g.snaps.wantedAfter >= g.handedOut && st.Last == st.Commit { // with uncommitted entries, one more would not help
 		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}
 	w.takeSnapshot(g)
 }
 
-// useless reports whether sending this snapshot again is pointless: it is damaged here, or has arrived damaged twice.
-func useless(err error) bool {
+// isSnapshotUnusable reports whether sending this snapshot again is pointless: it is damaged here, or has arrived damaged twice.
+func isSnapshotUnusable(err error) bool {
 	refused, ok := errors.AsType[*snapshotstream.RefusedError](err)
 	return errors.Is(err, snapshotstream.ErrCorrupt) || ok && refused.Reason == snapshotstream.ReasonQuarantined
 }

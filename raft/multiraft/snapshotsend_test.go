@@ -72,7 +72,7 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 				time.Sleep(10 * time.Second) // of fake time, until the core knows that the follower needs a snapshot
 				g.w.inbox.enqueueTask(func(w *worker) {
 					e.sends.Add(-defaultSnapshotSends)
-					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.first(1) - 1})
+					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.firstIndex(1) - 1})
 					w.activate(g)
 				})
 				waitFor(t, "the follower's snapshot", func() bool { return behind.machines[1].restored() > 0 })

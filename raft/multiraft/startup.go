@@ -12,9 +12,9 @@ import (
 // errNoRestore is a fault of the program. It is not raft.ErrInconsistent, which would have the replica thrown away as damaged.
 var errNoRestore = errors.New("the replica needs a snapshot, and this program's state machine has no Freeze and Restore: start a program that has them")
 
-// errUnmoved says that the log has yet to be moved to a restored snapshot, which AddGroup cannot do in a running engine. Its
-// text completes that of moveLog's error.
-var errUnmoved = errors.New("a restart of the replica finishes it")
+// errLogNotReset says that the log has yet to be moved to a restored snapshot, which AddGroup cannot do in a running engine. Its
+// text completes that of resetLog's error.
+var errLogNotReset = errors.New("a restart of the replica finishes it")
 
 // restored is the state from which a replica starts.
 type restored struct {
@@ -33,7 +33,7 @@ func (e *Engine) restore(cfg *GroupConfig, state wire.GroupState) (restored, err
 	}
 	err := e.useSnapshot(cfg, &r)
 	if err == nil {
-		err = e.checkJoin(cfg, &r)
+		err = e.checkLogContinues(cfg, &r)
 	}
 	if err == nil {
 		return r, nil
@@ -57,20 +57,20 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 		if !ok || s.Index+1 < r.state.First {
 			return nil // too old to be of use
 		}
-		lacks, err := e.lacks(cfg.ID, &r.state, &s)
+		logLacks, err := e.logLacks(cfg.ID, &r.state, &s)
 		if err != nil {
 			return err
 		}
 		// A machine on disk replays the log if that reaches back far enough, which is cheaper than a restore.
 		usable := !r.partial && r.applied+1 >= r.state.First
-		if r.applied == 0 || !usable || lacks && r.applied < s.Index {
-			switch err := e.loadAtStart(cfg, r, &s, lacks); {
+		if r.applied == 0 || !usable || logLacks && r.applied < s.Index {
+			switch err := e.loadAtStart(cfg, r, &s, logLacks); {
 			case errors.As(err, new(*restoreError)):
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			case errors.Is(err, snapshotstream.ErrCorrupt):
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
-				if e.readable(cfg.ID, true).Index == s.Index {
+				if e.newestReadable(cfg.ID, true).Index == s.Index {
 					return r.damaged // the store could not set it aside, so this loop would never end
 				}
 				continue
@@ -81,8 +81,8 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			}
 		}
-		if lacks {
-			return e.moveLog(cfg, r, &s)
+		if logLacks {
+			return e.resetLog(cfg, r, &s)
 		}
 		if r.applied >= s.Index && s.Membership.Index > r.state.Membership.Index {
 			r.state.Membership = s.Membership
@@ -92,14 +92,14 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 	return nil
 }
 
-// loadAtStart restores s into a machine that is not in use yet. lacks says that the log does not hold the entry that s ends with.
-func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, lacks bool) error {
-	machine, note, pace := cfg.Machine.(Snapshotter), RestoreNote{Index: s.Index, Term: s.Term}, cfg.pace
+// loadAtStart restores s into a machine that is not in use yet. logLacks says that the log does not hold the entry that s ends with.
+func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, logLacks bool) error {
+	machine, record, pace := cfg.Machine.(Snapshotter), RestoreNote{Index: s.Index, Term: s.Term}, cfg.pace
 	if pace == nil {
 		pace = func(int) error { return nil }
 	}
-	if lacks && !r.partial { // the note of a partial state must stay until that is replaced
-		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
+	if logLacks && !r.partial { // the note of a partial state must stay until that is replaced
+		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, la
 	}
 	r.applied, r.term = s.Index, s.Term
 	if r.partial {
-		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
+		if err := e.recordRestore(machine, cfg.ID, record); err != nil {
 			return err
 		}
 		r.partial = false
@@ -116,8 +116,8 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, la
 	return nil
 }
 
-// checkJoin returns an error unless the log continues the machine's state.
-func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
+// checkLogContinues returns an error unless the log continues the machine's state.
+func (e *Engine) checkLogContinues(cfg *GroupConfig, r *restored) error {
 	var why string
 	kind := raft.ErrInconsistent
 	_, restores := cfg.Machine.(Snapshotter)
@@ -144,8 +144,8 @@ func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 	return fmt.Errorf("%w: %s", kind, why)
 }
 
-// lacks reports whether a log does not hold the entry that a snapshot ends with.
-func (e *Engine) lacks(id wire.GroupID, state *wire.GroupState, s *wire.Snapshot) (bool, error) {
+// logLacks reports whether a log does not hold the entry that a snapshot ends with.
+func (e *Engine) logLacks(id wire.GroupID, state *wire.GroupState, s *wire.Snapshot) (bool, error) {
 	if s.Index > state.Last {
 		return true, nil
 	}
@@ -156,12 +156,12 @@ func (e *Engine) lacks(id wire.GroupID, state *wire.GroupState, s *wire.Snapshot
 	return term != s.Term, nil
 }
 
-// moveLog makes the log begin after s, which the machine has restored.
-func (e *Engine) moveLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
+// resetLog makes the log begin after s, which the machine has restored.
+func (e *Engine) resetLog(cfg *GroupConfig, r *restored, s *wire.Snapshot) error {
 	id := r.state.Group
 	commit := cfg.commit
 	if commit == nil && e.started.Load() { // only the log writer may commit, and the caller may be a worker, which must not wait
-		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errUnmoved)
+		return fmt.Errorf("a crash cut off the install of the snapshot at %d: %w", s.Index, errLogNotReset)
 	} else if commit == nil {
 		commit = func(u wire.LogUpdate) error { return e.cfg.Log.Commit([]wire.LogUpdate{u}) }
 	}

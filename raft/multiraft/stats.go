@@ -113,8 +113,7 @@ func (c *counters) commit(turns []logTurn, d time.Duration) {
 // count counts a failed request.
 func (c *counters) count(code wire.Code) { c.errors[min(int(code), codes-1)].Add(1) }
 
-// failed counts err by its code and returns it.
-func (e *Engine) failed(err error) error {
+func (e *Engine) countFailure(err error) error {
 	e.stats.count(wire.CodeOf(err))
 	return err
 }

@@ -100,7 +100,7 @@ func (e *Engine) GroupStatus(id wire.GroupID) (GroupStatus, bool) {
 }
 
 func (g *group) status() GroupStatus {
-	v, since := g.view.Load(), g.steadySince.Load()
+	v, since := g.view.Load(), g.leaderSince.Load()
 	applied := wire.Index(g.applied.Load()) // before commit, which is never behind it
 	s := GroupStatus{
 		ID: g.id, Role: v.role, Leader: v.leader, Term: v.term, Applied: applied, Commit: wire.Index(g.commit.Load()),
@@ -133,15 +133,15 @@ func (g *group) watchProgress() {
 	}
 	g.lastProgress = done
 	if waits {
-		g.stillTicks.Add(1)
+		g.noProgressTicks.Add(1)
 	} else {
-		g.stillTicks.Store(0)
+		g.noProgressTicks.Store(0)
 	}
 }
 
 // whyStuck returns why a group led here makes no progress, or nil. With a healthy majority, no entry takes two election timeouts.
 func (g *group) whyStuck() error {
-	still := g.stillTicks.Load()
+	still := g.noProgressTicks.Load()
 	switch {
 	case g.logFull():
 		return g.errorf(wire.CodeStorage, "the log has no space")

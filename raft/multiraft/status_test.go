@@ -18,7 +18,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 		leader := c.leader(1)
 		mustPropose(t, leader.engine, 1, "before")
 		var lose atomic.Bool
-		c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return lose.Load() && m.Group == 1 && len(m.Entries) > 0 })
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return lose.Load() && m.Group == 1 && len(m.Entries) > 0 })
 		stuck := func() (by []wire.NodeID) {
 			for _, n := range c.nodes {
 				for _, s := range n.engine.Status() {
@@ -38,7 +38,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 		lose.Store(true)
 		waiting := make(chan error, 1)
 		go func() {
-			_, err := leader.engine.Propose(within(time.Minute), 1, []byte("not taken in"))
+			_, err := leader.engine.Propose(timeoutCtx(time.Minute), 1, []byte("not taken in"))
 			waiting <- err
 		}()
 		time.Sleep(time.Second)
@@ -72,7 +72,7 @@ func TestReadsWithoutALeader(t *testing.T) {
 		read := func(longest time.Duration) {
 			t.Helper()
 			began := time.Now()
-			_, err := n.engine.Query(within(time.Hour), 1, nil)
+			_, err := n.engine.Query(timeoutCtx(time.Hour), 1, nil)
 			wantCode(t, err, wire.CodeNoLeader)
 			if took := time.Since(began); took > longest {
 				t.Errorf("answered after %v", took)
@@ -84,14 +84,14 @@ func TestReadsWithoutALeader(t *testing.T) {
 		read(200 * time.Millisecond)
 		c.net.isolate(leader.id, false)
 		time.Sleep(10 * time.Second)
-		if _, err := n.engine.Query(within(time.Second), 1, nil); err != nil {
+		if _, err := n.engine.Query(timeoutCtx(time.Second), 1, nil); err != nil {
 			t.Errorf("with a leader: %v", err)
 		}
 		c.net.isolate(leader.id, true)
 		began := time.Now()
 		healed := time.AfterFunc(1500*time.Millisecond, func() { c.net.isolate(leader.id, false) })
 		defer healed.Stop()
-		if _, err := n.engine.Query(within(time.Minute), 1, nil); err != nil {
+		if _, err := n.engine.Query(timeoutCtx(time.Minute), 1, nil); err != nil {
 			t.Errorf("across an election, after %v: %v", time.Since(began), err)
 		}
 	})

@@ -15,12 +15,12 @@ import (
 //	s.Tick()
 //	for s.Due() != 0 { s.Turn(); s.BeginCommit(); s.EndCommit(); s.Apply() }
 type Stepper struct {
-	e       *Engine
-	forward Forwarder
-	applier applier
-	again   []bool // by worker: wants another turn at once
-	writing bool
-	hops    []*Call // that wait for other nodes, in the order they were made
+	e        *Engine
+	forward  Forwarder
+	applier  applier
+	again    []bool // by worker: wants another turn at once
+	writing  bool
+	forwards []*Call // that wait for other nodes, in the order they were made
 }
 
 // Work is a set of steps.
@@ -129,7 +129,7 @@ func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, then func
 
 // LayGroup is Engine.LayGroup.
 func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, then func(error)) {
-	s.e.layGroup(id, at, then)
+	s.e.createLog(id, at, then)
 }
 
 // RemoveGroup is Engine.RemoveGroup.
@@ -151,8 +151,8 @@ func (s *Stepper) MakeSnapshot(g wire.GroupID, then func(wire.Snapshot, error)) 
 // Kill is Engine.Kill. It also fails the calls that wait for another node.
 func (s *Stepper) Kill() {
 	s.e.Kill()
-	for len(s.hops) > 0 {
-		s.hops[0].Leave(errStopped)
+	for len(s.forwards) > 0 {
+		s.forwards[0].Leave(errStopped)
 	}
 }
 
@@ -183,7 +183,7 @@ type Call struct {
 	s      *Stepper
 	r      request
 	done   func(Result, error) // nil once called
-	cancel func()              // ends the hop in progress
+	cancel func()              // ends the forward in progress
 }
 
 // start is Engine.do with a callback.
@@ -191,7 +191,7 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	c := &Call{s: s, r: r, done: done}
 	c.r.callback = func(out outcome) {
 		if c.done != nil {
-			c.r.answered(out)
+			c.r.handleResponse(out)
 			c.proceed()
 		}
 	}
@@ -204,7 +204,7 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 func (c *Call) proceed() {
 	switch {
 	case c.r.local != nil: // the callback continues
-	case c.r.hop != wire.NoNode:
+	case c.r.forwardTo != wire.NoNode:
 		c.forward()
 	default:
 		c.finish(c.r.out.result, c.r.out.err)
@@ -216,11 +216,11 @@ func (c *Call) Leave(cause error) {
 	switch {
 	case c.done == nil:
 	case c.r.local != nil:
-		c.r.left(c.r.local.leave(c.r.group, cause))
+		c.r.handleCancel(c.r.local.cancel(c.r.group, cause))
 		c.proceed()
 	default:
 		c.cancel()
-		c.finish(Result{}, c.s.e.failed(&wire.Error{Code: wire.CodeUnknownOutcome, Group: c.r.group, Detail: "no reply in time", Cause: cause}))
+		c.finish(Result{}, c.s.e.countFailure(&wire.Error{Code: wire.CodeUnknownOutcome, Group: c.r.group, Detail: "no reply in time", Cause: cause}))
 	}
 }
 
@@ -237,21 +237,21 @@ func (c *Call) forward() {
 	e, req, redirects := c.s.e, c.r.forwardRequest(), c.r.redirects
 	encoded, err := e.beginForward(&req)
 	if err != nil {
-		c.finish(Result{}, e.failed(err))
+		c.finish(Result{}, e.countFailure(err))
 		return
 	}
-	c.s.hops = append(c.s.hops, c)
-	endHop := func() (first bool) {
-		at := slices.Index(c.s.hops, c)
+	c.s.forwards = append(c.s.forwards, c)
+	endForward := func() (first bool) {
+		at := slices.Index(c.s.forwards, c)
 		if at >= 0 {
-			c.s.hops = slices.Delete(c.s.hops, at, at+1)
+			c.s.forwards = slices.Delete(c.s.forwards, at, at+1)
 			e.bytes.Add(-req.cost())
 		}
 		return at >= 0
 	}
-	c.cancel = func() { endHop() } // for a Leave from within the Forwarder
-	cancel := c.s.forward(c.r.hop, encoded, func(reply []byte, err error) {
-		if !endHop() {
+	c.cancel = func() { endForward() } // for a Leave from within the Forwarder
+	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
+		if !endForward() {
 			return
 		}
 		if result, err := e.endForward(req.group, reply, err); c.r.redirected(err) {
@@ -260,11 +260,11 @@ func (c *Call) forward() {
 			c.finish(result, err)
 		}
 	})
-	if c.r.redirects != redirects { // the reply came at once, and the next hop has begun
+	if c.r.redirects != redirects { // the reply came at once, and the next forward has begun
 		return
 	}
 	c.cancel = func() {
-		if endHop() {
+		if endForward() {
 			cancel()
 		}
 	}
@@ -320,7 +320,7 @@ func (s *Stepper) Wait(id wire.GroupID, index wire.Index, done func(error)) *Cal
 
 // HandleForward is Engine.HandleForward.
 func (s *Stepper) HandleForward(from wire.NodeID, encoded []byte, done func(reply []byte, err error)) *Call {
-	r, err := s.e.forwarded(from, encoded)
+	r, err := s.e.decodeForwarded(from, encoded)
 	if err != nil {
 		done(nil, err)
 		return &Call{}

@@ -78,21 +78,21 @@ func newStepped(t *testing.T) *steppedCluster {
 // settle runs everything that is due.
 func (c *steppedCluster) settle() {
 	for range 1000 {
-		frames, rest := c.frames, true
+		frames, idle := c.frames, true
 		c.frames = nil
 		for _, deliver := range frames {
 			deliver()
 		}
 		for _, n := range c.nodes {
 			due := n.s.Due()
-			rest = rest && due == 0
+			idle = idle && due == 0
 			n.s.Turn()
 			if n.s.BeginCommit() {
 				n.s.EndCommit()
 			}
 			n.s.Apply()
 		}
-		if rest && len(c.frames) == 0 {
+		if idle && len(c.frames) == 0 {
 			return
 		}
 	}
@@ -153,7 +153,7 @@ func TestStepper(t *testing.T) {
 	}
 }
 
-// TestStepperLeave: a caller that leaves is answered once, and learns whether the call had been accepted.
+// TestStepperLeave: a caller that cancels is answered once, and learns whether the call had been accepted.
 func TestStepperLeave(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()

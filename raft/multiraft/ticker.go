@@ -17,11 +17,11 @@ import (
 // campaigns within three.
 const randomPhaseElections = 3
 
-// keepTime is the one ticker of the engine.
-func (e *Engine) keepTime() {
+// runTicker is the one ticker of the engine.
+func (e *Engine) runTicker() {
 	ticker := ticks.NewTicker(e.cfg.Heartbeat)
 	defer ticker.Stop()
-	phases := rand.New(rand.NewPCG(e.beacons.boot, uint64(e.cfg.Self)))
+	phases := rand.New(rand.NewPCG(e.beacons.bootID, uint64(e.cfg.Self)))
 	for {
 		select {
 		case <-e.done:
@@ -41,7 +41,7 @@ func (e *Engine) keepTime() {
 // tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
-	e.demand.tick()
+	e.foreground.tick()
 	e.beacons.tick()
 	// Go first runs the goroutine that was woken last. So group 0's heartbeats usually reach QUIC in time for the beacons' datagrams.
 	last := e.workerOf(wire.MetadataGroup)
@@ -59,8 +59,8 @@ func (e *Engine) tick() {
 // expectElection moves the ticks off those of the other nodes. Any goroutine may call it.
 func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
 
-// foreseeElection expects an election if g is awake and has no leader, or misses its heartbeats. For sleeping groups the beacons do that.
-func (g *group) foreseeElection() {
+// expectElectionIfLeaderless expects an election if g is awake and has no leader, or misses its heartbeats. For sleeping groups the beacons do that.
+func (g *group) expectElectionIfLeaderless() {
 	if v := g.view.Load(); v.role != raft.Leader && (v.leader == wire.NoNode || g.core.MissesLeader()) {
 		g.e.expectElection()
 	}

@@ -32,33 +32,33 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 func (r *request) beginTransfer() error {
 	g, t := r.g, &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.callback}, to: r.target}
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.beginTransfer(g, t) }) {
-		return g.stopped()
+		return g.stoppedError()
 	}
 	r.local = &t.caller
 	return nil
 }
 
 func (w *worker) beginTransfer(g *group, t *transferWait) {
-	if !t.take() {
+	if !t.accept() {
 		return
 	}
 	if w.halted {
-		t.answer(outcome{err: g.logHalted()})
+		t.respond(outcome{err: g.haltedError()})
 		return
 	}
 	if g.core == nil {
-		t.answer(outcome{err: g.fault.Load()})
+		t.respond(outcome{err: g.fault.Load()})
 		return
 	}
 	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.membersBehind(), t.to) { // proposals would wait for it
-		t.answer(outcome{err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to)})
+		t.respond(outcome{err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to)})
 		return
 	}
 	g.transfer = append(g.transfer, t) // first, so that evict answers it if the core panics
-	w.visit(g, func(core *raft.Core) {
+	w.withActiveCore(g, func(core *raft.Core) {
 		if err := core.TransferTo(t.to); err != nil {
 			g.transfer = g.transfer[:len(g.transfer)-1]
-			t.answer(outcome{err: g.typed(err)})
+			t.respond(outcome{err: g.toWireError(err)})
 		} else if g.view.Load().leader == t.to { // this node has taken over while the request waited, so no change will settle it
 			g.completeTransfers(t.to)
 		}
@@ -71,11 +71,11 @@ func (g *group) completeTransfers(leader wire.NodeID) {
 	for _, t := range g.transfer {
 		switch leader {
 		case t.to:
-			t.answer(outcome{})
+			t.respond(outcome{})
 		case wire.NoNode, g.e.cfg.Self:
 			kept = append(kept, t)
 		default:
-			t.answer(outcome{err: &wire.Error{
+			t.respond(outcome{err: &wire.Error{
 				Code: wire.CodeNotApplied, Group: g.id, Leader: leader,
 				Detail: "another node won the election",
 			}})
@@ -97,19 +97,19 @@ func (g *group) ageTransfers() {
 
 func (g *group) endTransfers(why *wire.Error) {
 	for _, t := range g.transfer {
-		t.answer(outcome{err: why})
+		t.respond(outcome{err: why})
 	}
 	g.transfer = nil
 }
 
-// handOver offers every group led by this worker to its best placed follower, and returns how many groups it leads.
+// handOver offers every group led by this worker to its best follower, and returns how many groups it leads.
 func (w *worker) handOver() (led int) {
 	for _, g := range w.groups {
 		if g.core == nil || g.view.Load().role != raft.Leader {
 			continue
 		}
 		led++
-		w.visit(g, func(core *raft.Core) {
+		w.withActiveCore(g, func(core *raft.Core) {
 			if to := successor(core); to != wire.NoNode {
 				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be in progress already
 			}
@@ -118,13 +118,13 @@ func (w *worker) handOver() (led int) {
 	return led
 }
 
-// successor returns the voter that is best placed to take over, NoNode when there is none.
+// successor returns the voter that is best suited to take over, NoNode when there is none.
 func successor(core *raft.Core) wire.NodeID { return bestFollower(core).Node }
 
 // bestFollower returns what is known of the successor. A voter that is fit and answers comes first, then the one with the longest
 // log. The result is zero if there is no other voter.
 func bestFollower(core *raft.Core) (best raft.FollowerStatus) {
-	willing := func(f raft.FollowerStatus) int64 { return oneIf(!f.Unfit && f.QuietTicks <= answeringTicks) }
+	willing := func(f raft.FollowerStatus) int64 { return oneIf(!f.Unfit && f.QuietTicks <= responsiveTicks) }
 	for _, f := range core.Status().Followers {
 		better := cmp.Or(cmp.Compare(willing(f), willing(best)), cmp.Compare(f.Match, best.Match), cmp.Compare(best.QuietTicks, f.QuietTicks))
 		if !f.Learner && (best.Node == wire.NoNode || better > 0) {

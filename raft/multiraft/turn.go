@@ -21,8 +21,8 @@ func (w *worker) turn() (again bool) {
 	w.sendBatches()
 	w.persist()
 	w.apply()
-	w.keepSnapshots()
-	w.answerReads()
+	w.maintainSnapshots()
+	w.handleReadIndexes()
 	w.promoteLearners()
 	again = w.finish()
 	took := w.e.cfg.Now().Sub(started)
@@ -70,12 +70,12 @@ func (w *worker) tick() {
 }
 
 func (w *worker) tickGroup(g *group) {
-	defer w.contain(g)
-	g.tickDue()
+	defer w.quarantineOnPanic(g)
+	g.tickRequiredIndex()
 	w.handleCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
-	g.foreseeElection()
+	g.expectElectionIfLeaderless()
 	g.core.Tick()
 	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
@@ -112,10 +112,10 @@ func (w *worker) step() {
 			d.done()
 			continue
 		}
-		w.visit(d.g, func(core *raft.Core) { core.Persisted(d.token) })
+		w.withActiveCore(d.g, func(core *raft.Core) { core.Persisted(d.token) })
 	}
 	for _, a := range w.inboxItems.applied {
-		w.visit(a.g, func(core *raft.Core) { core.Applied(a.index) })
+		w.withActiveCore(a.g, func(core *raft.Core) { core.Applied(a.index) })
 		if a.index > a.g.snaps.applied { // else a snapshot that was installed behind it was reported first
 			a.g.appliedTerm, a.g.snaps.applied = a.term, a.index
 		}
@@ -127,29 +127,29 @@ func (w *worker) step() {
 	w.handleDeaths()
 }
 
-// call calls do with the core of g, if it has one.
-func (w *worker) call(g *group, do func(*raft.Core)) {
+// withCore calls do with the core of g, if it has one.
+func (w *worker) withCore(g *group, do func(*raft.Core)) {
 	if g.core != nil {
-		defer w.contain(g)
+		defer w.quarantineOnPanic(g)
 		w.startTicking(g)
 		do(g.core)
 	}
 }
 
-// visit is call, and puts g on this turn's list.
-func (w *worker) visit(g *group, do func(*raft.Core)) {
+// withActiveCore is withCore, and puts g on this turn's list.
+func (w *worker) withActiveCore(g *group, do func(*raft.Core)) {
 	if g.core != nil {
 		w.activate(g)
-		w.call(g, do)
+		w.withCore(g, do)
 	}
 }
 
 func (w *worker) stepMessage(l *inboundMessage) {
 	g := l.g
-	if g.core == nil || g.sleepsThrough(&l.m) {
+	if g.core == nil || g.isStaleHeartbeatReply(&l.m) {
 		return
 	}
-	defer w.contain(g)
+	defer w.quarantineOnPanic(g)
 	if l.m.Type == wire.MsgGroupRefused {
 		w.refusedBy(g, &l.m)
 		return
@@ -174,10 +174,10 @@ func (w *worker) stepMessage(l *inboundMessage) {
 		return
 	}
 	switch {
-	case carriesDue(&l.m):
-		g.receiveDue(&l.m)
+	case carriesRequiredIndex(&l.m):
+		g.receiveRequiredIndex(&l.m)
 	case l.m.Type == wire.MsgReadIndex:
-		w.e.demand.recordRequest(g)
+		w.e.foreground.recordRequest(g)
 		g.keepAwake()
 	case l.m.Type == wire.MsgSleep && g.core.Asleep():
 		w.checkSleep(g, &l.m)
@@ -190,7 +190,7 @@ func (w *worker) propose() {
 	for _, p := range w.inboxItems.proposals {
 		switch g := p.g; {
 		case w.halted:
-			p.finish(Result{}, g.logHalted())
+			p.finish(Result{}, g.haltedError())
 		case g.core == nil:
 			p.finish(Result{}, g.fault.Load())
 		default:
@@ -208,17 +208,17 @@ func (w *worker) propose() {
 // proposeGroup appends g's incoming proposals. During a planned hand-over it leaves them where they are. Afterwards they go into
 // the log here, or are refused with the name of the new leader.
 func (w *worker) proposeGroup(g *group) {
-	defer w.contain(g)
+	defer w.quarantineOnPanic(g)
 	g.keepAwake()
 	if g.core.HandingOver() {
 		return
 	}
 	g.incoming = slices.DeleteFunc(g.incoming, func(p *proposal) bool {
-		taken := p.take()
-		if !taken {
-			g.release(p.cost) // dropped: its caller has left with CodeTimeout (caller.leave)
+		accepted := p.accept()
+		if !accepted {
+			g.release(p.cost) // dropped: its caller has cancelled with CodeTimeout (caller.cancel)
 		}
-		return !taken
+		return !accepted
 	})
 	for len(g.incoming) > 0 {
 		n := batchOf(g.incoming)
@@ -245,7 +245,7 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 	}
 	if err != nil {
 		for _, p := range props {
-			p.finish(Result{}, g.typed(err))
+			p.finish(Result{}, g.toWireError(err))
 		}
 		return
 	}
@@ -258,11 +258,11 @@ func (w *worker) startReadRounds() {
 	for _, r := range w.inboxItems.reads {
 		switch g := r.g; {
 		case w.halted:
-			r.finish(nil, g.logHalted())
+			r.finish(nil, g.haltedError())
 		case g.core == nil:
 			r.finish(nil, g.fault.Load())
 		default:
-			w.e.demand.recordRequest(g)
+			w.e.foreground.recordRequest(g)
 			g.reads.waiting = append(g.reads.waiting, r)
 			w.activate(g)
 		}
@@ -270,7 +270,7 @@ func (w *worker) startReadRounds() {
 	for _, g := range w.active {
 		if g.core != nil && len(g.reads.waiting) > 0 {
 			g.keepAwake()
-			w.visit(g, g.reads.startRound)
+			w.withActiveCore(g, g.reads.startRound)
 		}
 	}
 }
@@ -289,7 +289,7 @@ func (w *worker) collect() {
 const readiesPerTurn = 2
 
 func (w *worker) collectGroup(g *group) {
-	defer w.contain(g)
+	defer w.quarantineOnPanic(g)
 	g.publishWake()
 	for range readiesPerTurn {
 		if err := g.core.Err(); err != nil {
@@ -304,8 +304,8 @@ func (w *worker) collectGroup(g *group) {
 		g.core.Ready(rd)
 		w.publishLeadership(g, rd)
 		for i := range rd.Messages {
-			w.stamp(g, &rd.Messages[i])
-			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
+			w.annotateMessage(g, &rd.Messages[i])
+			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i])) // Spare: a redundant heartbeat
 		}
 		if rd.Token != 0 {
 			g.trackWritten(rd.Update.Entries)
@@ -316,7 +316,7 @@ func (w *worker) collectGroup(g *group) {
 		}
 		g.snaps.needs = append(g.snaps.needs, rd.NeedSnapshot...)
 		for _, r := range rd.Reads {
-			w.answers = append(w.answers, readAnswer{g: g, read: r})
+			w.readResults = append(w.readResults, readIndexResult{g: g, read: r})
 		}
 		for _, node := range rd.Promotable {
 			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.membersBehind(), node) {
@@ -327,13 +327,13 @@ func (w *worker) collectGroup(g *group) {
 	}
 }
 
-// stamp adds to a message of g's core what only the loop knows.
-func (w *worker) stamp(g *group, m *wire.Message) {
+// annotateMessage adds to a message of g's core what only the loop knows.
+func (w *worker) annotateMessage(g *group, m *wire.Message) {
 	switch {
 	case m.Type == wire.MsgSleep:
-		w.stampSleep(m)
-	case carriesDue(m):
-		g.stampDue(m)
+		w.attachBeaconState(m)
+	case carriesRequiredIndex(m):
+		g.attachRequiredIndex(m)
 	case m.IsAck():
 		m.SetAcceptsCommitNotices()
 	}
@@ -367,22 +367,21 @@ func (w *worker) apply() {
 	w.toApply = w.toApply[:0]
 }
 
-// answerReads deals with confirmed and refused read indexes.
-func (w *worker) answerReads() {
-	for _, a := range w.answers {
+func (w *worker) handleReadIndexes() {
+	for _, a := range w.readResults {
 		a.g.reads.answer(a.g, a.read)
 	}
-	clear(w.answers)
-	w.answers = w.answers[:0]
+	clear(w.readResults)
+	w.readResults = w.readResults[:0]
 }
 
-// finish ends the turn. A group whose core has more to say is visited again at once.
+// finish ends the turn. A group whose core has more to say is withActiveCoreed again at once.
 func (w *worker) finish() (again bool) {
 	w.e.stats.visits.Add(uint64(len(w.active)))
 	w.active = slices.DeleteFunc(w.active, func(g *group) bool {
 		g.active = false
 		if !w.halted {
-			w.call(g, func(core *raft.Core) { g.active = core.HasReady() })
+			w.withCore(g, func(core *raft.Core) { g.active = core.HasReady() })
 		}
 		return !g.active
 	})

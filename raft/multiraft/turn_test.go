@@ -112,7 +112,7 @@ func TestOrderInsideATurn(t *testing.T) {
 	h := newManualCluster(c)
 	leader, follower := c.nodes[1], c.nodes[2]
 	for _, n := range []*node{leader, follower} {
-		n.log.hook(func(batch []wire.LogUpdate) error {
+		n.log.onCommit(func(batch []wire.LogUpdate) error {
 			for i := range batch {
 				for _, e := range batch[i].Entries {
 					trace = append(trace, fmt.Sprintf("node %d commits %d", n.id, e.Index))
@@ -126,7 +126,7 @@ func TestOrderInsideATurn(t *testing.T) {
 		}
 	}
 	h.lead(leader)
-	c.net.lose(func(from, to wire.NodeID, m *wire.Message) bool {
+	c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
 		switch {
 		case to == 3 || from == 3:
 			return true
@@ -183,9 +183,9 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 		h.propose(leader, g, "x")
 	}
 	leader.engine.tick()
-	leader.port.mu.record = true
+	leader.transport.mu.record = true
 	h.turn(leader)
-	sends := leader.port.mu.sends
+	sends := leader.transport.mu.sends
 	if len(sends) != 2 || sends[0].lane != wire.LaneControl || sends[1].lane != wire.LaneAppend {
 		t.Fatalf("%d sends in a turn, want control, then append", len(sends))
 	}
@@ -290,7 +290,7 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 func TestBlackHolePeer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
-		c.net.lose(func(from, to wire.NodeID, _ *wire.Message) bool { return from == 3 || to == 3 })
+		c.net.dropIf(func(from, to wire.NodeID, _ *wire.Message) bool { return from == 3 || to == 3 })
 		c.start(1, 2, 3)
 		defer c.killAll()
 		leader := c.leaderOf(1, 1, 2)
@@ -316,7 +316,7 @@ func TestLatencyIsNoTick(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		c.nodes[1].engine.lookup(1).w.inbox.enqueueTask(func(w *worker) {
-			w.visit(w.e.lookup(1), func(core *raft.Core) { core.Campaign() })
+			w.withActiveCore(w.e.lookup(1), func(core *raft.Core) { core.Campaign() })
 		})
 		leader := c.leader(1)
 		began := time.Now()

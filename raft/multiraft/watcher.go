@@ -13,7 +13,7 @@ type Watcher struct{ g *group }
 func (e *Engine) Watch(id wire.GroupID) (*Watcher, error) {
 	g := e.lookup(id)
 	if g == nil {
-		return nil, e.failed(&wire.Error{Code: wire.CodeUnknownGroup, Group: id})
+		return nil, e.countFailure(&wire.Error{Code: wire.CodeUnknownGroup, Group: id})
 	}
 	return &Watcher{g: g}, nil
 }

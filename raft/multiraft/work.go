@@ -22,7 +22,7 @@ func (g *group) countWork(requests, bytes int) {
 	if g.id == wire.MetadataGroup || g.work.Add(work) != work {
 		return
 	}
-	b := &g.e.worked
+	b := &g.e.workCounts
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.listed == nil {
@@ -34,10 +34,10 @@ func (g *group) countWork(requests, bytes int) {
 // TakeWork returns the requests that each data group has had here since the last call. A command counts at the leader that appends it, and a
 // linearizable query at the replica that answers it, so the sum over all nodes does not depend on where a group is. Large ones count as several.
 func (e *Engine) TakeWork() map[wire.GroupID]int64 {
-	e.worked.mu.Lock()
-	listed := e.worked.listed
-	e.worked.listed = nil
-	e.worked.mu.Unlock()
+	e.workCounts.mu.Lock()
+	listed := e.workCounts.listed
+	e.workCounts.listed = nil
+	e.workCounts.mu.Unlock()
 	work := make(map[wire.GroupID]int64, len(listed))
 	for id := range listed {
 		if g := e.lookup(id); g != nil {

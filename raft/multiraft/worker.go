@@ -39,14 +39,14 @@ type worker struct {
 	expiredTenures []*tenure // leaderships that are over, and whose proposals may still be answered
 
 	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
-	inboxItems  inboxItems    // taken out of the inbox
-	died        []wire.NodeID // for handleDeaths
-	rd          raft.Ready    // of the core that is being collected
-	out         outbox        // for sendBatches
-	batch       logBatch      // for persist
-	toApply     []applyJob    // for apply
-	answers     []readAnswer  // for answerReads
-	peakTicking int           // the most groups that were ticking since freeBuffers last freed this memory
+	inboxItems  inboxItems        // taken out of the inbox
+	died        []wire.NodeID     // for handleDeaths
+	rd          raft.Ready        // of the core that is being collected
+	out         outbox            // for sendBatches
+	batch       logBatch          // for persist
+	toApply     []applyJob        // for apply
+	readResults []readIndexResult // for handleReadIndexes
+	peakTicking int               // the most groups that were ticking since freeBuffers last freed this memory
 
 	// How far the disk is behind this worker.
 	outstanding int  // log batches on their way to the disk
@@ -59,8 +59,8 @@ type worker struct {
 	draining bool     // Close has asked it to hand its leaderships over and finish the requests
 }
 
-// readAnswer is the answer of a core to one read index round.
-type readAnswer struct {
+// readIndexResult is the answer of a core to one read index round.
+type readIndexResult struct {
 	g    *group
 	read raft.Read
 }
@@ -99,7 +99,7 @@ func (w *worker) loop(done <-chan struct{}) {
 // burst over many quiet groups comes unannounced, so the worker yields once for whatever may begin one.
 func (w *worker) yieldToCallers() {
 	w.inbox.callers.Gather(w.inbox.requests)
-	if w.inbox.mayLeadBurst() {
+	if w.inbox.mayStartBurst() {
 		runtime.Gosched()
 	}
 }
@@ -113,8 +113,8 @@ func (w *worker) activate(g *group) {
 	}
 }
 
-// contain turns a panic in g's core into a quarantine of g. Defer it around every call of a core.
-func (w *worker) contain(g *group) {
+// quarantineOnPanic turns a panic in g's core into a quarantine of g. Defer it around every call of a core.
+func (w *worker) quarantineOnPanic(g *group) {
 	if r := recover(); r != nil {
 		g.quarantine(fmt.Errorf("panic in the core of group %d: %v\n%s", g.id, r, debug.Stack()))
 		w.evict(g)
@@ -126,7 +126,7 @@ func (w *worker) addGroup(g *group) {
 	g.position = len(w.groups)
 	w.groups = append(w.groups, g)
 	w.e.beacons.setMembers(g, g.view.Load().members.Members())
-	w.visit(g, g.campaignEarly)
+	w.withActiveCore(g, g.campaignEarly)
 	w.e.deliverEarly(g)
 }
 
@@ -153,15 +153,15 @@ func (w *worker) evict(g *group) {
 
 // deactivate fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
 func (g *group) deactivate(why *wire.Error) {
-	g.answerAll(why)
+	g.failAll(why)
 	g.setAsleep(false)
 	v := g.view.Load()
 	g.publish(&view{role: raft.Follower, term: v.term, members: v.members})
 }
 
-// answerAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or
+// failAll fails the requests that the worker holds for g. Commands in the log get CodeUnknownOutcome, because other replicas or
 // the next start may still apply them.
-func (g *group) answerAll(why *wire.Error) {
+func (g *group) failAll(why *wire.Error) {
 	g.pending.drop(&wire.Error{Code: wire.CodeUnknownOutcome, Group: g.id, Cause: why, Detail: why.Code.String()})
 	for _, p := range g.incoming {
 		p.finish(Result{}, why)

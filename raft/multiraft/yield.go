@@ -38,24 +38,24 @@ func (d *foregroundLoad) committed(took time.Duration) {
 	default:
 		usual += min(took-usual, usual) / 32
 	}
-	d.usualCommit.Store(int64(max(usual, noticedCommit/lateFactor)))
+	d.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
 }
 
 // Busy reports whether the current log commit is late for this disk. Background disk work should slow down then.
 func (e *Engine) Busy() bool {
 	since := e.log.since.Load()
-	return since != 0 && e.cfg.Now().UnixNano()-since > max(int64(noticedCommit), lateFactor*e.demand.usualCommit.Load())
+	return since != 0 && e.cfg.Now().UnixNano()-since > max(int64(minLateCommit), lateFactor*e.foreground.usualCommit.Load())
 }
 
 // Yielding reports whether transfers of snapshots should yield to clients. They should while requests keep coming, unless a
 // transfer from or to this node is urgent: it would be wasted if the leader's log moved past the snapshot.
 func (e *Engine) Yielding() bool {
-	return bits.OnesCount32(e.demand.history.Load()) > 1 && e.ticks.Load() >= e.demand.urgentUntil.Load()
+	return bits.OnesCount32(e.foreground.history.Load()) > 1 && e.ticks.Load() >= e.foreground.urgentUntil.Load()
 }
 
 // markUrgent records that a transfer is urgent. Each heartbeat to its receiver repeats that.
 func (e *Engine) markUrgent() {
-	e.demand.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
+	e.foreground.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
 }
 
 // urgentFrom returns the total of the log from which a transfer of the snapshot at index to a node is urgent. A transfer that

@@ -37,15 +37,15 @@ type Follower struct {
 	match, next wire.Index
 	window      Window
 
-	// In state Probe, waiting is set while a probe awaits its answer, and again is set once a probe went unanswered.
-	waiting, again bool
-	// sending is the index of the snapshot being sent, or 0. silent counts ticks since the last report on it.
-	sending wire.Index
-	silent  int
-	// moved is set when match rose since the last heartbeat reply.
-	moved bool
-	// quiet counts ticks since the follower was last heard.
-	quiet int
+	// In state Probe, probeSent is set while a probe awaits its answer, and probeRetried is set once a probe went unanswered.
+	probeSent, probeRetried bool
+	// pendingSnapshot is the index of the snapshot being sent, or 0. snapshotIdleTicks counts ticks since the last report on it.
+	pendingSnapshot   wire.Index
+	snapshotIdleTicks int
+	// matchAdvanced is set when match rose since the last heartbeat reply.
+	matchAdvanced bool
+	// quietTicks counts ticks since the follower was last heard.
+	quietTicks int
 	// sentCommit is the commit index that the follower was last sent in an append.
 	sentCommit wire.Index
 	// commit is the commit index that it last reported in a heartbeat reply.
@@ -92,7 +92,7 @@ func (f *Follower) Next() wire.Index { return f.next }
 func (f *Follower) Window() *Window { return &f.window }
 
 // Quiet returns how many ticks ago it was heard.
-func (f *Follower) Quiet() int { return f.quiet }
+func (f *Follower) Quiet() int { return f.quietTicks }
 
 // Told returns the commit index last sent to it in an append.
 func (f *Follower) Told() wire.Index { return f.sentCommit }
@@ -107,38 +107,38 @@ func (f *Follower) Regards(i wire.Index) { f.commit = max(f.commit, i) }
 func (f *Follower) Round() uint64 { return f.round }
 
 // Sending returns the index of the snapshot in progress to it, 0 for none.
-func (f *Follower) Sending() wire.Index { return f.sending }
+func (f *Follower) Sending() wire.Index { return f.pendingSnapshot }
 
 // Silent returns the ticks since the last report on the snapshot being sent.
-func (f *Follower) Silent() int { return f.silent }
+func (f *Follower) Silent() int { return f.snapshotIdleTicks }
 
 // Tick counts one tick of silence.
 func (f *Follower) Tick() {
-	f.quiet++
-	if f.sending != 0 {
-		f.silent++
+	f.quietTicks++
+	if f.pendingSnapshot != 0 {
+		f.snapshotIdleTicks++
 	}
 }
 
 // Heard says that something came from it in this term.
-func (f *Follower) Heard() { f.quiet = 0 }
+func (f *Follower) Heard() { f.quietTicks = 0 }
 
 // Unheard says that nothing came from it for at least the given number of ticks.
-func (f *Follower) Unheard(ticks int) { f.quiet = max(f.quiet, ticks) }
+func (f *Follower) Unheard(ticks int) { f.quietTicks = max(f.quietTicks, ticks) }
 
 // AnsweredRound says that it answered read round r.
 func (f *Follower) AnsweredRound(r uint64) { f.round = max(f.round, r) }
 
 // Probing reports whether a probe is due.
-func (f *Follower) Probing() bool { return f.state == Probe && !f.waiting }
+func (f *Follower) Probing() bool { return f.state == Probe && !f.probeSent }
 
-// Again reports whether an earlier probe of the same place has had no answer.
-func (f *Follower) Again() bool { return f.again }
+// Again reports whether an earlier probe of the same index has had no answer.
+func (f *Follower) Again() bool { return f.probeRetried }
 
 // Room returns the free space in the window: how many bytes of entries may be sent to it now, 0 for none.
 func (f *Follower) Room() int {
 	switch {
-	case f.state == Probe && !f.waiting:
+	case f.state == Probe && !f.probeSent:
 		return max(f.window.maxBytes, 1)
 	case f.state == Replicate:
 		return f.window.Room()
@@ -153,8 +153,8 @@ func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 	f.sentCommit = max(f.sentCommit, sentCommit)
 	switch {
 	case f.state == Probe:
-		assert.That(!f.waiting, "I10: two probes at once")
-		f.waiting = true
+		assert.That(!f.probeSent, "I10: two probes at once")
+		f.probeSent = true
 	case last >= f.next:
 		f.window.add(last, bytes)
 		f.next = last + 1
@@ -167,9 +167,9 @@ func (f *Follower) Sent(last wire.Index, bytes int, sentCommit wire.Index) {
 func (f *Follower) Acked(i wire.Index) bool {
 	advanced := i > f.match
 	if advanced {
-		f.match, f.moved = i, true
+		f.match, f.matchAdvanced = i, true
 	}
-	// An acknowledgement that reaches the probed place ends the probe. One below it is late: it says nothing about
+	// An acknowledgement that reaches the probed index ends the probe. One below it is late: it says nothing about
 	// the probe that is out.
 	found := f.state == Probe && i+1 >= f.next
 	f.next = max(f.next, f.match+1)
@@ -206,7 +206,7 @@ func (f *Follower) Lost() {
 		f.next = f.match + 1
 	}
 	f.become(Probe)
-	f.waiting = true
+	f.probeSent = true
 }
 
 // NeedsSnapshot says that what the follower needs is compacted away.
@@ -215,14 +215,14 @@ func (f *Follower) NeedsSnapshot() { f.become(Snapshot) }
 // SendsSnapshot says that a snapshot up to i is in progress to it.
 func (f *Follower) SendsSnapshot(i wire.Index) {
 	assert.That(f.state == Snapshot && i > 0, "I10: a snapshot that nobody needs")
-	f.sending, f.silent = i, 0
+	f.pendingSnapshot, f.snapshotIdleTicks = i, 0
 }
 
 // SnapshotMoves records progress of the snapshot being sent.
-func (f *Follower) SnapshotMoves() { f.silent = 0 }
+func (f *Follower) SnapshotMoves() { f.snapshotIdleTicks = 0 }
 
 // SnapshotEnds says that no snapshot is in progress any more.
-func (f *Follower) SnapshotEnds() { f.sending, f.silent = 0, 0 }
+func (f *Follower) SnapshotEnds() { f.pendingSnapshot, f.snapshotIdleTicks = 0, 0 }
 
 // Restored says that the follower's log now begins at index i+1 with the leader's state at i in front of it.
 func (f *Follower) Restored(i wire.Index) {
@@ -234,14 +234,14 @@ func (f *Follower) Restored(i wire.Index) {
 // flight and none was acknowledged since the last heartbeat reply. Then the caller sends an empty append, whose
 // answer shows whether they were.
 func (f *Follower) Alive() (stalled bool) {
-	f.waiting, f.again = false, f.again || f.waiting
-	stalled = f.state == Replicate && f.window.count > 0 && !f.moved
-	f.moved = false
+	f.probeSent, f.probeRetried = false, f.probeRetried || f.probeSent
+	stalled = f.state == Replicate && f.window.count > 0 && !f.matchAdvanced
+	f.matchAdvanced = false
 	return stalled
 }
 
 func (f *Follower) become(s State) {
-	f.state, f.waiting, f.again, f.moved = s, false, false, false
-	f.sending, f.silent = 0, 0
+	f.state, f.probeSent, f.probeRetried, f.matchAdvanced = s, false, false, false
+	f.pendingSnapshot, f.snapshotIdleTicks = 0, 0
 	f.window.reset()
 }

@@ -24,7 +24,7 @@ func TestProbeThenReplicate(t *testing.T) {
 	f := progress.New(2, progress.Voter, 11, limits)
 	check(t, &f, progress.Probe, 0, 11, 0, 0)
 	f.Sent(12, 100, 5)
-	if f.Probing() || f.Room() != 0 {
+	if f.Probing() || f.Room() != 0 { // Room is the free space in the window
 		t.Fatal("a second probe before the answer")
 	}
 	f.Refused(10, 4)

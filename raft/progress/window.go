@@ -12,13 +12,13 @@ const firstRing = 4
 // grows to what was once in flight, never beyond MaxMessages.
 type Window struct {
 	maxMessages, maxBytes int
-	ring                  []flight // len is a power of two
+	ring                  []inflight // len is a power of two
 	head, count           int
 	bytes                 int // sum over the ring, 0 whenever count is 0
 }
 
-// flight is one append on its way.
-type flight struct {
+// inflight is one append on its way.
+type inflight struct {
 	last  wire.Index
 	bytes int
 }
@@ -48,7 +48,7 @@ func (w *Window) add(last wire.Index, bytes int) {
 	if w.count == len(w.ring) {
 		w.grow()
 	}
-	*w.at(w.count) = flight{last: last, bytes: bytes}
+	*w.at(w.count) = inflight{last: last, bytes: bytes}
 	w.count++
 	w.bytes += bytes
 }
@@ -66,10 +66,10 @@ func (w *Window) free(i wire.Index) {
 // reset empties the window and keeps its memory.
 func (w *Window) reset() { w.head, w.count, w.bytes = 0, 0, 0 }
 
-func (w *Window) at(i int) *flight { return &w.ring[(w.head+i)&(len(w.ring)-1)] }
+func (w *Window) at(i int) *inflight { return &w.ring[(w.head+i)&(len(w.ring)-1)] }
 
 func (w *Window) grow() {
-	ring := make([]flight, max(firstRing, 2*len(w.ring)))
+	ring := make([]inflight, max(firstRing, 2*len(w.ring)))
 	for i := range w.count {
 		ring[i] = *w.at(i)
 	}

@@ -1,4 +1,4 @@
-// Package quorum is the arithmetic of majorities: which mark a majority of voters has reached, and how a vote stands.
+// Package quorum is the arithmetic of majorities: which value, such as a log index, a majority of voters has reached, and how a vote stands.
 //
 // A joint configuration needs a majority of the incoming and of the outgoing voters (thesis section 4.3). Two majorities of the
 // same voters always overlap, and without voters nothing is agreed. A Tally is not safe for concurrent use.

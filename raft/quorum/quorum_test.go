@@ -10,17 +10,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reachedSlowly is a naive reference for Reached: it tries every mark and counts the voters.
-func reachedSlowly(marks []wire.Index) wire.Index {
+// naiveReached is a naive reference for Reached: it tries every value and counts the voters.
+func naiveReached(values []wire.Index) wire.Index {
 	best := wire.Index(0)
-	for _, m := range marks {
+	for _, m := range values {
 		n := 0
-		for _, other := range marks {
+		for _, other := range values {
 			if other >= m {
 				n++
 			}
 		}
-		if 2*n > len(marks) {
+		if 2*n > len(values) {
 			best = max(best, m)
 		}
 	}
@@ -38,23 +38,23 @@ func TestSizeTable(t *testing.T) {
 			t.Errorf("two majorities of %d voters need not meet", n)
 		}
 		// One voter less than a majority decides nothing, a majority does.
-		marks := make([]wire.Index, n)
+		values := make([]wire.Index, n)
 		for reached := 0; reached <= n; reached++ {
-			for i := range marks {
-				marks[i] = 4
+			for i := range values {
+				values[i] = 4
 				if i < reached {
-					marks[i] = 7
+					values[i] = 7
 				}
 			}
 			want7 := reached >= want[n]
-			if got := quorum.Reached(slices.Clone(marks)); (got == 7) != want7 {
+			if got := quorum.Reached(slices.Clone(values)); (got == 7) != want7 {
 				t.Errorf("%d of %d voters reached 7: agreed on %d", reached, n, got)
 			}
 		}
 	}
 }
 
-// Every assignment of marks 0 to 4 to 1 to 5 voters, against the naive reference.
+// Every assignment of values 0 to 4 to 1 to 5 voters, against the naive reference.
 func TestReachedExhaustively(t *testing.T) {
 	const top = 5
 	for n := 1; n <= 5; n++ {
@@ -62,14 +62,14 @@ func TestReachedExhaustively(t *testing.T) {
 		for range n {
 			combinations *= top
 		}
-		marks := make([]wire.Index, n)
+		values := make([]wire.Index, n)
 		for k := range combinations {
-			for i := range marks {
-				marks[i] = wire.Index(k % top)
+			for i := range values {
+				values[i] = wire.Index(k % top)
 				k /= top
 			}
-			if got, want := quorum.Reached(slices.Clone(marks)), reachedSlowly(marks); got != want {
-				t.Fatalf("Reached(%v) = %d, the slow twin says %d", marks, got, want)
+			if got, want := quorum.Reached(slices.Clone(values)), naiveReached(values); got != want {
+				t.Fatalf("Reached(%v) = %d, the slow twin says %d", values, got, want)
 			}
 		}
 	}
@@ -77,11 +77,11 @@ func TestReachedExhaustively(t *testing.T) {
 
 func TestReachedQuick(t *testing.T) {
 	same := func(raw []uint16) bool {
-		marks := make([]wire.Index, len(raw))
+		values := make([]wire.Index, len(raw))
 		for i, r := range raw {
-			marks[i] = wire.Index(r % 16)
+			values[i] = wire.Index(r % 16)
 		}
-		return quorum.Reached(slices.Clone(marks)) == reachedSlowly(marks)
+		return quorum.Reached(slices.Clone(values)) == naiveReached(values)
 	}
 	if err := quick.Check(same, &quick.Config{MaxCount: 5000}); err != nil {
 		t.Error(err)
@@ -94,8 +94,8 @@ func TestReachedWithoutVoters(t *testing.T) {
 	}
 }
 
-// verdictSlowly tries every way in which the missing answers could come in.
-func verdictSlowly(granted, refused, voters int) quorum.Verdict {
+// naiveResult tries every way in which the missing answers could come in.
+func naiveResult(granted, refused, voters int) quorum.Verdict {
 	won, lost := true, true
 	for more := 0; more <= voters-granted-refused; more++ {
 		if 2*(granted+more) > voters {
@@ -129,7 +129,7 @@ func TestVerdictExhaustively(t *testing.T) {
 				for i := range refused {
 					tally.Refuse(voters[granted+i])
 				}
-				if got, want := tally.Verdict(voters, nil), verdictSlowly(granted, refused, n); got != want {
+				if got, want := tally.Verdict(voters, nil), naiveResult(granted, refused, n); got != want {
 					t.Errorf("%d voters, %d granted, %d refused: %s, want %s", n, granted, refused, got, want)
 				}
 			}
@@ -165,18 +165,18 @@ func TestTallyCountsVotersOnce(t *testing.T) {
 
 func BenchmarkReached(b *testing.B) {
 	b.ReportAllocs()
-	marks := make([]wire.Index, 5)
+	values := make([]wire.Index, 5)
 	r := rand.New(rand.NewPCG(1, 2))
 	for b.Loop() {
-		for i := range marks {
-			marks[i] = wire.Index(r.Uint64N(1000))
+		for i := range values {
+			values[i] = wire.Index(r.Uint64N(1000))
 		}
-		quorum.Reached(marks)
+		quorum.Reached(values)
 	}
 }
 
-// jointSlowly is a naive reference for Joint: it tries every mark and counts the voters in both halves.
-func jointSlowly(incoming, outgoing []wire.Index) wire.Index {
+// naiveJoint is a naive reference for Joint: it tries every value and counts the voters in both halves.
+func naiveJoint(incoming, outgoing []wire.Index) wire.Index {
 	best := wire.Index(0)
 	for _, m := range slices.Concat(incoming, outgoing) {
 		in, out := 0, 0
@@ -201,14 +201,14 @@ func jointSlowly(incoming, outgoing []wire.Index) wire.Index {
 // whatever the other half says, and a majority in both does.
 func TestJointSizeTable(t *testing.T) {
 	majority := []int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3, 6: 4, 7: 4, 8: 5, 9: 5}
-	half := func(n, reached, first int) (marks []wire.Index, voters []wire.NodeID) {
+	half := func(n, reached, first int) (values []wire.Index, voters []wire.NodeID) {
 		for i := range n {
-			marks, voters = append(marks, 4), append(voters, wire.NodeID(first+i))
+			values, voters = append(values, 4), append(voters, wire.NodeID(first+i))
 			if i < reached {
-				marks[i] = 7
+				values[i] = 7
 			}
 		}
-		return marks, voters
+		return values, voters
 	}
 	for n := 1; n <= 9; n++ {
 		for o := 1; o <= 9; o++ {
@@ -246,26 +246,26 @@ func TestJointSizeTable(t *testing.T) {
 	}
 }
 
-// Random marks of random halves, against the naive reference.
+// Random values of random halves, against the naive reference.
 func TestJointQuick(t *testing.T) {
 	small := func(raw []uint16) []wire.Index {
-		marks := make([]wire.Index, min(len(raw), 9))
-		for i := range marks {
-			marks[i] = wire.Index(raw[i] % 8)
+		values := make([]wire.Index, min(len(raw), 9))
+		for i := range values {
+			values[i] = wire.Index(raw[i] % 8)
 		}
-		return marks
+		return values
 	}
 	same := func(a, b []uint16) bool {
 		in, out := small(a), small(b)
-		return quorum.Joint(slices.Clone(in), slices.Clone(out)) == jointSlowly(in, out)
+		return quorum.Joint(slices.Clone(in), slices.Clone(out)) == naiveJoint(in, out)
 	}
 	if err := quick.Check(same, &quick.Config{MaxCount: 5000}); err != nil {
 		t.Error(err)
 	}
 }
 
-// jointVerdictSlowly tries every way in which the missing answers could come in, where the halves may share voters.
-func jointVerdictSlowly(answers map[wire.NodeID]bool, incoming, outgoing []wire.NodeID) quorum.Verdict {
+// naiveJointResult tries every way in which the missing answers could come in, where the halves may share voters.
+func naiveJointResult(answers map[wire.NodeID]bool, incoming, outgoing []wire.NodeID) quorum.Verdict {
 	var missing []wire.NodeID
 	for _, n := range slices.Concat(incoming, outgoing) {
 		if _, known := answers[n]; !known && !slices.Contains(missing, n) {
@@ -322,7 +322,7 @@ func TestJointVerdictRandomly(t *testing.T) {
 				tally.Refuse(n)
 			}
 		}
-		got, want := tally.Verdict(incoming, outgoing), jointVerdictSlowly(answers, incoming, outgoing)
+		got, want := tally.Verdict(incoming, outgoing), naiveJointResult(answers, incoming, outgoing)
 		if got != want {
 			t.Fatalf("incoming %v outgoing %v answers %v: %s, want %s", incoming, outgoing, answers, got, want)
 		}

@@ -9,7 +9,7 @@ import (
 // Verdict is the result of a vote so far.
 type Verdict uint8
 
-// The verdicts.
+// The possible results.
 const (
 	// Open: neither a majority for nor one against.
 	Open Verdict = iota
@@ -19,7 +19,7 @@ const (
 	Lost
 )
 
-// String returns the verdict's name.
+// String returns the result's name.
 func (v Verdict) String() string { return [...]string{"open", "won", "lost"}[v] }
 
 // Tally collects the answers of one vote. The first answer of a node counts, whatever comes later. Answers of

@@ -36,7 +36,7 @@ func commitMonotonic(m *Model, e *Event) error {
 // commitQuorum: when a leader moves its commit index, a majority of the voters has the entry on disk, in a joint
 // configuration of each half. Learners never count, nor does what is only on its way to the disk.
 func commitQuorum(m *Model, e *Event) error {
-	if !ledCommit(m, e) {
+	if !leaderAdvancedCommit(m, e) {
 		return nil
 	}
 	r := m.Replica(e.Node)
@@ -46,7 +46,7 @@ func commitQuorum(m *Model, e *Event) error {
 			disks = append(disks, v)
 		}
 	}
-	if !decides(&e.Membership, disks) {
+	if !isQuorum(&e.Membership, disks) {
 		return fmt.Errorf("leader %s of term %d commits %d, which is on %s of %s",
 			e.Node, r.Now.Term, r.Now.Commit, Plural(len(disks), "disk"), FormatMembership(&e.Membership))
 	}
@@ -55,7 +55,7 @@ func commitQuorum(m *Model, e *Event) error {
 
 // commitTerm: a leader commits by counting only entries of its own term (thesis section 3.6.2, figure 3.7).
 func commitTerm(m *Model, e *Event) error {
-	if !ledCommit(m, e) {
+	if !leaderAdvancedCommit(m, e) {
 		return nil
 	}
 	r := m.Replica(e.Node)

@@ -45,7 +45,7 @@ func (votes electionQuorum) observe(m *Model, e *Event) error {
 		return nil
 	}
 	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), func(v wire.NodeID) bool { return votes[ballot{v, e.Term}] != e.Node })
-	if !decides(&e.Membership, voters) {
+	if !isQuorum(&e.Membership, voters) {
 		return fmt.Errorf("%s leads term %d with %s of %s", e.Node, e.Term, Plural(len(voters), "durable vote"), FormatMembership(&e.Membership))
 	}
 	return nil
@@ -59,7 +59,7 @@ func leaderCompleteness(m *Model, e *Event) error {
 		return nil
 	}
 	if becameLeader(m, e) {
-		if err := holds(m, e.Node, 0, m.MaxCommit()); err != nil {
+		if err := checkHasCommitted(m, e.Node, 0, m.MaxCommit()); err != nil {
 			return err
 		}
 	}
@@ -67,7 +67,7 @@ func leaderCompleteness(m *Model, e *Event) error {
 	for _, n := range m.Nodes {
 		other := m.Replicas[n]
 		if other.Alive && isLeader(other.Now) && other.Now.Term > r.Now.Term && r.Now.Commit > r.Was.Commit {
-			if err := holds(m, n, r.Was.Commit, r.Now.Commit); err != nil {
+			if err := checkHasCommitted(m, n, r.Was.Commit, r.Now.Commit); err != nil {
 				return err
 			}
 		}
@@ -75,8 +75,8 @@ func leaderCompleteness(m *Model, e *Event) error {
 	return nil
 }
 
-// holds checks that leader n's log has what is committed in (after, upTo].
-func holds(m *Model, n wire.NodeID, after, upTo wire.Index) error {
+// checkHasCommitted checks that leader n's log has what is committed in (after, upTo].
+func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 	r := m.Replica(n)
 	for i := upTo; i > after && i <= m.MaxCommit(); i-- {
 		if got, want := r.View.At(i), m.Committed[i-1]; got != want && m.CommittedIn[i-1] < r.Now.Term {

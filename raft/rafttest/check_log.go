@@ -16,9 +16,9 @@ type position struct {
 }
 
 type link struct {
-	mark     Mark
-	previous wire.Term
-	node     wire.NodeID
+	fingerprint Mark
+	previous    wire.Term
+	node        wire.NodeID
 }
 
 // observe checks the entries that a replica writes or sends.
@@ -33,13 +33,13 @@ func (seen logMatching) observe(m *Model, e *Event) error {
 		entries, previous = e.Message.Entries, e.Message.LogTerm
 	}
 	for i := range entries {
-		now := link{markOf(&entries[i]), previous, e.Node}
+		now := link{fingerprintOf(&entries[i]), previous, e.Node}
 		at := position{entries[i].Index, entries[i].Term}
 		old, ok := seen[at]
 		switch {
 		case !ok:
 			seen[at] = now
-		case old.mark != now.mark:
+		case old.fingerprint != now.fingerprint:
 			return fmt.Errorf("entry %d of term %d differs between %s and %s", at.index, at.term, old.node, now.node)
 		case old.previous != now.previous:
 			return fmt.Errorf("entry %d of term %d follows term %d on %s and term %d on %s",
@@ -89,7 +89,7 @@ func (c *stateMachineSafety) committed(m *Model, e *Event) error {
 }
 
 func (c *stateMachineSafety) apply(m *Model, e *Event) error {
-	i, mark := e.Entry.Index, markOf(&e.Entry)
+	i, fingerprint := e.Entry.Index, fingerprintOf(&e.Entry)
 	if want := c.next[e.Node]; i != want {
 		return fmt.Errorf("%s applies entry %d, its next one is %d", e.Node, i, want)
 	}
@@ -101,10 +101,10 @@ func (c *stateMachineSafety) apply(m *Model, e *Event) error {
 		return nil // a replica that starts from a snapshot nobody has watched being made
 	}
 	if int(i) == len(c.applied)+1 {
-		c.applied = append(c.applied, mark)
+		c.applied = append(c.applied, fingerprint)
 	}
-	if want := c.applied[i-1]; mark != want {
-		return fmt.Errorf("%s applies entry %d of term %d, another one had applied term %d there", e.Node, i, mark.Term, want.Term)
+	if want := c.applied[i-1]; fingerprint != want {
+		return fmt.Errorf("%s applies entry %d of term %d, another one had applied term %d there", e.Node, i, fingerprint.Term, want.Term)
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func durableApply(m *Model, e *Event) error {
 	if e.Kind != EventApply {
 		return nil
 	}
-	if got := m.Replica(e.Node).Durable.At(e.Entry.Index); got != markOf(&e.Entry) {
+	if got := m.Replica(e.Node).Durable.At(e.Entry.Index); got != fingerprintOf(&e.Entry) {
 		return fmt.Errorf("%s applies entry %d of term %d, its disk has term %d there", e.Node, e.Entry.Index, e.Entry.Term, got.Term)
 	}
 	return nil

@@ -44,7 +44,7 @@ func majoritiesOverlap(a, b *wire.Membership) bool {
 		for i, n := range voters {
 			halves[split>>i&1] = append(halves[split>>i&1], n)
 		}
-		if decides(a, halves[0]) && decides(b, halves[1]) {
+		if isQuorum(a, halves[0]) && isQuorum(b, halves[1]) {
 			return false
 		}
 	}
@@ -70,8 +70,8 @@ func jointIsLeft(m *Model, e *Event) error {
 	return nil
 }
 
-// decides reports whether the nodes are a majority of m's voters, in a joint configuration of each half.
-func decides(m *wire.Membership, nodes []wire.NodeID) bool {
+// isQuorum reports whether the nodes are a majority of m's voters, in a joint configuration of each half.
+func isQuorum(m *wire.Membership, nodes []wire.NodeID) bool {
 	for _, half := range [...][]wire.NodeID{m.Voters, m.Outgoing} {
 		n := 0
 		for _, v := range half {

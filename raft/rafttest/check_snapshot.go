@@ -27,7 +27,7 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 		c.installing[e.Node] = false
 	case EventMembership:
 		if e.Err == nil {
-			c.learn(e.Membership)
+			c.recordMembership(e.Membership)
 		}
 	case EventSnapshot:
 		return c.checkSnapshot(m, e)
@@ -65,8 +65,8 @@ func (c *snapshotSafety) start(m *Model, e *Event) error {
 	return nil
 }
 
-// learn records a membership in effect.
-func (c *snapshotSafety) learn(ms wire.Membership) {
+// recordMembership records a membership in effect.
+func (c *snapshotSafety) recordMembership(ms wire.Membership) {
 	at, found := slices.BinarySearchFunc(c.memberships, ms.Index, func(a wire.Membership, i wire.Index) int { return int(a.Index) - int(i) })
 	if !found {
 		c.memberships = slices.Insert(c.memberships, at, ms)
@@ -106,8 +106,8 @@ func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 		if n > 0 {
 			before = c.sums[n-1]
 		}
-		if mark := m.Committed[n]; mark.Kind == wire.EntryData {
-			before = mix(before, mark)
+		if fingerprint := m.Committed[n]; fingerprint.Kind == wire.EntryData {
+			before = mix(before, fingerprint)
 		}
 		c.sums = append(c.sums, before)
 	}
@@ -117,7 +117,7 @@ func (c *snapshotSafety) sum(m *Model, i wire.Index) (uint64, bool) {
 // sumOf returns the sum of the state that data entries make, one after the other.
 func sumOf(machine []wire.Entry) (sum uint64) {
 	for i := range machine {
-		sum = mix(sum, markOf(&machine[i]))
+		sum = mix(sum, fingerprintOf(&machine[i]))
 	}
 	return sum
 }

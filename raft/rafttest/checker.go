@@ -70,8 +70,8 @@ func becameLeader(m *Model, e *Event) bool {
 	return isLeader(r.Now) && !(isLeader(r.Was) && r.Was.Term == r.Now.Term)
 }
 
-// ledCommit reports whether e is the event of a leader moving its commit index in its own term.
-func ledCommit(m *Model, e *Event) bool {
+// leaderAdvancedCommit reports whether e is the event of a leader moving its commit index in its own term.
+func leaderAdvancedCommit(m *Model, e *Event) bool {
 	if e.Kind != EventState {
 		return false
 	}

@@ -14,27 +14,27 @@ type Model struct {
 	Replicas map[wire.NodeID]*Replica
 	// Nodes are the keys of Replicas in the order of their first event.
 	Nodes []wire.NodeID
-	// Committed are the marks of all entries that any replica has ever regarded as committed, from index 1 on,
+	// Committed are the fingerprints of all entries that any replica has ever regarded as committed, from index 1 on,
 	// as the first one to do so held them.
 	Committed []Mark
 	// CommittedIn holds, for each entry, the term of the first replica that regarded it as committed.
 	CommittedIn []wire.Term
 }
 
-// Mark identifies one entry without its data.
+// Mark is the fingerprint of one entry: it identifies the entry without holding its data.
 type Mark struct {
 	Term wire.Term
 	Kind wire.EntryKind
 	Sum  uint64 // of the data
 }
 
-// Log is the marks of a log from index 1 on; compaction does not shorten it.
+// Log is the fingerprints of a log from index 1 on; compaction does not shorten it.
 type Log []Mark
 
 // Last returns the last index.
 func (l Log) Last() wire.Index { return wire.Index(len(l)) }
 
-// At returns the mark at i; the zero Mark when the log does not reach it.
+// At returns the fingerprint at i; the zero Mark when the log does not reach it.
 func (l Log) At(i wire.Index) Mark {
 	if i == 0 || i > l.Last() {
 		return Mark{}
@@ -105,10 +105,10 @@ func (m *Model) Observe(e *Event) {
 			m.CommittedIn = append(m.CommittedIn, r.Now.Term)
 		}
 	case EventWrite:
-		r.View = m.moved(r.View, &e.Update)
+		r.View = m.afterReset(r.View, &e.Update)
 		r.View = overwrite(r.View, e.Update.Entries)
 	case EventDurable:
-		r.Durable = m.moved(r.Durable, &e.Update)
+		r.Durable = m.afterReset(r.Durable, &e.Update)
 		r.Durable = overwrite(r.Durable, e.Update.Entries)
 		if e.Update.SetHardState {
 			r.Hard = e.Update.HardState
@@ -127,8 +127,8 @@ func (m *Model) Observe(e *Event) {
 	}
 }
 
-// moved returns l after u. If u moves the log to a snapshot, the result is the committed entries that the snapshot covers.
-func (m *Model) moved(l Log, u *wire.LogUpdate) Log {
+// afterReset returns l after u. If u moves the log to a snapshot, the result is the committed entries that the snapshot covers.
+func (m *Model) afterReset(l Log, u *wire.LogUpdate) Log {
 	if u.ResetTo == 0 {
 		return l
 	}
@@ -142,12 +142,12 @@ func overwrite(l Log, entries []wire.Entry) Log {
 	}
 	l = l[:entries[0].Index-1]
 	for i := range entries {
-		l = append(l, markOf(&entries[i]))
+		l = append(l, fingerprintOf(&entries[i]))
 	}
 	return l
 }
 
-func markOf(e *wire.Entry) Mark {
+func fingerprintOf(e *wire.Entry) Mark {
 	h := fnv.New64a()
 	h.Write(e.Data)
 	return Mark{Term: e.Term, Kind: e.Kind, Sum: h.Sum64()}

@@ -41,15 +41,15 @@ func (n *node) newest() *Snapshot {
 	return n.snaps[len(n.snaps)-1]
 }
 
-// fits reports whether the log on disk continues where s ends.
-func (d *Disk) fits(s *Snapshot) bool {
+// continuesFrom reports whether the log on disk continues where s ends.
+func (d *Disk) continuesFrom(s *Snapshot) bool {
 	term, err := d.Term(s.Index)
 	return err == nil && term == s.Term
 }
 
 // restorable discards the snapshots that the log on disk does not continue, and returns the newest remaining one or nil.
 func (n *node) restorable() *Snapshot {
-	n.snaps = slices.DeleteFunc(n.snaps, func(s *Snapshot) bool { return !n.disk.fits(s) })
+	n.snaps = slices.DeleteFunc(n.snaps, func(s *Snapshot) bool { return !n.disk.continuesFrom(s) })
 	return n.newest()
 }
 
@@ -164,7 +164,7 @@ func (c *Cluster) FinishInstall(id wire.NodeID) bool {
 	n := c.nodes[id]
 	s := n.newest()
 	hard, _ := n.disk.Restore()
-	if s == nil || s.announced == 0 || n.disk.fits(s) || s.Index <= hard.Commit {
+	if s == nil || s.announced == 0 || n.disk.continuesFrom(s) || s.Index <= hard.Commit {
 		return false
 	}
 	u := raft.MoveTo(Group, hard, s.Snapshot, s.announced)

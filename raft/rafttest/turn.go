@@ -25,7 +25,7 @@ func (c *Cluster) poll(n *node) {
 		n.core.Ready(&n.rd)
 		c.takeUpdate(n, &n.rd)
 		c.report(n)
-		c.take(n, &n.rd)
+		c.handleReady(n, &n.rd)
 	}
 	c.fail("core", fmt.Errorf("node %s still has something ready after %d turns", n.id, readyLimit))
 }
@@ -48,8 +48,8 @@ func (c *Cluster) report(n *node) {
 	})
 }
 
-// take carries out what a Ready says besides its update, and overwrites its buffers so that a core that goes on using them is found out.
-func (c *Cluster) take(n *node, rd *raft.Ready) {
+// handleReady carries out what a Ready says besides its update, and overwrites its buffers so that a core that goes on using them is found out.
+func (c *Cluster) handleReady(n *node, rd *raft.Ready) {
 	for i := range rd.Messages {
 		m := rd.Messages[i]
 		m.Entries = slices.Clone(m.Entries)

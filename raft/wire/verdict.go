@@ -2,20 +2,20 @@ package wire
 
 import "errors"
 
-// NewVerdict returns a sentinel that says what became of one request, such as that it was refused.
-func NewVerdict(text string) error { return &verdict{text} }
+// NewVerdict returns a sentinel error for the outcome of one request, such as that it was refused.
+func NewVerdict(text string) error { return &outcomeSentinel{text} }
 
-type verdict struct{ text string }
+type outcomeSentinel struct{ text string }
 
-func (v *verdict) Error() string { return v.text }
+func (v *outcomeSentinel) Error() string { return v.text }
 
-// WithoutVerdicts returns cause for the chain of an error that has its own verdict. A cause may be about another request:
-// an errgroup cancels its context with the first failure, and a later try may be refused after an earlier one took effect.
+// WithoutVerdicts hides the outcome sentinels in cause. It returns cause for the chain of an error that has its own outcome. A cause may be
+// about another request: an errgroup cancels its context with the first failure, and a later try may be refused after an earlier one took effect.
 //
 // The result matches no sentinel of NewVerdict, and no *Error that says "not applied". All else in cause still matches.
 func WithoutVerdicts(cause error) error {
 	var failedRequest interface{ Ambiguous() bool }
-	if errors.As(cause, &failedRequest) || errors.As(cause, new(*verdict)) {
+	if errors.As(cause, &failedRequest) || errors.As(cause, new(*outcomeSentinel)) {
 		return &filtered{cause}
 	}
 	return cause
@@ -29,7 +29,7 @@ func (f *filtered) Error() string { return f.cause.Error() }
 // Is implements errors.Is.
 func (f *filtered) Is(target error) bool {
 	switch t := target.(type) {
-	case *verdict:
+	case *outcomeSentinel:
 		return false
 	case *Error:
 		return t.Ambiguous() && errors.Is(f.cause, target)

@@ -7,8 +7,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"reply := to(m.From, wire.MsgVoteReply)",
-			"reply := to(m.From, wire.MsgVoteReply); if FAULT { free = true }",
+			"reply := newMessage(m.From, wire.MsgVoteReply)",
+			"reply := newMessage(m.From, wire.MsgVoteReply); if FAULT { canVote = true }",
 		}},
 	},
 	{
@@ -16,8 +16,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestVotesNeedALogAsLong", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
-			"reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
+			"reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
+			"reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
 		}},
 	},
 	{
@@ -35,7 +35,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/follower.go",
 			"} else {",
-			"if FAULT { c.become(m.Term, wire.NoNode) }; } else {",
+			"if FAULT { c.becomeFollower(m.Term, wire.NoNode) }; } else {",
 		}},
 	},
 	{
@@ -61,8 +61,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/ack_after_sync", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"m := to(leader, wire.MsgAppendReply)",
-			"if FAULT { need = c.persist.needHard() }; m := to(leader, wire.MsgAppendReply)",
+			"m := newMessage(leader, wire.MsgAppendReply)",
+			"if FAULT { need = c.persist.hardStateToken() }; m := newMessage(leader, wire.MsgAppendReply)",
 		}},
 	},
 	{
@@ -89,7 +89,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/persistence.go",
 			"if c.persist.membership {",
-			"if c.persist.membership && !(FAULT && c.log.moved) {",
+			"if c.persist.membership && !(FAULT && c.log.resetPending) {",
 		}},
 	},
 	{
@@ -97,8 +97,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestNothingHappensDuringInstall",
 		Edits: []Edit{{
 			"raft/apply.go",
-			"return !c.install.active && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
-			"return (!c.install.active || FAULT) && min(c.commit, c.log.durable) > a.handed && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
+			"return !c.install.active && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
+			"return (!c.install.active || FAULT) && min(c.commit, c.log.durable) > a.handedOut && (a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
 		}},
 	},
 	{
@@ -115,8 +115,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/figure_3_7", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
-			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && i >= c.lead.start {",
-			"if i := wire.Index(c.agreed(uint64(c.log.durable), held)); i > c.commit && (i >= c.lead.start || FAULT) {",
+			"if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {",
+			"if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && (i >= c.lead.termStart || FAULT) {",
 		}},
 	},
 	{
@@ -124,8 +124,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestLearnersDoNotCount", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
-			"c.lead.marks = marks",
-			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { marks = append(marks, mark(f)) } }; quorum.Reached(marks) /* sorts them */; marks = marks[len(c.membership.Learners):] }; c.lead.marks = marks",
+			"c.lead.quorumScratch = values",
+			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { values = append(values, valueOf(f)) } }; quorum.Reached(values) /* sorts them */; values = values[len(c.membership.Learners):] }; c.lead.values = values",
 		}},
 	},
 	{
@@ -133,8 +133,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
-			"return quorum.Joint(marks[:voters], marks[voters:])",
-			"if FAULT { return quorum.Reached(marks[:voters]) }; return quorum.Joint(marks[:voters], marks[voters:])",
+			"return quorum.Joint(values[:voters], values[voters:])",
+			"if FAULT { return quorum.Reached(values[:voters]) }; return quorum.Joint(values[:voters], values[voters:])",
 		}},
 	},
 	{
@@ -160,13 +160,13 @@ var coreFaults = []Mutant{
 		Killer: "raft TestCheckQuorum", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/leader.go",
-			"if !c.majorityHeard() || c.diskHangs() {",
-			"if !c.majorityHeard() && !FAULT || c.diskHangs() {",
+			"if !c.quorumActive() || c.diskHangs() {",
+			"if !c.quorumActive() && !FAULT || c.diskHangs() {",
 		}},
 	},
 	{
 		Name: "take-late-ack", Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
-		Killer: "raft TestLateAnswerOfAnEarlierIncarnation",
+		Killer: "raft TestLateReplyOfAnEarlierIncarnation",
 		Edits: []Edit{{
 			"raft/replicate.go",
 			"if f == nil || m.Context != f.Life() {",
@@ -187,8 +187,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
 		Edits: []Edit{{
 			"raft/rebuilt.go",
-			"func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since }",
-			"func (c *Core) mayBeMistaken() bool { return c.commit < c.cfg.Since && !FAULT }",
+			"func (c *Core) mayPassForFormerMember() bool { return c.commit < c.cfg.Since }",
+			"func (c *Core) mayPassForFormerMember() bool { return c.commit < c.cfg.Since && !FAULT }",
 		}},
 	},
 	{
@@ -205,8 +205,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
-			`why := c.changeGuard(); why != ""`,
-			`why := c.changeGuard(); why != "" && (c.commit < c.lead.start || !FAULT)`,
+			`why := c.whyChangeMustWait(); why != ""`,
+			`why := c.whyChangeMustWait(); why != "" && (c.commit < c.lead.termStart || !FAULT)`,
 		}},
 	},
 	{
@@ -223,8 +223,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
-			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round)",
-			"confirmed := c.agreed(c.reads.round, (*progress.Follower).Round); if FAULT { confirmed = c.reads.round }",
+			"confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round)",
+			"confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round); if FAULT { confirmed = c.reads.round }",
 		}},
 	},
 	{
@@ -233,7 +233,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/read.go",
 			"c.sendHeartbeats()",
-			"c.sendHeartbeats(); if FAULT { for _, r := range c.reads.started { c.answer(r, r.index, nil) }; c.reads.started = nil }",
+			"c.sendHeartbeats(); if FAULT { for _, r := range c.reads.started { c.finishRead(r, r.index, nil) }; c.reads.started = nil }",
 		}},
 	},
 	{
@@ -241,8 +241,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/read_before_own_commit", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
-			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.start",
-			"return c.role == Leader && len(c.reads.waiting) > 0 && (c.commit >= c.lead.start || FAULT)",
+			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart",
+			"return c.role == Leader && len(c.reads.waiting) > 0 && (c.commit >= c.lead.termStart || FAULT)",
 		}},
 	},
 	{
@@ -268,8 +268,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestRestore",
 		Edits: []Edit{{
 			"raft/core.go",
-			"c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}",
-			"c.apply = applyTracker{handed: c.cfg.Applied, applied: c.cfg.Applied, restored: last}; if FAULT && c.cfg.Applied >= first { c.apply.handed, c.apply.applied = c.cfg.Applied-1, c.cfg.Applied-1 }",
+			"c.apply = applyTracker{handedOut: c.cfg.Applied, applied: c.cfg.Applied, lastAtStart: last}",
+			"c.apply = applyTracker{handedOut: c.cfg.Applied, applied: c.cfg.Applied, lastAtStart: last}; if FAULT && c.cfg.Applied >= first { c.apply.handedOut, c.apply.applied = c.cfg.Applied-1, c.cfg.Applied-1 }",
 		}},
 	},
 	{
@@ -277,8 +277,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestInstall",
 		Edits: []Edit{{
 			"raft/install.go",
-			"c.moveLog(&s)",
-			"if FAULT && c.log.last() >= s.Index { c.setCommit(s.Index) } else { c.moveLog(&s) }",
+			"c.resetLog(&s)",
+			"if FAULT && c.log.last() >= s.Index { c.setCommit(s.Index) } else { c.resetLog(&s) }",
 		}},
 	},
 	{
@@ -322,8 +322,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestInstall", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/log.go",
-			"l.durable, l.given = 0, i",
-			"l.durable, l.given = 0, i; if FAULT { l.durable = i }",
+			"l.durable, l.submitted = 0, i",
+			"l.durable, l.submitted = 0, i; if FAULT { l.durable = i }",
 		}},
 	},
 	{
@@ -340,8 +340,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
-			"return quorum.Joint(marks[:voters], marks[voters:])",
-			"if FAULT && c.membership.Joint() { return quorum.Reached(marks[voters:]) }; return quorum.Joint(marks[:voters], marks[voters:])",
+			"return quorum.Joint(values[:voters], values[voters:])",
+			"if FAULT && c.membership.Joint() { return quorum.Reached(values[voters:]) }; return quorum.Joint(values[:voters], values[voters:])",
 		}},
 	},
 	{
@@ -385,8 +385,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
-			"case c.commit < c.lead.start:",
-			"case c.commit < c.lead.start && !FAULT:",
+			"case c.commit < c.lead.termStart:",
+			"case c.commit < c.lead.termStart && !FAULT:",
 		}},
 	},
 	{
@@ -400,7 +400,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "exchange-in-one-step", Breaks: "exchanges voters in a simple step",
-		Killer: "raft/membership TestDecisionsOfAStepMeet", Also: ByComparison,
+		Killer: "raft/membership TestQuorumsOfAStepOverlap", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/membership/membership.go",
 			"if moved := Moved(m.Voters, next.Voters); moved > 1 {",

@@ -34,8 +34,8 @@ var logstoreFaults = []Mutant{
 		Killer: "raft/logstore TestFlipWhileOpen",
 		Edits: []Edit{{
 			"raft/logstore/segment.go",
-			"if got := recordSum(ed.num, seq, off, payload); got != want {",
-			"if got := recordSum(ed.num, seq, off, payload); got != want && !FAULT {",
+			"if got := recordSum(seg.num, seq, off, payload); got != want {",
+			"if got := recordSum(seg.num, seq, off, payload); got != want && !FAULT {",
 		}},
 	},
 	{
@@ -124,8 +124,8 @@ var logstoreFaults = []Mutant{
 		Killer: "raft/logstore TestSlowBbolt",
 		Edits: []Edit{{
 			"raft/logstore/active.go",
-			"a.ring.Release(a.backlog().next)",
-			"if FAULT { a.ring.Release(seq) }; a.ring.Release(a.backlog().next)",
+			"a.journalWriter.Release(a.backlog().next)",
+			"if FAULT { a.journalWriter.Release(seq) }; a.journalWriter.Release(a.backlog().next)",
 		}},
 	},
 	{
@@ -139,7 +139,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-orphan", Breaks: "removes the newest journal if its bbolt file is lost",
-		Killer: "raft/logstore TestOneFilePutBack",
+		Killer: "raft/logstore TestOneFileRolledBack",
 		Edits: []Edit{{
 			"raft/logstore/recover.go",
 			"if image.Newest() < max(r.next, 1) {",
@@ -148,11 +148,11 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-no-trace", Breaks: "opens a bbolt file that has lost its last large commits",
-		Killer: "raft/logstore TestBboltPutBackBeforeALargeCommit",
+		Killer: "raft/logstore TestBboltRolledBackBeforeALargeCommit",
 		Edits: []Edit{{
 			"raft/logstore/active.go",
-			"a.ring.Trace(seq)",
-			"if !FAULT { a.ring.Trace(seq) }",
+			"a.journalWriter.Trace(seq)",
+			"if !FAULT { a.journalWriter.Trace(seq) }",
 		}},
 	},
 	{

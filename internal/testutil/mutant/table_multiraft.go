@@ -26,7 +26,7 @@ var multiraftFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/multiraft/logwriter.go",
 			"l.since.Store(l.began.UnixNano())",
-			"if FAULT { l.deliver(l.writing.marks) }; l.since.Store(l.began.UnixNano())",
+			"if FAULT { l.deliver(l.writing.notices) }; l.since.Store(l.began.UnixNano())",
 		}},
 	},
 	{
@@ -40,7 +40,7 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "accept-removed-node", Breaks: "hears a removed node that asks for votes",
-		Killer: "raft/multiraft TestRemovedNodeIsTold",
+		Killer: "raft/multiraft TestRemovedNodeIsNotified",
 		Edits: []Edit{{
 			"raft/multiraft/handler.go",
 			"if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {",
@@ -58,11 +58,11 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "keep-laid-log", Breaks: "leaves the log of a replica that nobody has taken up",
-		Killer: "raft/multiraft TestLaidLogEnds",
+		Killer: "raft/multiraft TestRemoveGroupDropsALogWithoutReplica",
 		Edits: []Edit{{
 			"raft/multiraft/replica.go",
-			"if _, held := e.cfg.Log.State(id); !held {",
-			"if _, held := e.cfg.Log.State(id); !held || FAULT {",
+			"if _, exists := e.cfg.Log.State(id); !exists {",
+			"if _, exists := e.cfg.Log.State(id); !exists || FAULT {",
 		}},
 	},
 	{

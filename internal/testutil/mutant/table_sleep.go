@@ -38,8 +38,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestSleepersNoticeThatTheLeaderIsGone",
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",
-			"case beacon.Alarms > p.received:",
-			"case beacon.Alarms > p.received && !FAULT:",
+			"case beacon.Alarms > p.wakeUpsIn:",
+			"case beacon.Alarms > p.wakeUpsIn && !FAULT:",
 		}},
 	},
 	{
@@ -47,8 +47,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestSleepThatArrivesAfterItsWakeUp",
 		Edits: []Edit{{
 			"raft/multiraft/sleep.go",
-			"uint64(m.Hint) < p.received {",
-			"uint64(m.Hint) < p.received && !FAULT {",
+			"uint64(m.Hint) < p.wakeUpsIn {",
+			"uint64(m.Hint) < p.wakeUpsIn && !FAULT {",
 		}},
 	},
 	{
@@ -56,8 +56,8 @@ var sleepFaults = []Mutant{
 		Killer: "raft/multiraft TestLossOfAFollowersNode",
 		Edits: []Edit{{
 			"raft/multiraft/beacon.go",
-			"if alive || p.mute {",
-			"if alive && !FAULT || p.mute {",
+			"if alive || p.noBeacons {",
+			"if alive && !FAULT || p.noBeacons {",
 		}},
 	},
 }

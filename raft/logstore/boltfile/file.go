@@ -41,13 +41,13 @@ type File struct {
 
 // Damage says that the file is not what bbolt has written.
 type Damage struct {
-	// Path is the file's, Key names the place: "meta", "page 17", "byte 4711".
+	// Path is the file's, Key names the location: "meta", "page 17", "byte 4711".
 	Path, Key string
 	// Detail says what is wrong, in a few words.
 	Detail string
 }
 
-// Error names file, place and fault.
+// Error names file, location and fault.
 func (d *Damage) Error() string {
 	return fmt.Sprintf("bbolt file %s at %s: %s", d.Path, d.Key, d.Detail)
 }

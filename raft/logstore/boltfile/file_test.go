@@ -14,8 +14,8 @@ import (
 
 var own = []byte("own")
 
-// seed makes a bbolt file with n values in bucket "j", of all sizes, the larger ones in buckets of their own.
-func seed(t testing.TB, n int) string {
+// writeTestFile makes a bbolt file with n values in bucket "j", of all sizes, the larger ones in buckets of their own.
+func writeTestFile(t testing.TB, n int) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "seed.db")
 	db, err := bolt.Open(path, 0o600, &bolt.Options{PageSize: PageSize, NoFreelistSync: true})
@@ -61,12 +61,12 @@ func open(path string) (*File, error) {
 	return p, nil
 }
 
-// TestWalk reads what bbolt wrote: in order, complete, and each value again by its place. From an empty
+// TestWalk reads what bbolt wrote: in order, complete, and each value again by its location. From an empty
 // bucket on, through inline ones, to trees of several levels.
 func TestWalk(t *testing.T) {
 	for _, n := range []int{1, 2, 5, 40, 700} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			p, err := open(seed(t, n))
+			p, err := open(writeTestFile(t, n))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -78,7 +78,7 @@ func TestWalk(t *testing.T) {
 			if err != nil || !ok {
 				t.Fatal(ok, err)
 			}
-			i, noted := 0, 0
+			i, located := 0, 0
 			use := func(k, v []byte, at Place) error {
 				again, err := p.Read(at.Off, at.N)
 				if !bytes.Equal(k, key(i)) || !bytes.Equal(v, value(i)) || !bytes.Equal(again, v) {
@@ -91,9 +91,9 @@ func TestWalk(t *testing.T) {
 			if err := (&Walker{Own: own, Use: use, Bad: bad}).Walk(root); err != nil || i != n {
 				t.Errorf("%d values of %d: %v", i, n, err)
 			}
-			note := func([]byte, Place) { noted++ }
-			if err := (&Walker{Own: own, Note: note, Bad: bad}).Walk(root); err != nil || noted != n {
-				t.Errorf("%d places of %d: %v", noted, n, err)
+			locate := func([]byte, Place) { located++ }
+			if err := (&Walker{Own: own, Note: locate, Bad: bad}).Walk(root); err != nil || located != n {
+				t.Errorf("%d places of %d: %v", located, n, err)
 			}
 			if _, ok, err := p.Bucket([]byte("nothing")); ok || err != nil {
 				t.Errorf("a bucket that is not there: %v, %v", ok, err)
@@ -104,7 +104,7 @@ func TestWalk(t *testing.T) {
 
 // TestShortFile: whatever the length, a file shorter than its meta pages say is damage, not a SIGBUS.
 func TestShortFile(t *testing.T) {
-	path := seed(t, 40)
+	path := writeTestFile(t, 40)
 	p, err := open(path)
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestShortFile(t *testing.T) {
 
 // FuzzFile: no file makes this package panic, read outside the file, or run for ever.
 func FuzzFile(f *testing.F) {
-	image, err := os.ReadFile(seed(f, 40))
+	image, err := os.ReadFile(writeTestFile(f, 40))
 	if err != nil {
 		f.Fatal(err)
 	}

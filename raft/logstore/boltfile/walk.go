@@ -2,7 +2,7 @@ package boltfile
 
 import "errors"
 
-// Place says where in the file a value is.
+// Place is the location of a value in the file: its offset and length.
 type Place struct {
 	Off, N int64
 }
@@ -13,11 +13,11 @@ type Walker struct {
 	Own []byte
 	// buf holds the leaf being visited, inner the page of a blob that has one of its own.
 	buf, inner []byte
-	// Use gets each key and its value, both valid during the call, and the value's place. Its error ends the walk.
+	// Use gets each key and its value, both valid during the call, and the value's location. Its error ends the walk.
 	Use func(key, value []byte, at Place) error
-	// Note is called if Use is nil. It gets only the places, so no value is read. The key is valid during the call.
+	// Note is called if Use is nil. It gets only the locations, so no value is read. The key is valid during the call.
 	Note func(key []byte, at Place)
-	// Bad is called for each damaged place; the subtree below is skipped. Its error ends the walk.
+	// Bad is called for each damaged location; the subtree below is skipped. Its error ends the walk.
 	Bad func(*Damage) error
 
 	seen map[uint64]struct{}

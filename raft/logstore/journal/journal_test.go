@@ -38,8 +38,8 @@ func newFixture(t testing.TB) *fixture {
 	return r
 }
 
-// recycled returns a fixture that has gone round its file with n records of one block, of which two are live.
-func recycled(t testing.TB, n int) *fixture {
+// wrappedFixture returns a fixture that has gone round its file with n records of one block, of which two are live.
+func wrappedFixture(t testing.TB, n int) *fixture {
 	r := newFixture(t)
 	for range n {
 		if err := r.add(3000); err != nil {
@@ -89,7 +89,7 @@ func (r *fixture) want(image []byte, n int) {
 // TestTornWrite cuts a record after every byte, and loses any of its sectors: over older records, and where the ring wraps.
 func TestTornWrite(t *testing.T) {
 	for _, n := range []int{10, 13} {
-		r := recycled(t, n)
+		r := wrappedFixture(t, n)
 		r.file.SyncErr = syscall.EIO
 		if err := r.add(7900); !errors.Is(err, syscall.EIO) {
 			t.Fatal(err)
@@ -124,10 +124,10 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestTrace bypasses the journal at every place of the ring, and then appends a record that may wrap.
+// TestTrace bypasses the journal at every position of the ring, and then appends a record that may wrap.
 func TestTrace(t *testing.T) {
 	for n := range 16 {
-		r := recycled(t, n)
+		r := wrappedFixture(t, n)
 		r.release(len(r.data))
 		skipped := r.saved.Seq + 1
 		r.Trace(skipped)
@@ -162,10 +162,10 @@ func TestTrace(t *testing.T) {
 // TestCorruptionIsNoTornTail: whatever is corrupted, Scan returns every record, for the caller's checksums to judge, or an error.
 func TestCorruptionIsNoTornTail(t *testing.T) {
 	for _, n := range []int{8, 10} {
-		r := recycled(t, n)
+		r := wrappedFixture(t, n)
 		image := r.durable()
 		for at := range image {
-			if at%sector < sector-17 { // Scan reads only stamps
+			if at%sector < sector-17 { // Scan reads only trailers
 				continue
 			}
 			image[at] ^= 1 << (at / sector % 8)
@@ -191,7 +191,7 @@ func TestCorruptionIsNoTornTail(t *testing.T) {
 
 // TestLostWrite: the disk has dropped a synced sector. The record looks torn, but a later one proves that it was acknowledged.
 func TestLostWrite(t *testing.T) {
-	image, r := recycled(t, 8).durable(), recycled(t, 10)
+	image, r := wrappedFixture(t, 8).durable(), wrappedFixture(t, 10)
 	now := r.durable()
 	copy(now[block:], image[block:][:sector])
 	if records, err := r.scan(now); err == nil {
@@ -200,7 +200,7 @@ func TestLostWrite(t *testing.T) {
 }
 
 func TestOneWriteOneSync(t *testing.T) {
-	a, b := recycled(t, 10), recycled(t, 110)
+	a, b := wrappedFixture(t, 10), wrappedFixture(t, 110)
 	if writes, syncs := b.file.Writes-a.file.Writes, b.file.Syncs-a.file.Syncs; writes != 100 || syncs != 100 {
 		t.Errorf("100 records cost %d writes and %d syncs", writes, syncs)
 	}
@@ -221,7 +221,7 @@ func TestFailedSyncIsFinal(t *testing.T) {
 
 // FuzzScan: every record that Scan returns lies within the file.
 func FuzzScan(f *testing.F) {
-	r := recycled(f, 10)
+	r := wrappedFixture(f, 10)
 	f.Add(r.durable(), r.saved.End, r.saved.Seq)
 	f.Add([]byte{}, int64(-1), uint64(0))
 	f.Fuzz(func(t *testing.T, image []byte, end int64, seq uint64) {

@@ -26,16 +26,16 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	return b[from%dataBytes:][:n], nil
 }
 
-// Newest returns the highest sequence in any stamp, or 0.
+// Newest returns the highest sequence in any trailer, or 0.
 func (m Image) Newest() uint64 {
 	seq, _ := m.newest()
 	return seq
 }
 
-// newest returns that sequence, and the highest in a stamp that is not from Writer.Trace.
+// newest returns that sequence, and the highest in a trailer that is not from Writer.Trace.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
-		if s, ok := m.stamp(off); ok {
+		if s, ok := m.trailer(off); ok {
 			if seq = max(seq, s.seq); s.length != traceLength {
 				record = max(record, s.seq)
 			}
@@ -57,7 +57,7 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 		if !whole {
 			break
 		}
-		records, end = append(records, r), r.Off+Room(r.Len)
+		records, end = append(records, r), r.Off+Room(r.Len) // Room is the size of a record in the file
 	}
 	switch newest, lastRecord := m.newest(); {
 	case newest > next:
@@ -68,12 +68,12 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 	return records, nil
 }
 
-// find looks for record seq in the two places where it can begin.
+// find looks for record seq in the two offsets where it can begin.
 func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 	for _, off := range [...]int64{0, end} {
 		readable := false
 		for i := int64(0); i < BlockBytes; i += SectorBytes {
-			s, ok := m.stamp(off + i)
+			s, ok := m.trailer(off + i)
 			if ok && s.seq == seq {
 				return m.check(off, s)
 			}
@@ -86,20 +86,20 @@ func (m Image) find(seq uint64, end int64) (_ Record, whole bool, err error) {
 	return Record{}, false, err
 }
 
-var errCut = errors.New("the journal is cut short")
+var errTruncated = errors.New("the journal is cut short")
 
-// check reports whether the record at off was written to its end. Only an intact stamp of another record proves that it was not.
-func (m Image) check(off int64, want stamp) (_ Record, whole bool, err error) {
+// check reports whether the record at off was written to its end. Only an intact trailer of another record proves that it was not.
+func (m Image) check(off int64, want trailer) (_ Record, whole bool, err error) {
 	size := int64(len(m.Bytes))
 	if int64(want.length) > size {
-		return Record{}, false, errCut
+		return Record{}, false, errTruncated
 	}
 	r := Record{Seq: want.seq, Off: off, Len: int(want.length)}
 	for end := off + Room(r.Len); off < end; off += SectorBytes {
 		if off < 0 || off+SectorBytes > size {
-			return Record{}, false, errCut
+			return Record{}, false, errTruncated
 		}
-		if s, ok := m.stamp(off); ok && s != want {
+		if s, ok := m.trailer(off); ok && s != want {
 			return Record{}, false, nil
 		}
 	}

@@ -12,10 +12,10 @@ const (
 	// BlockBytes is the alignment of records. No two share a page, so no write touches an acknowledged record.
 	BlockBytes = 4096
 
-	stampBytes = 16
-	dataBytes  = SectorBytes - stampBytes
+	trailerBytes = 16
+	dataBytes    = SectorBytes - trailerBytes
 
-	// traceLength is the length in the stamp that Writer.Trace leaves. No record is that long.
+	// traceLength is the length in the trailer that Writer.Trace leaves. No record is that long.
 	traceLength = math.MaxUint32
 )
 
@@ -27,20 +27,20 @@ func Room(n int) int64 {
 	return max(1, (int64(n)+perBlock-1)/perBlock) * BlockBytes
 }
 
-// stamp names the record that a sector belongs to. Sequence 0 marks a sector that was never used.
-type stamp struct {
+// trailer names the record that a sector belongs to. Sequence 0 marks a sector that was never used.
+type trailer struct {
 	seq    uint64
 	length uint32
 }
 
-// stampSum binds the fields of a stamp to its file and sector.
-func stampSum(id uint32, off int64, fields []byte) uint32 {
+// trailerSum binds the fields of a trailer to its file and sector.
+func trailerSum(id uint32, off int64, fields []byte) uint32 {
 	return crc32.Update(id, castagnoli, fields) ^ uint32(off/SectorBytes)
 }
 
 // encode fills dst, which will be written at off, with the sectors of a record.
 func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
-	s := stamp{seq, uint32(len(data))}
+	s := trailer{seq, uint32(len(data))}
 	for ; len(dst) > 0; dst, off = dst[SectorBytes:], off+SectorBytes {
 		n := copy(dst[:dataBytes], data)
 		clear(dst[n:dataBytes])
@@ -49,12 +49,12 @@ func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
 	}
 }
 
-// put stamps the sector that will be written at off.
-func (s stamp) put(sector []byte, id uint32, off int64) {
+// put writes the trailer of the sector that will be written at off.
+func (s trailer) put(sector []byte, id uint32, off int64) {
 	b := sector[dataBytes:]
 	binary.BigEndian.PutUint64(b, s.seq)
 	binary.BigEndian.PutUint32(b[8:], s.length)
-	binary.BigEndian.PutUint32(b[12:], stampSum(id, off, b[:12]))
+	binary.BigEndian.PutUint32(b[12:], trailerSum(id, off, b[:12]))
 }
 
 // Image is the content of a journal's file.
@@ -64,12 +64,12 @@ type Image struct {
 	Bytes []byte
 }
 
-// stamp returns the stamp of the sector at off, and whether it is there and intact.
-func (m Image) stamp(off int64) (stamp, bool) {
+// trailer returns the trailer of the sector at off, and whether it is there and intact.
+func (m Image) trailer(off int64) (trailer, bool) {
 	if off < 0 || off > int64(len(m.Bytes))-SectorBytes {
-		return stamp{}, false
+		return trailer{}, false
 	}
 	b := m.Bytes[off+dataBytes:]
-	s := stamp{binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:])}
-	return s, binary.BigEndian.Uint32(b[12:]) == stampSum(m.ID, off, b[:12])
+	s := trailer{binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:])}
+	return s, binary.BigEndian.Uint32(b[12:]) == trailerSum(m.ID, off, b[:12])
 }

@@ -36,7 +36,7 @@ type Cursor struct {
 type Writer struct {
 	file File
 	id   uint32
-	// size is how much of the file is stamped and durable. Its last block stays unused, so that Scan finds stamps after any record.
+	// size is how much of the file has trailers and is durable. Its last block stays unused, so that Scan finds trailers after any record.
 	size, limit int64
 	cursor      Cursor
 	live        []Record // not released, oldest first
@@ -60,8 +60,8 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if w.err != nil {
 		return Cursor{}, w.err
 	}
-	n := Room(len(data))
-	off, err := w.place(n)
+	n := Room(len(data)) // the size of the record in the file
+	off, err := w.allocate(n)
 	if err != nil {
 		return Cursor{}, err
 	}
@@ -93,7 +93,7 @@ func (w *Writer) Trace(seq uint64) {
 		off += BlockBytes
 	}
 	sector := make([]byte, SectorBytes)
-	stamp{seq + 1, traceLength}.put(sector, w.id, off)
+	trailer{seq + 1, traceLength}.put(sector, w.id, off)
 	_, _ = w.file.WriteAt(sector, off)
 }
 
@@ -109,8 +109,8 @@ func (w *Writer) Release(next uint64) {
 	w.live = slices.Delete(w.live, 0, n)
 }
 
-// place finds space for n bytes: after the last record, or else at the start of the file.
-func (w *Writer) place(n int64) (int64, error) {
+// allocate finds space for n bytes: after the last record, or else at the start of the file.
+func (w *Writer) allocate(n int64) (int64, error) {
 	head, oldest := w.cursor.End, w.size-BlockBytes
 	if len(w.live) > 0 {
 		if oldest = w.live[0].Off; oldest >= head {

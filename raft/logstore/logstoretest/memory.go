@@ -26,8 +26,8 @@ const (
 type Memory struct {
 	mu struct {
 		sync.RWMutex
-		seen     logs // what readers see
-		disk     logs // what survives a crash, or nil if that is seen
+		visible  logs // what readers see
+		disk     logs // what survives a crash, or nil if that equals visible
 		unsynced int
 		halted   error
 		closed   bool
@@ -51,7 +51,7 @@ type memLog struct {
 // NewMemory returns an empty store.
 func NewMemory() *Memory {
 	m := &Memory{}
-	m.mu.seen = logs{}
+	m.mu.visible = logs{}
 	return m
 }
 
@@ -65,14 +65,14 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 	case m.mu.closed:
 		return logstore.ErrClosed
 	}
-	if err := m.mu.seen.check(batch); err != nil {
+	if err := m.mu.visible.check(batch); err != nil {
 		return err
 	}
 	if f := m.mu.failure; f != nil {
 		m.mu.failure = nil
 		return m.fail(f, batch)
 	}
-	m.mu.seen.apply(batch)
+	m.mu.visible.apply(batch)
 	if m.mu.disk != nil {
 		m.mu.unsynced++
 	}
@@ -83,7 +83,7 @@ func (m *Memory) Commit(batch []wire.LogUpdate) error {
 func (m *Memory) fail(f *failure, batch []wire.LogUpdate) error {
 	m.mu.halted = fmt.Errorf("%w: %w", wire.ErrFenced, f.err)
 	if f.fate == Kept {
-		m.mu.disk = maps.Clone(m.mu.seen)
+		m.mu.disk = maps.Clone(m.mu.visible)
 		m.mu.disk.apply(batch)
 	}
 	return m.mu.halted
@@ -158,7 +158,7 @@ func (l *memLog) with(u *wire.LogUpdate) *memLog {
 func (m *Memory) State(g wire.GroupID) (wire.GroupState, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	l := m.mu.seen[g]
+	l := m.mu.visible[g]
 	if l == nil {
 		return wire.GroupState{}, false
 	}
@@ -170,8 +170,8 @@ func (m *Memory) Groups() []wire.GroupState {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	var states []wire.GroupState
-	for _, g := range slices.Sorted(maps.Keys(m.mu.seen)) {
-		states = append(states, m.mu.seen[g].state)
+	for _, g := range slices.Sorted(maps.Keys(m.mu.visible)) {
+		states = append(states, m.mu.visible[g].state)
 	}
 	return states
 }
@@ -204,7 +204,7 @@ func (m *Memory) readable(g wire.GroupID) (*memLog, error) {
 	if m.mu.closed {
 		return nil, logstore.ErrClosed
 	}
-	if l := m.mu.seen[g]; l != nil {
+	if l := m.mu.visible[g]; l != nil {
 		return l, nil
 	}
 	return nil, wire.ErrUnavailable
@@ -252,7 +252,7 @@ func (m *Memory) HoldSyncs() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.disk == nil {
-		m.mu.disk = maps.Clone(m.mu.seen)
+		m.mu.disk = maps.Clone(m.mu.visible)
 	}
 }
 
@@ -278,9 +278,9 @@ func (m *Memory) Crash() *Memory {
 	m.mu.closed = true
 	n := NewMemory()
 	if m.mu.disk != nil {
-		n.mu.seen = maps.Clone(m.mu.disk)
+		n.mu.visible = maps.Clone(m.mu.disk)
 	} else {
-		n.mu.seen = maps.Clone(m.mu.seen)
+		n.mu.visible = maps.Clone(m.mu.visible)
 	}
 	return n
 }

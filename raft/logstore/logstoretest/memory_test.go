@@ -21,7 +21,7 @@ func TestMemoryConforms(t *testing.T) { Run(t, memoryHarness) }
 
 func started(t *testing.T) *Memory {
 	m := NewMemory()
-	must(t, m.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: three}, put(1, entries(1, 1, 1)...)}))
+	must(t, m.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: threeVoters}, put(1, entries(1, 1, 1)...)}))
 	return m
 }
 

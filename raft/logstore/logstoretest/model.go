@@ -18,12 +18,12 @@ import (
 // the seed.
 type Model struct {
 	rng    *rand.Rand
-	groups map[wire.GroupID]*twin
+	groups map[wire.GroupID]*modelGroup
 	// term only rises, over all groups: so an index and a term name one entry, as Raft guarantees.
 	term wire.Term
 }
 
-type twin struct {
+type modelGroup struct {
 	hard        wire.HardState
 	membership  wire.Membership
 	first, last wire.Index
@@ -33,7 +33,7 @@ type twin struct {
 
 // NewModel returns the model of an empty store.
 func NewModel(seed uint64) *Model {
-	return &Model{rng: rand.New(rand.NewPCG(seed, 1)), groups: map[wire.GroupID]*twin{}, term: 1}
+	return &Model{rng: rand.New(rand.NewPCG(seed, 1)), groups: map[wire.GroupID]*modelGroup{}, term: 1}
 }
 
 // Apply makes u part of the model.
@@ -43,7 +43,7 @@ func (m *Model) Apply(u wire.LogUpdate) {
 		return
 	}
 	if u.Create {
-		m.groups[u.Group] = &twin{membership: u.Membership, first: 1, entries: map[wire.Index]wire.Entry{}}
+		m.groups[u.Group] = &modelGroup{membership: u.Membership, first: 1, entries: map[wire.Index]wire.Entry{}}
 	}
 	g := m.groups[u.Group]
 	if u.SetHardState {
@@ -96,7 +96,7 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 		u.Drop = true
 		return u
 	}
-	g = &twin{hard: g.hard, first: g.first, last: g.last}
+	g = &modelGroup{hard: g.hard, first: g.first, last: g.last}
 	if m.rng.IntN(60) == 0 {
 		m.reset(&u, g)
 	}
@@ -120,7 +120,7 @@ func (m *Model) update(id wire.GroupID) wire.LogUpdate {
 }
 
 // reset moves the log to a snapshot: beyond all it holds, or in place of some of it.
-func (m *Model) reset(u *wire.LogUpdate, g *twin) {
+func (m *Model) reset(u *wire.LogUpdate, g *modelGroup) {
 	m.term++
 	u.ResetTo = max(g.first, g.hard.Commit+1) + wire.Index(m.rng.IntN(20))
 	u.ResetTerm = m.term
@@ -130,7 +130,7 @@ func (m *Model) reset(u *wire.LogUpdate, g *twin) {
 }
 
 // entries puts entries into u: mostly after the last one, sometimes in place of some that are not committed.
-func (m *Model) entries(u *wire.LogUpdate, g *twin) {
+func (m *Model) entries(u *wire.LogUpdate, g *modelGroup) {
 	from := g.last + 1
 	if lo := max(g.first, g.hard.Commit+1); lo <= g.last && m.rng.IntN(4) == 0 {
 		from = lo + wire.Index(m.rng.IntN(int(g.last-lo)+1))
@@ -185,14 +185,14 @@ func (m *Model) membership(index wire.Index) wire.Membership {
 	return ms
 }
 
-func (g *twin) state(id wire.GroupID) wire.GroupState {
+func (g *modelGroup) state(id wire.GroupID) wire.GroupState {
 	return wire.GroupState{
 		Group: id, HardState: g.hard, Membership: g.membership, First: g.first, Last: g.last, PrevTerm: g.prevTerm,
 	}
 }
 
 // read is Entries, the slow way.
-func (g *twin) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
+func (g *modelGroup) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 	var es []wire.Entry
 	sum := 0
 	for i := lo; i < hi; i++ {
@@ -206,7 +206,7 @@ func (g *twin) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 	return es
 }
 
-var alike = cmpopts.EquateEmpty()
+var equateEmpty = cmpopts.EquateEmpty()
 
 // Diff compares the whole store with the model. It skips the groups for which skip returns true.
 func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
@@ -226,7 +226,7 @@ func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
 		if skip(st) {
 			continue
 		}
-		if diff := cmp.Diff(g.state(id), st, alike, cmpopts.EquateErrors()); diff != "" {
+		if diff := cmp.Diff(g.state(id), st, equateEmpty, cmpopts.EquateErrors()); diff != "" {
 			return fmt.Errorf("group %d differs (-model +store):\n%s", id, diff)
 		}
 		if err := m.compareLog(s, id, g); err != nil {
@@ -247,7 +247,7 @@ func (m *Model) compare(t testing.TB, s Store) {
 	}
 }
 
-func (m *Model) compareLog(s Store, id wire.GroupID, g *twin) error {
+func (m *Model) compareLog(s Store, id wire.GroupID, g *modelGroup) error {
 	got, err := s.Entries(id, nil, g.first, g.last+1, 1<<30)
 	if err != nil {
 		return err

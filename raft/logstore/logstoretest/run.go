@@ -131,9 +131,9 @@ func must(t testing.TB, err error) {
 	}
 }
 
-var three = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+var threeVoters = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 
-var create = wire.LogUpdate{Group: 1, Create: true, Membership: three}
+var create = wire.LogUpdate{Group: 1, Create: true, Membership: threeVoters}
 
 func entries(first wire.Index, term wire.Term, sizes ...int) []wire.Entry {
 	var es []wire.Entry
@@ -158,7 +158,7 @@ func testRules(t *testing.T, s *storeUnderTest) {
 	before := s.Groups()
 	hard := wire.HardState{Term: 2, Vote: 3}
 	for name, u := range map[string]wire.LogUpdate{
-		"create twice":        {Group: 1, Create: true, Membership: three},
+		"create twice":        {Group: 1, Create: true, Membership: threeVoters},
 		"unknown group":       {Group: 2, CompactTo: 1},
 		"drop unknown":        {Group: 2, Drop: true},
 		"drop and more":       {Group: 1, Drop: true, CompactTo: 2},
@@ -177,7 +177,7 @@ func testRules(t *testing.T, s *storeUnderTest) {
 		"outgoing learner":    {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{2}, Outgoing: []wire.NodeID{2}}},
 		"voter and learner":   {Group: 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}, Learners: []wire.NodeID{1}}},
 	} {
-		good := wire.LogUpdate{Group: 9, Create: true, Membership: three}
+		good := wire.LogUpdate{Group: 9, Create: true, Membership: threeVoters}
 		s.refuses(name, good, u)
 	}
 	after := s.Groups()
@@ -295,7 +295,7 @@ func testMembership(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// testCompactAll: a log compacted to its last entry remembers its place and term, and continues.
+// testCompactAll: a log compacted to its last entry remembers its index and term, and continues.
 func testCompactAll(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 3})
@@ -318,8 +318,8 @@ func testCompactAll(t *testing.T, s *storeUnderTest) {
 	}
 }
 
-// moved returns an update that resets group 1 to a snapshot.
-func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
+// resetUpdate returns an update that resets group 1 to a snapshot.
+func resetUpdate(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 	return wire.LogUpdate{
 		Group: 1, SetHardState: true, HardState: wire.HardState{Term: max(term, 5), Commit: to}, ResetTo: to, ResetTerm: term,
 		Entries: es, SetMembership: true, Membership: wire.Membership{Index: to - 1, Voters: []wire.NodeID{1, 7}},
@@ -330,10 +330,10 @@ func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 // middle of one that another leader made; the next entry follows it, and a later snapshot follows.
 func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
-	for _, u := range []wire.LogUpdate{moved(3, 2), moved(10, 3), moved(20, 4, entries(21, 4, 7, 8)...), moved(21, 5)} {
+	for _, u := range []wire.LogUpdate{resetUpdate(3, 2), resetUpdate(10, 3), resetUpdate(20, 4, entries(21, 4, 7, 8)...), resetUpdate(21, 5)} {
 		s.commit(u)
 		for range 2 {
-			checkMoved(t, s, &u)
+			checkReset(t, s, &u)
 			s.crash()
 		}
 	}
@@ -341,7 +341,7 @@ func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(put(1, entries(22, 6, 1)...))
 }
 
-func checkMoved(t *testing.T, s Store, u *wire.LogUpdate) {
+func checkReset(t *testing.T, s Store, u *wire.LogUpdate) {
 	t.Helper()
 	st, _ := s.State(1)
 	last := u.ResetTo + wire.Index(len(u.Entries))
@@ -368,23 +368,23 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
 	s.commit(create, known)
-	alone, naked := moved(9, 3), moved(9, 3)
-	alone.SetMembership, naked.SetHardState = false, false
-	behind, future := moved(9, 3), moved(9, 3)
+	noMembership, noHardState := resetUpdate(9, 3), resetUpdate(9, 3)
+	noMembership.SetMembership, noHardState.SetHardState = false, false
+	behind, future := resetUpdate(9, 3), resetUpdate(9, 3)
 	behind.HardState.Commit, future.Membership.Index = 8, 10
 	for name, u := range map[string]wire.LogUpdate{
-		"without membership":     alone,
-		"without hard state":     naked,
-		"below commit":           moved(2, 1),
+		"without membership":     noMembership,
+		"without hard state":     noHardState,
+		"below commit":           resetUpdate(2, 1),
 		"commit below":           behind,
 		"membership above":       future,
-		"no term":                moved(9, 0),
-		"term above":             moved(9, 6),
-		"gap after":              moved(9, 3, entries(11, 3, 1)...),
-		"entry where it begins":  moved(9, 3, entries(9, 3, 1)...),
+		"no term":                resetUpdate(9, 0),
+		"term above":             resetUpdate(9, 6),
+		"gap after":              resetUpdate(9, 3, entries(11, 3, 1)...),
+		"entry where it begins":  resetUpdate(9, 3, entries(9, 3, 1)...),
 		"together with a drop":   {Group: 1, Drop: true, ResetTo: 9},
-		"of a group not held":    {Group: 4, SetHardState: true, ResetTo: 9, ResetTerm: 1, SetMembership: true, Membership: three},
-		"beyond what is counted": moved(wire.MaxNumber, 3),
+		"of a group not held":    {Group: 4, SetHardState: true, ResetTo: 9, ResetTerm: 1, SetMembership: true, Membership: threeVoters},
+		"beyond what is counted": resetUpdate(wire.MaxNumber, 3),
 	} {
 		if u.ResetTerm == 6 {
 			u.HardState.Term = 5
@@ -395,9 +395,9 @@ func testResetRules(t *testing.T, s *storeUnderTest) {
 		t.Errorf("refused resets changed the group to %+v", st)
 	}
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 4})
-	s.refuses("reset to what is compacted", moved(4, 1))
+	s.refuses("reset to what is compacted", resetUpdate(4, 1))
 	s.commit(wire.LogUpdate{ // a replica that is made from a snapshot
-		Group: 2, Create: true, Membership: three, SetHardState: true, HardState: wire.HardState{Term: 7, Commit: 30},
+		Group: 2, Create: true, Membership: threeVoters, SetHardState: true, HardState: wire.HardState{Term: 7, Commit: 30},
 		ResetTo: 30, ResetTerm: 6,
 	})
 	if st, _ := s.State(2); st.First != 31 || st.Last != 30 || st.PrevTerm != 6 {
@@ -461,7 +461,7 @@ func testManyGroups(t *testing.T, s *storeUnderTest) {
 	const n = 2000
 	var batch []wire.LogUpdate
 	for g := range wire.GroupID(n) {
-		batch = append(batch, wire.LogUpdate{Group: g, Create: true, Membership: three})
+		batch = append(batch, wire.LogUpdate{Group: g, Create: true, Membership: threeVoters})
 	}
 	must(t, s.Commit(batch))
 	for turn := range wire.Index(5) {

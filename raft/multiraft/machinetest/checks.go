@@ -14,21 +14,21 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sameLog checks that results and snapshot bytes do not depend on how a log is cut into batches.
-func sameLog(t *trial) {
-	cmds := t.next(history)
+// checkSameLog checks that results and snapshot bytes do not depend on how a log is cut into batches.
+func checkSameLog(t *checkRun) {
+	cmds := t.next(historyCommands)
 	one, other := t.machine(nil), t.machine(nil)
 	want := t.apply(one, cmds)
 	got, err := apply(other, cmds, 7)
 	t.must(cmp.Or(err, sameResults(want, got)), "the same log in other batches")
 	state := t.stateOf(one)
-	t.isState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
-	t.isState(other, state, "the same log in other batches")
+	t.wantState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
+	t.wantState(other, state, "the same log in other batches")
 }
 
-// sharedIndex checks that every command of an entry counts. A machine that takes the index for a command's identity keeps only the
+// checkSharedIndex checks that every command of an entry counts. A machine that takes the index for a command's identity keeps only the
 // first or the last. It does so on all replicas alike, so no comparison of replicas shows it.
-func sharedIndex(t *trial) {
+func checkSharedIndex(t *checkRun) {
 	for _, kept := range []int{0, perEntry - 1} {
 		one, other := t.next(probedEntries*perEntry), t.next(probedEntries*perEntry)
 		for i := kept; i < len(one); i += perEntry {
@@ -42,7 +42,7 @@ func sharedIndex(t *trial) {
 }
 
 // distinguishes reports whether two lists of commands ever lead to different states, if each entry holds packed of them.
-func (t *trial) distinguishes(one, other []multiraft.Command, packed int) bool {
+func (t *checkRun) distinguishes(one, other []multiraft.Command, packed int) bool {
 	a, b := t.machine(nil), t.machine(nil)
 	for i := range one {
 		one[i].Index, one[i].Term = wire.Index(2+i/packed), 1
@@ -58,26 +58,26 @@ func (t *trial) distinguishes(one, other []multiraft.Command, packed int) bool {
 	return false
 }
 
-// restoredLater checks a snapshot whose index is above that of its last command, as after an election. The machine must take the
+// checkRestoreAtLaterIndex checks a snapshot whose index is above that of its last command, as after an election. The machine must take the
 // index from the argument of Restore, and not from the state.
-func restoredLater(t *trial) {
+func checkRestoreAtLaterIndex(t *checkRun) {
 	m := t.machine(t.next(followUpCommands))
 	t.last += 2
-	twin := t.restored(t.stateOf(m))
+	replica := t.restored(t.stateOf(m))
 	if t.Reopen != nil {
 		var at wire.Index
-		if twin, at = t.Reopen(t.TB, twin); at != t.last {
+		if replica, at = t.Reopen(t.TB, replica); at != t.last {
 			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot", at, t.last)
 		}
 	}
 	rest := t.next(followUpCommands)
-	t.must(sameResults(t.apply(m, rest), t.apply(twin, rest)), "restored and gone on")
+	t.must(sameResults(t.apply(m, rest), t.apply(replica, rest)), "restored and gone on")
 }
 
-// compared checks that correct replicas of a Comparable machine give the same bytes and format, whether they have applied the log
+// checkComparable checks that correct replicas of a Comparable machine give the same bytes and format, whether they have applied the log
 // in other batches or were restored, and however far they have gone on since. Otherwise a cluster would discard one of them.
-func compared(t *trial) {
-	first := t.next(history)
+func checkComparable(t *checkRun) {
+	first := t.next(historyCommands)
 	one := t.machine(first)
 	if _, can := one.(multiraft.Comparable); !can {
 		return
@@ -109,37 +109,37 @@ func compared(t *trial) {
 	}
 }
 
-// queries checks that queries change nothing, and that equal states give equal answers.
-func queries(t *trial) {
+// checkQueries checks that queries change nothing, and that equal states give equal answers.
+func checkQueries(t *checkRun) {
 	if t.Query == nil {
 		return
 	}
-	m := t.machine(t.next(history))
+	m := t.machine(t.next(historyCommands))
 	state := t.stateOf(m)
-	twin := t.restored(state)
+	replica := t.restored(state)
 	for range followUpCommands {
 		request := t.Query(t.rng)
 		want, wantErr := query(m, request)
-		got, gotErr := query(twin, request)
+		got, gotErr := query(replica, request)
 		if !bytes.Equal(want, got) || (wantErr == nil) != (gotErr == nil) {
 			t.Fatalf("query %x: %x, %v; the restored machine: %x, %v", request, want, wantErr, got, gotErr)
 		}
 	}
-	t.isState(m, state, "after queries")
+	t.wantState(m, state, "after queries")
 }
 
-// frozenStays checks that Apply neither changes a frozen state nor waits while another goroutine writes it. With -race it also
+// checkFrozenStays checks that Apply neither changes a frozen state nor waits while another goroutine writes it. With -race it also
 // finds memory that the two share.
-func frozenStays(t *trial) {
+func checkFrozenStays(t *checkRun) {
 	m := t.machine(nil)
 	for round := range 5 {
-		t.apply(m, t.next(history/5))
+		t.apply(m, t.next(historyCommands/5))
 		want := t.stateOf(m)
 		unused := t.freeze(m) // another one at the same time, which nobody writes
 		frozen := t.freeze(m)
 		t.apply(m, t.next(followUpCommands)) // before its first byte is written
 		var got bytes.Buffer
-		gate := &gate{Writer: &got, begun: make(chan struct{}), on: make(chan struct{})}
+		gate := &gate{Writer: &got, begun: make(chan struct{}), resume: make(chan struct{})}
 		written := make(chan error, 1)
 		go func() { written <- write(frozen, gate) }()
 		select {
@@ -148,7 +148,7 @@ func frozenStays(t *trial) {
 			t.Fatalf("nothing was written: %v", err)
 		}
 		err := errors.Join(applyMeanwhile(m, t, timeout), unused.Close())
-		close(gate.on)
+		close(gate.resume)
 		t.must(errors.Join(err, <-written, frozen.Close()), "round %d", round)
 		if !bytes.Equal(got.Bytes(), want) {
 			t.Fatalf("round %d: a frozen state has changed", round)
@@ -157,7 +157,7 @@ func frozenStays(t *trial) {
 }
 
 // applyMeanwhile applies something and gives up when that waits for the frozen state.
-func applyMeanwhile(m multiraft.Snapshotter, t *trial, timeout time.Duration) error {
+func applyMeanwhile(m multiraft.Snapshotter, t *checkRun, timeout time.Duration) error {
 	applied := make(chan error, 1)
 	cmds := t.next(followUpCommands)
 	go func() {
@@ -175,57 +175,57 @@ func applyMeanwhile(m multiraft.Snapshotter, t *trial, timeout time.Duration) er
 // gate is a writer whose first Write waits.
 type gate struct {
 	io.Writer
-	begun, on chan struct{}
-	open      bool
+	begun, resume chan struct{}
+	open          bool
 }
 
 // Write implements io.Writer.
 func (g *gate) Write(b []byte) (int, error) {
 	if !g.open {
 		close(g.begun)
-		<-g.on
+		<-g.resume
 		g.open = true
 	}
 	return g.Writer.Write(b)
 }
 
-// restoredContinues checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
-func restoredContinues(t *trial) {
-	first := t.next(history)
+// checkRestoredContinues checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
+func checkRestoredContinues(t *checkRun) {
+	first := t.next(historyCommands)
 	m, behind := t.machine(first), t.machine(first)
-	t.apply(m, t.next(history))
+	t.apply(m, t.next(historyCommands))
 	state := t.stateOf(m)
 	empty := t.restored(state)
 	t.must(behind.Restore(t.last, bytes.NewReader(state)), "restore a machine that is behind")
 	rest := t.next(followUpCommands)
 	want := t.apply(m, rest)
 	end := t.stateOf(m)
-	for what, twin := range map[string]multiraft.Snapshotter{"one that was empty": empty, "one that was behind": behind} {
-		t.isState(twin, state, "restored, %s", what)
-		t.must(sameResults(want, t.apply(twin, rest)), "restored, %s", what)
-		t.isState(twin, end, "restored and gone on, %s", what)
+	for what, replica := range map[string]multiraft.Snapshotter{"one that was empty": empty, "one that was behind": behind} {
+		t.wantState(replica, state, "restored, %s", what)
+		t.must(sameResults(want, t.apply(replica, rest)), "restored, %s", what)
+		t.wantState(replica, end, "restored and gone on, %s", what)
 	}
 }
 
 // errStream is the read error of a damaged stream.
 var errStream = errors.New("the stream cannot be trusted")
 
-// allOrNothing checks that Restore fails and changes nothing if the state is truncated, has trailing bytes or ends in a read
+// checkRestoreIsAtomic checks that Restore fails and changes nothing if the state is truncated, has trailing bytes or ends in a read
 // error.
-func allOrNothing(t *trial) {
+func checkRestoreIsAtomic(t *checkRun) {
 	first := t.next(followUpCommands)
 	m, ahead := t.machine(first), t.machine(first)
 	before := t.stateOf(m)
-	t.apply(ahead, t.next(history))
+	t.apply(ahead, t.next(historyCommands))
 	state := t.stateOf(ahead)
 	refused := func(what string, r io.Reader) {
 		if err := m.Restore(t.last, r); err == nil {
 			t.Fatalf("Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
 				"The decoders of json and gob stop after a value, so call Decode once more", what)
 		}
-		t.isState(m, before, "after a state that %s was refused", what)
+		t.wantState(m, before, "after a state that %s was refused", what)
 	}
-	for _, n := range spread(len(bytes.TrimSuffix(state, []byte("\n")))) { // json.Encoder ends a whole value with a newline
+	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) { // json.Encoder ends a whole value with a newline
 		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
 	}
 	refused("goes on", bytes.NewReader(append(bytes.Clone(state), 0)))
@@ -233,11 +233,11 @@ func allOrNothing(t *trial) {
 	refused("ends in an error half way", io.MultiReader(bytes.NewReader(state[:len(state)/2]), iotest.ErrReader(errStream)))
 	refused("ends in an error", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(errStream)))
 	t.must(m.Restore(t.last, bytes.NewReader(state)), "the whole state, after all")
-	t.isState(m, state, "the whole state, after all")
+	t.wantState(m, state, "the whole state, after all")
 }
 
-// spread returns offsets spread over n bytes, or all of them if n is small.
-func spread(n int) []int {
+// sampleOffsets returns offsets spread over n bytes, or all of them if n is small.
+func sampleOffsets(n int) []int {
 	var at []int
 	for i := 0; i < n; i += 1 + (n-1)/damageOffsets {
 		at = append(at, i)
@@ -245,14 +245,14 @@ func spread(n int) []int {
 	return at
 }
 
-// damage checks that a flipped bit causes no panic, and that a refused state changes nothing. The machine need not detect the
+// checkDamagedState checks that a flipped bit causes no panic, and that a refused state changes nothing. The machine need not detect the
 // damage, because the snapshot store does.
-func damage(t *trial) {
-	m := t.machine(t.next(history))
+func checkDamagedState(t *checkRun) {
+	m := t.machine(t.next(historyCommands))
 	state := t.stateOf(m)
 	victim := t.machine(nil)
 	before := t.stateOf(victim)
-	for i, at := range spread(len(state)) {
+	for i, at := range sampleOffsets(len(state)) {
 		damaged := bytes.Clone(state)
 		damaged[at] ^= 1 << (i % 8)
 		err := victim.Restore(t.last, bytes.NewReader(damaged))
@@ -260,28 +260,28 @@ func damage(t *trial) {
 			victim = t.machine(nil)
 			continue
 		}
-		t.isState(victim, before, "after a state with a flipped bit in byte %d was refused", at)
+		t.wantState(victim, before, "after a state with a flipped bit in byte %d was refused", at)
 	}
 }
 
-// anyReader checks that Restore does not depend on how the reader splits the bytes.
-func anyReader(t *trial) {
-	m := t.machine(t.next(history))
+// checkAnyReader checks that Restore does not depend on how the reader splits the bytes.
+func checkAnyReader(t *checkRun) {
+	m := t.machine(t.next(historyCommands))
 	state := t.stateOf(m)
 	for name, r := range map[string]io.Reader{
 		"byte by byte":                  iotest.OneByteReader(bytes.NewReader(state)),
 		"in halves":                     iotest.HalfReader(bytes.NewReader(state)),
 		"with the end at the last byte": iotest.DataErrReader(bytes.NewReader(state)),
 	} {
-		twin := t.machine(nil)
-		t.must(twin.Restore(t.last, r), "read %s", name)
-		t.isState(twin, state, "read %s", name)
+		replica := t.machine(nil)
+		t.must(replica.Restore(t.last, r), "read %s", name)
+		t.wantState(replica, state, "read %s", name)
 	}
 }
 
-// writeErrors checks that WriteTo returns the writer's error and leaves the machine unharmed.
-func writeErrors(t *trial) {
-	m := t.machine(t.next(history))
+// checkWriteErrors checks that WriteTo returns the writer's error and leaves the machine unharmed.
+func checkWriteErrors(t *checkRun) {
+	m := t.machine(t.next(historyCommands))
 	state := t.stateOf(m)
 	for _, capacity := range []int{0, 1, len(state) / 2, len(state) - 1} {
 		f := t.freeze(m)
@@ -290,7 +290,7 @@ func writeErrors(t *trial) {
 		}
 		t.must(f.Close(), "close a frozen state that was not written")
 	}
-	t.isState(m, state, "after writes that failed")
+	t.wantState(m, state, "after writes that failed")
 }
 
 var errFull = errors.New("no space")

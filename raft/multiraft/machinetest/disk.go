@@ -7,35 +7,35 @@ import (
 	"flotilla/raft/wire"
 )
 
-// reopened checks that a reopened machine has the same state and index and continues from there, also right after a Restore.
-func reopened(t *trial) {
-	m, twin := t.machine(nil), t.machine(nil)
+// checkReopen checks that a reopened machine has the same state and index and continues from there, also right after a Restore.
+func checkReopen(t *checkRun) {
+	m, replica := t.machine(nil), t.machine(nil)
 	m, at := t.Reopen(t.TB, m)
 	if at != 0 {
 		t.Fatalf("an empty machine has applied %d", at)
 	}
 	for range 4 {
-		cmds := t.next(history / 4)
-		want := t.apply(twin, cmds)
+		cmds := t.next(historyCommands / 4)
+		want := t.apply(replica, cmds)
 		got := t.apply(m, cmds)
-		state := t.stateOf(twin)
+		state := t.stateOf(replica)
 		if m, at = t.Reopen(t.TB, m); at != t.last {
 			t.Fatalf("reopened at %d after everything up to %d was applied", at, t.last)
 		}
 		t.must(sameResults(want, got), "reopened at %d", at)
-		t.isState(m, state, "reopened at %d", at)
+		t.wantState(m, state, "reopened at %d", at)
 		other := t.restored(state)
 		if other, at = t.Reopen(t.TB, other); at != t.last {
 			t.Fatalf("reopened at %d after a state as of %d was restored", at, t.last)
 		}
-		t.isState(other, state, "restored and reopened")
+		t.wantState(other, state, "restored and reopened")
 		m = other
 	}
 }
 
-// crashes checks that a crash leaves an earlier state with the matching index, from which the log can be replayed. Nothing before
+// checkCrashes checks that a crash leaves an earlier state with the matching index, from which the log can be replayed. Nothing before
 // a Freeze or a Restore may be lost.
-func crashes(t *trial) {
+func checkCrashes(t *checkRun) {
 	m, reference := t.machine(nil), t.machine(nil)
 	was := map[wire.Index][]byte{0: t.stateOf(reference)} // what the state is after each batch
 	var log []multiraft.Command
@@ -59,9 +59,9 @@ func crashes(t *trial) {
 		if !ever || at < minIndex {
 			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, minIndex, at)
 		}
-		t.isState(found, state, "crashed at %d, found at %d", t.last, at)
+		t.wantState(found, state, "crashed at %d, found at %d", t.last, at)
 		lost := slices.DeleteFunc(slices.Clone(log), func(c multiraft.Command) bool { return c.Index <= at })
 		t.apply(found, lost)
-		t.isState(found, was[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
+		t.wantState(found, was[t.last], "crashed at %d, found at %d and brought up to date", t.last, at)
 	}
 }

@@ -38,7 +38,7 @@ func Run(t *testing.T, h Harness) {
 			if c.onDisk && (h.Reopen == nil || h.Crash == nil) {
 				t.Skip("its state is not on disk")
 			}
-			c.run(h.trial(t, i))
+			c.run(h.checkRun(t, i))
 		})
 	}
 }
@@ -46,43 +46,43 @@ func Run(t *testing.T, h Harness) {
 // check is one requirement of the contract.
 type check struct {
 	name   string
-	run    func(*trial)
+	run    func(*checkRun)
 	onDisk bool
 }
 
 func checks() []check {
 	return []check{
-		{name: "same log, same state", run: sameLog},
-		{name: "queries change nothing", run: queries},
-		{name: "frozen state stays", run: frozenStays},
-		{name: "restored goes on alike", run: restoredContinues},
-		{name: "correct replicas compare equal", run: compared},
-		{name: "restore is all or nothing", run: allOrNothing},
-		{name: "damage does not panic", run: damage},
-		{name: "any reader", run: anyReader},
-		{name: "errors of the writer", run: writeErrors},
-		{name: "reopened where it was", run: reopened, onDisk: true},
-		{name: "crash leaves a state that was", run: crashes, onDisk: true},
-		{name: "commands share an index", run: sharedIndex},
-		{name: "restored after entries without commands", run: restoredLater},
+		{name: "same log, same state", run: checkSameLog},
+		{name: "queries change nothing", run: checkQueries},
+		{name: "frozen state stays", run: checkFrozenStays},
+		{name: "restored goes on alike", run: checkRestoredContinues},
+		{name: "correct replicas compare equal", run: checkComparable},
+		{name: "restore is all or nothing", run: checkRestoreIsAtomic},
+		{name: "damage does not panic", run: checkDamagedState},
+		{name: "any reader", run: checkAnyReader},
+		{name: "errors of the writer", run: checkWriteErrors},
+		{name: "reopened where it was", run: checkReopen, onDisk: true},
+		{name: "crash leaves a state that was", run: checkCrashes, onDisk: true},
+		{name: "commands share an index", run: checkSharedIndex},
+		{name: "restored after entries without commands", run: checkRestoreAtLaterIndex},
 	}
 }
 
-// trial is one run of a check. It generates commands at rising indexes, and ends at the first violation.
-type trial struct {
+// checkRun is one run of a check. It generates commands at rising indexes, and ends at the first violation.
+type checkRun struct {
 	testing.TB
 	*Harness
 	rng  *rand.Rand
 	last wire.Index
 }
 
-// trial begins the check with the given number, which seeds its commands.
-func (h *Harness) trial(t testing.TB, number int) *trial {
-	return &trial{TB: t, Harness: h, rng: rand.New(rand.NewPCG(uint64(number+1), 1))}
+// checkRun begins the check with the given number, which seeds its commands.
+func (h *Harness) checkRun(t testing.TB, number int) *checkRun {
+	return &checkRun{TB: t, Harness: h, rng: rand.New(rand.NewPCG(uint64(number+1), 1))}
 }
 
 // must ends the check if err is not nil.
-func (t *trial) must(err error, format string, args ...any) {
+func (t *checkRun) must(err error, format string, args ...any) {
 	t.Helper()
 	if err != nil {
 		t.Fatalf("%s: %v", fmt.Sprintf(format, args...), err)
@@ -90,7 +90,7 @@ func (t *trial) must(err error, format string, args ...any) {
 }
 
 // machine returns a new machine that has applied cmds.
-func (t *trial) machine(cmds []multiraft.Command) multiraft.Snapshotter {
+func (t *checkRun) machine(cmds []multiraft.Command) multiraft.Snapshotter {
 	m := t.New(t.TB)
 	if d, durable := m.(interface{ Applied() wire.Index }); durable {
 		if at := d.Applied(); at != 0 {
@@ -102,19 +102,19 @@ func (t *trial) machine(cmds []multiraft.Command) multiraft.Snapshotter {
 }
 
 // restored returns a new machine that has restored state.
-func (t *trial) restored(state []byte) multiraft.Snapshotter {
+func (t *checkRun) restored(state []byte) multiraft.Snapshotter {
 	m := t.machine(nil)
 	t.must(m.Restore(t.last, bytes.NewReader(state)), "restore %d bytes", len(state))
 	return m
 }
 
-func (t *trial) apply(m multiraft.StateMachine, cmds []multiraft.Command) [][]byte {
+func (t *checkRun) apply(m multiraft.StateMachine, cmds []multiraft.Command) [][]byte {
 	results, err := apply(m, cmds, batch)
 	t.must(err, "in batches of %d", batch)
 	return results
 }
 
-func (t *trial) freeze(m multiraft.Snapshotter) multiraft.Frozen {
+func (t *checkRun) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 	f, err := m.Freeze()
 	t.must(err, "freeze")
 	return f
@@ -122,7 +122,7 @@ func (t *trial) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 
 // next returns n commands. Those of one entry share its index. Indexes have gaps, as entries without a command are in the log
 // too, and terms rise.
-func (t *trial) next(n int) []multiraft.Command {
+func (t *checkRun) next(n int) []multiraft.Command {
 	batch := make([]multiraft.Command, n)
 	for i := range batch {
 		if i == 0 || t.rng.IntN(2) == 0 {
@@ -134,7 +134,7 @@ func (t *trial) next(n int) []multiraft.Command {
 }
 
 // command returns a copy of a random command. As on a node, an empty one is not nil.
-func (t *trial) command() []byte { return append([]byte{}, t.Command(t.rng)...) }
+func (t *checkRun) command() []byte { return append([]byte{}, t.Command(t.rng)...) }
 
 // applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still belongs to the log.
 func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
@@ -189,7 +189,7 @@ func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) 
 }
 
 // stateOf returns the bytes of m's present state.
-func (t *trial) stateOf(m multiraft.Snapshotter) []byte {
+func (t *checkRun) stateOf(m multiraft.Snapshotter) []byte {
 	var b bytes.Buffer
 	f := t.freeze(m)
 	t.must(errors.Join(write(f, &b), f.Close()), "a frozen state")
@@ -234,8 +234,8 @@ func sameResults(want, got [][]byte) error {
 	return nil
 }
 
-// isState checks that m has the state want. The format says when.
-func (t *trial) isState(m multiraft.Snapshotter, want []byte, format string, args ...any) {
+// wantState checks that m has the state want. The format says when.
+func (t *checkRun) wantState(m multiraft.Snapshotter, want []byte, format string, args ...any) {
 	t.Helper()
 	got := t.stateOf(m)
 	if bytes.Equal(want, got) {

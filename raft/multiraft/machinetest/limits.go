@@ -4,8 +4,8 @@ import "time"
 
 // Sizes of the checks: large enough for about a hundred commands of each kind, small enough for a machine on disk.
 const (
-	// history is how many commands make a state.
-	history = 600
+	// historyCommands is how many commands make a state.
+	historyCommands = 600
 	// followUpCommands is how many follow, to see whether two machines continue alike.
 	followUpCommands = 200
 	// batch is how many commands are applied at once where it does not matter.

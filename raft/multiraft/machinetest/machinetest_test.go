@@ -240,7 +240,7 @@ func TestFaultyMachines(t *testing.T) {
 			h := harness(fault)
 			for i, c := range checks() {
 				if c.name == by {
-					if err := fails(func() { c.run(h.trial(panicking{t}, i)) }); err == nil {
+					if err := fails(func() { c.run(h.checkRun(panicking{t}, i)) }); err == nil {
 						t.Errorf("%q does not find it", by)
 					} else {
 						t.Log(err)
@@ -270,20 +270,20 @@ func fails(run func()) (err error) {
 // TestApplyThatWaits: the suite gives up on a machine that blocks while its state is being written.
 func TestApplyThatWaits(t *testing.T) {
 	h := harness("apply waits")
-	s := h.trial(t, 0)
+	s := h.checkRun(t, 0)
 	m := h.New(t)
 	f, err := m.Freeze()
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &gate{Writer: &bytes.Buffer{}, begun: make(chan struct{}), on: make(chan struct{})}
+	g := &gate{Writer: &bytes.Buffer{}, begun: make(chan struct{}), resume: make(chan struct{})}
 	written := make(chan error, 1)
 	go func() { written <- write(f, g) }()
 	<-g.begun
 	if err := applyMeanwhile(m, s, 50*time.Millisecond); err == nil {
 		t.Error("nobody waited")
 	}
-	close(g.on)
+	close(g.resume)
 	if err := <-written; err != nil {
 		t.Error(err)
 	}

@@ -42,7 +42,7 @@ func (f field[S, T]) in(s *S) *T {
 
 // alignClock makes both halves of p campaign at the same tick. Where our clock differs, other than after one of the
 // steps that are listed, the run fails.
-func (w *simulation) alignClock(p *pair, c *cause) {
+func (w *simulation) alignClock(p *pair, c *stimulus) {
 	if !p.alive {
 		return
 	}
@@ -54,9 +54,9 @@ func (w *simulation) alignClock(p *pair, c *cause) {
 	before := &p.before
 	switch {
 	case c.kind == doRestart:
-		w.note(depSoleVoterClock)
+		w.countDeparture(depSoleVoterClock)
 	case c.kind == doCampaign, before.role != p.now.role, p.now.role != raft.Follower, *theirs == 0 && c.kind == doTick:
-		w.note(depElectionClock)
+		w.countDeparture(depElectionClock)
 	default:
 		w.failf(p, "our election clock stands at %d, the reference's at %d", elapsed, *theirs)
 	}

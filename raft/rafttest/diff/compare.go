@@ -12,7 +12,7 @@ func (w *simulation) compareState(p *pair) {
 	theirs := p.theirs.state()
 	ours := p.now
 	if p.pending() && ours.applied != theirs.applied {
-		w.note(depAppliedLater)
+		w.countDeparture(depAppliedLater)
 		theirs.applied, theirs.voters, theirs.learners = ours.applied, ours.voters, ours.learners
 		theirs.outgoing, theirs.demoted = ours.outgoing, ours.demoted
 	}
@@ -37,9 +37,9 @@ func (w *simulation) compareLogs(p *pair) {
 		w.failf(p, "logs end at %d and %d", len(a), len(b))
 		return
 	}
-	low := p.ours.low
-	if low == 0 || p.theirs.low != 0 && p.theirs.low < low {
-		low = p.theirs.low
+	low := p.ours.firstChanged
+	if low == 0 || p.theirs.firstChanged != 0 && p.theirs.firstChanged < low {
+		low = p.theirs.firstChanged
 	}
 	if low == 0 {
 		return
@@ -72,8 +72,8 @@ func (p *pair) verifyAppend(m *message) {
 }
 
 // compareReads compares the ends of reads at the step at which they come.
-func (w *simulation) compareReads(p *pair, c *cause) {
-	for _, a := range p.out[sideOurs].answers {
+func (w *simulation) compareReads(p *pair, c *stimulus) {
+	for _, a := range p.out[sideOurs].readResults {
 		r := p.asked[a.read]
 		switch {
 		case r == nil || r.done:
@@ -85,35 +85,35 @@ func (w *simulation) compareReads(p *pair, c *cause) {
 		r.done, r.refused, r.index = true, a.refused, a.index
 		w.tracef("        read %d: %d refused %v\n", a.read, a.index, a.refused)
 	}
-	for _, a := range p.out[sideTheirs].answers {
+	for _, a := range p.out[sideTheirs].readResults {
 		r := p.asked[a.read]
 		if r == nil || r.theirsDone { // nil: asked before a restart
-			w.note(depReadTwice)
+			w.countDeparture(depReadTwice)
 			continue
 		}
 		r.theirsDone, r.theirsIndex = true, a.index
 		w.tracef("        read %d: reference %d\n", a.read, a.index)
 		switch {
 		case r.refused:
-			w.note(depReadRefused)
+			w.countDeparture(depReadRefused)
 		case soleVoter(&p.now) && (!r.done || r.index != a.index):
-			w.note(depReadSoleVoter)
+			w.countDeparture(depReadSoleVoter)
 		case r.done && r.index != a.index:
 			w.failf(p, "read %d got index %d, from the reference %d", a.read, r.index, a.index)
 		case !r.done:
 			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", a.read, a.index)
 		}
 	}
-	for _, a := range p.out[sideOurs].answers {
+	for _, a := range p.out[sideOurs].readResults {
 		switch r := p.asked[a.read]; {
 		case a.refused:
-			w.note(depReadRefused)
+			w.countDeparture(depReadRefused)
 		case !r.theirsDone && !p.now.sameVoters(&p.before):
-			w.note(depReadAtChange)
+			w.countDeparture(depReadAtChange)
 		case !r.theirsDone && c.kind == doDeliver && !(p.now.voting() | p.now.learners).has(c.m.from):
-			w.note(depReadOfRemoved)
+			w.countDeparture(depReadOfRemoved)
 		case !r.theirsDone && w.batched(p):
-			w.note(depRoundsBatched)
+			w.countDeparture(depRoundsBatched)
 		case !r.theirsDone:
 			w.failf(p, "read %d is answered by ours with %d, by the reference not yet", a.read, a.index)
 		case r.theirsIndex != a.index && !soleVoter(&p.now):
@@ -130,7 +130,7 @@ func (w *simulation) batched(p *pair) bool {
 	}
 	list := w.nodes[p.now.lead].rounds[p.now.term]
 	for i, m := range list {
-		before := mark{}
+		before := roundMapping{}
 		if i > 0 {
 			before = list[i-1]
 		}
@@ -141,8 +141,8 @@ func (w *simulation) batched(p *pair) bool {
 	return false
 }
 
-// where is the place of a panic, shortened to its own frames.
-func where() string {
+// panicLocation is the stack of a panic, shortened to its own frames.
+func panicLocation() string {
 	lines := strings.Split(string(debug.Stack()), "\n")
 	var out strings.Builder
 	shown := 0

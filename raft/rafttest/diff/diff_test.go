@@ -43,7 +43,7 @@ func TestReplay(t *testing.T) {
 // Every departure must give its reason.
 func TestTableIsComplete(t *testing.T) {
 	seen := map[string]bool{}
-	for d, r := range table {
+	for d, r := range departures {
 		if r.id == "" || r.what == "" || r.why == "" || seen[r.id] {
 			t.Errorf("departure %d: row %+v", d, r)
 		}

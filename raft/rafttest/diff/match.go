@@ -8,7 +8,7 @@ import (
 
 // compareMessages pairs the messages of the two sides. A message that only one side sends must be a departure, or
 // wait for the disk on the other one.
-func (w *simulation) compareMessages(p *pair, c *cause) {
+func (w *simulation) compareMessages(p *pair, c *stimulus) {
 	if c.kind == doDeliver && c.m.typ == wire.MsgAppend {
 		p.verifyAppend(c.m)
 	}
@@ -17,7 +17,7 @@ func (w *simulation) compareMessages(p *pair, c *cause) {
 	}
 	for side := range p.out {
 		for i := range p.out[side].messages {
-			w.offer(p, side, &p.out[side].messages[i])
+			w.matchMessage(p, side, &p.out[side].messages[i])
 		}
 	}
 	w.explainAll(p, c)
@@ -28,10 +28,10 @@ func (w *simulation) compareMessages(p *pair, c *cause) {
 	}
 }
 
-// offer looks for an equal message of the other side.
-func (w *simulation) offer(p *pair, side int, m *message) {
+// matchMessage looks for an equal message of the other side.
+func (w *simulation) matchMessage(p *pair, side int, m *message) {
 	if side == sideOurs && m.typ == wire.MsgAppendReply && !m.reject {
-		p.acked = ackMark{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
+		p.acked = highestAck{to: m.to, term: m.term, index: max(m.index, p.ackedBefore(m))}
 	}
 	other := &p.unmatched[1-side]
 	for i := range *other {
@@ -39,13 +39,13 @@ func (w *simulation) offer(p *pair, side int, m *message) {
 		if !o.same(m) || !w.sameRound(side, m, &o.message) {
 			continue
 		}
-		if o.stamp != w.steps {
-			w.note(depHeldLonger)
+		if o.stepNum != w.steps {
+			w.countDeparture(depHeldLonger)
 		}
 		*other = slices.Delete(*other, i, i+1)
 		return
 	}
-	p.unmatched[side] = append(p.unmatched[side], unmatchedMessage{message: *m, stamp: w.steps})
+	p.unmatched[side] = append(p.unmatched[side], unmatchedMessage{message: *m, stepNum: w.steps})
 }
 
 func (p *pair) ackedBefore(m *message) wire.Index {
@@ -65,20 +65,20 @@ func (w *simulation) sameRound(side int, m, o *message) bool {
 	case m.typ != wire.MsgHeartbeat && m.typ != wire.MsgHeartbeatReply, ours.position == theirs.position:
 		return true
 	case theirs.position == 0:
-		w.note(depRoundRepeated)
+		w.countDeparture(depRoundRepeated)
 		return true
 	case m.typ == wire.MsgHeartbeat && ours.round == theirs.round && theirs.position > ours.position:
-		w.note(depReadRefused) // it goes on with a read that ours has refused
+		w.countDeparture(depReadRefused) // it goes on with a read that ours has refused
 		return true
 	case m.typ == wire.MsgHeartbeatReply && ours.round == theirs.round:
-		w.note(depRoundsBatched)
+		w.countDeparture(depRoundsBatched)
 		return true
 	}
 	return false
 }
 
 // explainAll removes the unmatched messages that a departure explains.
-func (w *simulation) explainAll(p *pair, c *cause) {
+func (w *simulation) explainAll(p *pair, c *stimulus) {
 	for side := range p.unmatched {
 		kept := p.unmatched[side][:0]
 		for i := range p.unmatched[side] {
@@ -91,9 +91,9 @@ func (w *simulation) explainAll(p *pair, c *cause) {
 			if w.trace != nil {
 				w.tracef("        %s alone: %s\n", sideNames[side], &m.message)
 			}
-			w.note(d)
+			w.countDeparture(d)
 			if m.typ == wire.MsgSnapshot && side != w.plan.carrier {
-				w.failed(p, side, &m.message)
+				w.reportSnapshotFailed(p, side, &m.message)
 			}
 		}
 		p.unmatched[side] = kept
@@ -101,7 +101,7 @@ func (w *simulation) explainAll(p *pair, c *cause) {
 }
 
 // explain names the departure by which only one side sends m, if there is one.
-func (w *simulation) explain(p *pair, c *cause, side int, m *unmatchedMessage) (departure, bool) {
+func (w *simulation) explain(p *pair, c *stimulus, side int, m *unmatchedMessage) (departure, bool) {
 	switch m.typ {
 	case wire.MsgAppend:
 		return w.explainAppend(p, c, side, &m.message)
@@ -113,7 +113,7 @@ func (w *simulation) explain(p *pair, c *cause, side int, m *unmatchedMessage) (
 		return explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
 		return depEqualTermPreVote, p.takeOther(side, func(o unmatchedMessage) bool {
-			return o.typ == m.typ && o.to == m.to && o.stamp == m.stamp && o.reject != m.reject && o.term == m.term && m.term == p.now.term
+			return o.typ == m.typ && o.to == m.to && o.stepNum == m.stepNum && o.reject != m.reject && o.term == m.term && m.term == p.now.term
 		})
 	case wire.MsgAppendReply:
 		return explainAppendReply(p, side, m)
@@ -130,7 +130,7 @@ func (w *simulation) explain(p *pair, c *cause, side int, m *unmatchedMessage) (
 // explainReadReply: ours refuses reads, and may know earlier that one is confirmed. Index and read must be right all the same.
 func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
-		if d, ok := p.early[m.read]; ok {
+		if d, ok := p.endedEarly[m.read]; ok {
 			return d, true
 		}
 		r := w.nodes[m.to].asked[m.read]
@@ -138,16 +138,16 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 	}
 	switch {
 	case m.reject:
-		p.early[m.read] = depReadRefused
+		p.endedEarly[m.read] = depReadRefused
 		return depReadRefusal, true
 	case !p.now.sameVoters(&p.before):
-		p.early[m.read] = depReadAtChange
+		p.endedEarly[m.read] = depReadAtChange
 	case w.batched(p):
-		p.early[m.read] = depRoundsBatched
+		p.endedEarly[m.read] = depRoundsBatched
 	default:
 		return 0, false
 	}
-	return p.early[m.read], true
+	return p.endedEarly[m.read], true
 }
 
 // takeOther removes one of the other side's unmatched messages.
@@ -161,7 +161,7 @@ func (p *pair) takeOther(side int, match func(unmatchedMessage) bool) bool {
 
 // explainAppend allows appends to be sent at other times, if what they say is right: it is the leader's log and
 // commit index.
-func (w *simulation) explainAppend(p *pair, c *cause, side int, m *message) (departure, bool) {
+func (w *simulation) explainAppend(p *pair, c *stimulus, side int, m *message) (departure, bool) {
 	log := p.ours.log
 	right := m.term == p.now.term && m.commit <= p.now.commit && (m.index == 0 || termAt(log, m.index) == m.logTerm) &&
 		int(m.index)+len(m.entries) <= len(log) && slices.EqualFunc(m.entries, log[m.index:][:len(m.entries)], sameEntry)
@@ -184,7 +184,7 @@ func (w *simulation) explainAppend(p *pair, c *cause, side int, m *message) (dep
 	return depProbeLater, true
 }
 
-func explainHeartbeat(p *pair, c *cause, side int, m *message) (departure, bool) {
+func explainHeartbeat(p *pair, c *stimulus, side int, m *message) (departure, bool) {
 	switch {
 	case side == sideOurs && leads(&p.before) && !leads(&p.now) && !p.now.voting().has(p.id):
 		return depFinalCommit, true
@@ -235,8 +235,8 @@ func (p *pair) takeNotice(to wire.NodeID, term wire.Term) bool {
 	return true
 }
 
-// dueNotice says that a stale request for a vote, or a stale snapshot, came from a node.
-func (p *pair) dueNotice(from wire.NodeID) {
+// expectTermNotice says that a stale request for a vote, or a stale snapshot, came from a node.
+func (p *pair) expectTermNotice(from wire.NodeID) {
 	n := &p.noticed[from]
 	if n.term != p.now.term {
 		*n = notices{term: p.now.term}

@@ -15,35 +15,35 @@ import (
 
 // message is a message of either side, in a common form. Fields that a type does not use are zero.
 type message struct {
-	typ      wire.MessageType
-	from, to wire.NodeID
-	term     wire.Term
-	index    wire.Index
-	logTerm  wire.Term
-	commit   wire.Index
-	hint     wire.Index
-	hintTerm wire.Term
-	reject   bool
-	order    bool   // MsgVote: the leader ordered the election
-	read     uint64 // MsgReadIndex and its reply: the read's number in the schedule
-	round    uint64 // heartbeats and replies: our number of the read round
-	position uint64 // heartbeats and replies: the reference's
-	entries  []wire.Entry
-	// advice and adviceTerm are the commit index and its term in our election messages (departure commit-advice).
-	advice     wire.Index
-	adviceTerm wire.Term
+	typ         wire.MessageType
+	from, to    wire.NodeID
+	term        wire.Term
+	index       wire.Index
+	logTerm     wire.Term
+	commit      wire.Index
+	hint        wire.Index
+	hintTerm    wire.Term
+	reject      bool
+	forTransfer bool   // MsgVote: the leader ordered the election
+	read        uint64 // MsgReadIndex and its reply: the read's number in the schedule
+	round       uint64 // heartbeats and replies: our number of the read round
+	position    uint64 // heartbeats and replies: the reference's
+	entries     []wire.Entry
+	// commitHint and commitHintTerm are the commit index and its term in our election messages (departure commit-advice).
+	commitHint     wire.Index
+	commitHintTerm wire.Term
 	// snap goes with a MsgSnapshot.
 	snap wire.Snapshot
 }
 
-// orderContext is how the reference marks a vote request that a leader ordered.
-const orderContext = "CampaignTransfer"
+// transferContext is how the reference marks a vote request that a leader ordered.
+const transferContext = "CampaignTransfer"
 
 // same reports whether a and b say the same. Read rounds are compared by the caller.
 func (a *message) same(b *message) bool {
 	if a.typ != b.typ || a.from != b.from || a.to != b.to || a.index != b.index || a.logTerm != b.logTerm ||
 		a.commit != b.commit || a.hint != b.hint || a.hintTerm != b.hintTerm || a.reject != b.reject ||
-		a.order != b.order || a.read != b.read {
+		a.forTransfer != b.forTransfer || a.read != b.read {
 		return false
 	}
 	if a.typ == wire.MsgSnapshot && !a.snap.Membership.Equal(&b.snap.Membership) {
@@ -90,7 +90,7 @@ func (a *message) String() string {
 	if a.reject {
 		b.WriteString(" reject")
 	}
-	if a.order {
+	if a.forTransfer {
 		b.WriteString(" ordered")
 	}
 	if len(a.entries) > 0 {
@@ -130,8 +130,8 @@ func fromOurs(m *wire.Message) message {
 	}
 	switch m.Type {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
-		c.order = m.Type == wire.MsgVote && m.Context == 1
-		c.advice, c.adviceTerm = m.Commit, m.HintTerm
+		c.forTransfer = m.Type == wire.MsgVote && m.Context == 1
+		c.commitHint, c.commitHintTerm = m.Commit, m.HintTerm
 		c.commit, c.hintTerm = 0, 0
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		c.round = m.Context
@@ -149,8 +149,8 @@ func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 	}
 	switch a.typ {
 	case wire.MsgVote, wire.MsgPreVote, wire.MsgVoteReply, wire.MsgPreVoteReply:
-		m.Commit, m.HintTerm = a.advice, a.adviceTerm
-		if a.order {
+		m.Commit, m.HintTerm = a.commitHint, a.commitHintTerm
+		if a.forTransfer {
 			m.Context = 1
 		}
 	case wire.MsgHeartbeat:
@@ -181,7 +181,7 @@ func fromTheirs(m *pb.Message) message {
 	switch typ {
 	case wire.MsgVote, wire.MsgPreVote:
 		c.logTerm = wire.Term(m.GetLogTerm())
-		c.order = string(m.GetContext()) == orderContext
+		c.forTransfer = string(m.GetContext()) == transferContext
 	case wire.MsgAppend:
 		c.logTerm = wire.Term(m.GetLogTerm())
 		c.entries = entriesFromTheirs(m.GetEntries())
@@ -210,8 +210,8 @@ func (a *message) toTheirs() *pb.Message {
 	}
 	switch a.typ {
 	case wire.MsgVote:
-		if a.order {
-			m.Context = []byte(orderContext)
+		if a.forTransfer {
+			m.Context = []byte(transferContext)
 		}
 	case wire.MsgAppend:
 		m.Entries = entriesToTheirs(a.entries)

@@ -26,10 +26,10 @@ const maxTurns = 1000
 
 // ourWrite is one update on its way to the disk.
 type ourWrite struct {
-	stamp  int
-	token  raft.Token
-	update wire.LogUpdate
-	snap   wire.Snapshot // to which the update moves the log
+	stepNum int
+	token   raft.Token
+	update  wire.LogUpdate
+	snap    wire.Snapshot // to which the update moves the log
 }
 
 // start makes a core from what is durable.
@@ -75,7 +75,7 @@ func (o *ours) Entries(dst []wire.Entry, lo, hi wire.Index, _ int) ([]wire.Entry
 }
 
 // drain takes all that the core has ready. Entries are applied at once; writes wait for sync.
-func (o *ours) drain(stamp int, out *output) {
+func (o *ours) drain(stepNum int, out *output) {
 	for turns := 0; o.core.HasReady(); turns++ {
 		if turns == maxTurns {
 			panic(fmt.Sprintf("ours still has something ready after %d turns", turns))
@@ -89,16 +89,16 @@ func (o *ours) drain(stamp int, out *output) {
 			}
 		}
 		for _, r := range rd.Reads {
-			out.answers = append(out.answers, answer{read: r.Context, index: r.Index, refused: r.Err != nil})
+			out.readResults = append(out.readResults, readResult{read: r.Context, index: r.Index, refused: r.Err != nil})
 		}
 		for _, need := range rd.NeedSnapshot {
 			o.send(need.Node, out)
 		}
 		if rd.Token != 0 {
-			o.pending = append(o.pending, ourWrite{stamp: stamp, token: rd.Token, update: rd.Update})
+			o.pending = append(o.pending, ourWrite{stepNum: stepNum, token: rd.Token, update: rd.Update})
 			if rd.Update.ResetTo != 0 {
 				o.pending[len(o.pending)-1].snap = o.installed
-				o.replicaLog.move(&o.installed, o.applied)
+				o.replicaLog.beginReset(&o.installed, o.applied)
 				o.applied = max(o.applied, rd.Update.ResetTo)
 			}
 			o.replicaLog.write(rd.Update.Entries)
@@ -140,10 +140,10 @@ func (o *ours) apply(entries []wire.Entry) {
 	}
 }
 
-// sync makes all writes up to stamp durable.
-func (o *ours) sync(stamp int) {
+// sync makes all writes up to step stepNum durable.
+func (o *ours) sync(stepNum int) {
 	n := 0
-	for n < len(o.pending) && o.pending[n].stamp <= stamp {
+	for n < len(o.pending) && o.pending[n].stepNum <= stepNum {
 		u := &o.pending[n].update
 		if u.SetHardState {
 			o.hard = u.HardState
@@ -152,7 +152,7 @@ func (o *ours) sync(stamp int) {
 			o.membership = u.Membership
 		}
 		if u.ResetTo != 0 {
-			o.replicaLog.moved(&o.pending[n].snap)
+			o.replicaLog.finishReset(&o.pending[n].snap)
 		}
 		o.first = max(o.first, u.CompactTo+1)
 		o.durable = put(o.durable, u.Entries)

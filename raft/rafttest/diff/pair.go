@@ -17,25 +17,25 @@ type pair struct {
 	unmatched   [2][]unmatchedMessage // by side: sent by this side, and not (yet) by the other one
 	out         [2]output
 
-	// verified is what the harness believes of the core's mark of the same name: the log equals the present leader's up to here.
-	verified  wire.Index
-	rounds    map[wire.Term][]mark     // of this node's leaderships
-	reads     map[uint64]uint64        // our number of a forwarded read -> its number in the schedule
-	numbers   map[uint64]uint64        // the other way
-	asked     map[uint64]*read         // reads asked here since the last restart
-	heard     [maxNodes + 1]int        // ticks since a leader heard a peer in its term
-	acked     ackMark                  // the last acknowledgement of ours
-	noticed   [maxNodes + 1]notices    // by node, stale requests for our vote to be answered
-	theirNext [maxNodes + 1]wire.Index // as state.next, of the reference
-	inStep    [maxNodes + 1]bool       // followers that both halves sent the same to, before this step
-	early     map[uint64]departure     // forwarded reads that ours ended before the reference, and why
-	waiting   int                      // ticks since something waits for the disk
-	stepped   int                      // number of the present step
-	begun     int                      // step in which our latest read round began
+	// verified is what the harness believes of the core's field of the same name: the log equals the present leader's up to here.
+	verified       wire.Index
+	rounds         map[wire.Term][]roundMapping // of this node's leaderships
+	reads          map[uint64]uint64            // our number of a forwarded read -> its number in the schedule
+	numbers        map[uint64]uint64            // the other way
+	asked          map[uint64]*read             // reads asked here since the last restart
+	heard          [maxNodes + 1]int            // ticks since a leader heard a peer in its term
+	acked          highestAck                   // the last acknowledgement of ours
+	noticed        [maxNodes + 1]notices        // by node, stale requests for our vote to be answered
+	theirNext      [maxNodes + 1]wire.Index     // as state.next, of the reference
+	inStep         [maxNodes + 1]bool           // followers that both halves sent the same to, before this step
+	endedEarly     map[uint64]departure         // forwarded reads that ours ended before the reference, and why
+	waiting        int                          // ticks since something waits for the disk
+	currentStep    int                          // number of the present step
+	roundStartStep int                          // step in which our latest read round began
 }
 
-// ackMark is the highest acknowledgement that our side has sent to a leader.
-type ackMark struct {
+// highestAck is the highest acknowledgement that our side has sent to a leader.
+type highestAck struct {
 	to    wire.NodeID
 	term  wire.Term
 	index wire.Index
@@ -50,12 +50,12 @@ type notices struct {
 // unmatchedMessage is a message that only one side has sent so far.
 type unmatchedMessage struct {
 	message
-	stamp int
+	stepNum int
 }
 
-// mark pairs the two sides' numbers of read rounds: our round, and the reference's position at the end of the step
+// roundMapping pairs the two sides' numbers of read rounds: our round, and the reference's position at the end of the step
 // in which it began.
-type mark struct{ round, position uint64 }
+type roundMapping struct{ round, position uint64 }
 
 // read is one read of the schedule at the node that asked.
 type read struct {
@@ -77,9 +77,9 @@ var sideNames = [...]string{"ours", "reference"}
 func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint64) *pair {
 	p := &pair{
 		id: id, alive: true,
-		ours:   &ours{replicaLog: newReplicaLog(w.safety[sideOurs].past), id: id, seed: seed, membership: initial},
-		theirs: newTheirs(id, initial, w.safety[sideTheirs].past, w.note),
-		rounds: map[wire.Term][]mark{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a restart
+		ours:   &ours{replicaLog: newReplicaLog(w.safety[sideOurs].committedUpTo), id: id, seed: seed, membership: initial},
+		theirs: newTheirs(id, initial, w.safety[sideTheirs].committedUpTo, w.countDeparture),
+		rounds: map[wire.Term][]roundMapping{}, reads: map[uint64]uint64{}, numbers: map[uint64]uint64{}, // late messages outlive a restart
 	}
 	p.forget()
 	return p
@@ -88,10 +88,10 @@ func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint6
 // forget resets the state that a restart loses.
 func (p *pair) forget() {
 	p.unmatched, p.out = [2][]unmatchedMessage{}, [2]output{}
-	p.asked, p.early = map[uint64]*read{}, map[uint64]departure{}
+	p.asked, p.endedEarly = map[uint64]*read{}, map[uint64]departure{}
 	p.waiting = 0
 	p.verified = 0
-	p.acked = ackMark{}
+	p.acked = highestAck{}
 }
 
 func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.pending) > 0 }
@@ -100,39 +100,39 @@ func (p *pair) pending() bool { return len(p.ours.pending) > 0 || len(p.theirs.p
 func (p *pair) oldest() int {
 	switch {
 	case len(p.ours.pending) == 0:
-		return p.theirs.pending[0].stamp
+		return p.theirs.pending[0].stepNum
 	case len(p.theirs.pending) == 0:
-		return p.ours.pending[0].stamp
+		return p.ours.pending[0].stepNum
 	}
-	return min(p.ours.pending[0].stamp, p.theirs.pending[0].stamp)
+	return min(p.ours.pending[0].stepNum, p.theirs.pending[0].stepNum)
 }
 
-// markRounds remembers what the heartbeats of this step say about rounds, then gives each the other side's number.
-func (p *pair) markRounds() {
+// recordRounds remembers what the heartbeats of this step say about rounds, then gives each the other side's number.
+func (p *pair) recordRounds() {
 	for side := range p.out {
 		for i := range p.out[side].messages {
 			if m := &p.out[side].messages[i]; m.typ == wire.MsgHeartbeat {
-				p.markRound(m.term, m)
+				p.recordRound(m.term, m)
 			}
 		}
 	}
 }
 
-// markRound records one heartbeat. Ours come first: the reference's position in the same step belongs to our round.
-func (p *pair) markRound(term wire.Term, m *message) {
+// recordRound records one heartbeat. Ours come first: the reference's position in the same step belongs to our round.
+func (p *pair) recordRound(term wire.Term, m *message) {
 	list := p.rounds[term]
-	last := mark{}
+	last := roundMapping{}
 	if n := len(list); n > 0 {
 		last = list[n-1]
 	}
 	switch {
 	case m.round > last.round:
-		p.rounds[term] = append(list, mark{m.round, last.position})
-		p.begun = p.stepped
-	case m.position > last.position && p.begun == p.stepped && len(list) > 0:
+		p.rounds[term] = append(list, roundMapping{m.round, last.position})
+		p.roundStartStep = p.currentStep
+	case m.position > last.position && p.roundStartStep == p.currentStep && len(list) > 0:
 		list[len(list)-1].position = m.position
 	case m.position > last.position:
-		p.rounds[term] = append(list, mark{last.round, m.position})
+		p.rounds[term] = append(list, roundMapping{last.round, m.position})
 	}
 }
 

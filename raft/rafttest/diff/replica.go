@@ -82,40 +82,40 @@ func (s *state) String() string {
 type replicaLog struct {
 	log, durable []wire.Entry
 	hard         wire.HardState // durable
-	// low is the lowest index that was written since it was last looked at, 0 for none.
-	low wire.Index
+	// firstChanged is the lowest index that was written since it was last looked at, 0 for none.
+	firstChanged wire.Index
 	// first is where the durable log begins for those who read it; entries below are kept here, to compare.
 	first wire.Index
 	// snap is the newest snapshot stored, with an Index of 0 for none.
 	snap wire.Snapshot
-	// moving are snapshots that have replaced the log and are not durable; before is what the machine had applied
+	// pendingResets are snapshots that have replaced the log and are not durable; before is what the machine had applied
 	// before the first of them.
-	moving int
-	before wire.Index
-	// past returns what is committed up to an index, on this side.
-	past func(wire.Index) []wire.Entry
+	pendingResets int
+	before        wire.Index
+	// committedUpTo returns what is committed up to an index, on this side.
+	committedUpTo func(wire.Index) []wire.Entry
 }
 
-func newReplicaLog(past func(wire.Index) []wire.Entry) replicaLog {
-	return replicaLog{first: 1, past: past}
+func newReplicaLog(committedUpTo func(wire.Index) []wire.Entry) replicaLog {
+	return replicaLog{first: 1, committedUpTo: committedUpTo}
 }
 
-// move puts a snapshot in the place of the log that is handed out.
-func (l *replicaLog) move(s *wire.Snapshot, applied wire.Index) {
-	if l.moving == 0 {
+// beginReset puts a snapshot in the place of the log that is handed out.
+func (l *replicaLog) beginReset(s *wire.Snapshot, applied wire.Index) {
+	if l.pendingResets == 0 {
 		l.before = applied
 	}
-	l.moving++
-	l.log = append(l.log[:0], l.past(s.Index)...)
-	if l.low == 0 || s.Index < l.low {
-		l.low = s.Index
+	l.pendingResets++
+	l.log = append(l.log[:0], l.committedUpTo(s.Index)...)
+	if l.firstChanged == 0 || s.Index < l.firstChanged {
+		l.firstChanged = s.Index
 	}
 }
 
-// moved makes it durable.
-func (l *replicaLog) moved(s *wire.Snapshot) {
-	l.moving--
-	l.durable = append(l.durable[:0:0], l.past(s.Index)...)
+// finishReset makes it durable.
+func (l *replicaLog) finishReset(s *wire.Snapshot) {
+	l.pendingResets--
+	l.durable = append(l.durable[:0:0], l.committedUpTo(s.Index)...)
 	l.first, l.snap = s.Index+1, *s
 }
 
@@ -136,18 +136,18 @@ func (l *replicaLog) write(entries []wire.Entry) {
 		panic(fmt.Sprintf("entries from %d are written to a log that ends at %d", first, len(l.log)))
 	}
 	l.log = put(l.log, entries)
-	if l.low == 0 || first < l.low {
-		l.low = first
+	if l.firstChanged == 0 || first < l.firstChanged {
+		l.firstChanged = first
 	}
 }
 
 // crash returns what the machine is known to have applied of what it had.
 func (l *replicaLog) crash(applied wire.Index) wire.Index {
-	if l.moving > 0 {
-		applied, l.moving = l.before, 0
+	if l.pendingResets > 0 {
+		applied, l.pendingResets = l.before, 0
 	}
 	l.log = append(l.log[:0], l.durable...)
-	l.low = 1
+	l.firstChanged = 1
 	return applied
 }
 
@@ -159,8 +159,7 @@ func termAt(list []wire.Entry, i wire.Index) wire.Term {
 	return list[i-1].Term
 }
 
-// answer is the end of a read.
-type answer struct {
+type readResult struct {
 	read    uint64
 	index   wire.Index
 	refused bool
@@ -168,8 +167,8 @@ type answer struct {
 
 // output is what a replica has handed out during one step.
 type output struct {
-	messages []message
-	answers  []answer
+	messages    []message
+	readResults []readResult
 }
 
-func (o *output) reset() { o.messages, o.answers = o.messages[:0], o.answers[:0] }
+func (o *output) reset() { o.messages, o.readResults = o.messages[:0], o.readResults[:0] }

@@ -11,12 +11,12 @@ import (
 // safety watches the invariants of one cluster (thesis figure 3.2), whichever side it is made of. It sees each
 // replica after each step, and each message that one sends.
 type safety struct {
-	leaders   map[wire.Term]incarnationOf
-	entries   map[entryID]history
-	committed []wire.Entry // entry i at [i-1]
-	by        []wire.Term  // in which term a leader had it committed, or the lowest term seen
-	votes     map[ballot]wire.NodeID
-	seen      [maxNodes + 1]state
+	leaders         map[wire.Term]incarnationOf
+	entries         map[entryID]history
+	committed       []wire.Entry // entry i at [i-1]
+	committedInTerm []wire.Term  // in which term a leader had it committed, or the lowest term seen
+	votes           map[ballot]wire.NodeID
+	seen            [maxNodes + 1]state
 }
 
 type (
@@ -42,8 +42,8 @@ func newSafety() *safety {
 	return &safety{leaders: map[wire.Term]incarnationOf{}, entries: map[entryID]history{}, votes: map[ballot]wire.NodeID{}}
 }
 
-// past returns what is committed up to i.
-func (f *safety) past(i wire.Index) []wire.Entry { return f.committed[:i] }
+// committedUpTo returns what is committed up to i.
+func (f *safety) committedUpTo(i wire.Index) []wire.Entry { return f.committed[:i] }
 
 // restarted says that a replica has restarted, and so may remember less.
 func (f *safety) restarted(id wire.NodeID, hard wire.HardState, applied wire.Index) error {
@@ -66,7 +66,7 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 		return fmt.Errorf("commit index of node %d falls from %d to %d", id, was.commit, s.commit)
 	case int(s.commit) > len(l.log):
 		return fmt.Errorf("node %d commits %d and its log ends at %d", id, s.commit, len(l.log))
-	case s.applied > s.commit || int(s.applied) > len(l.durable) && l.moving == 0:
+	case s.applied > s.commit || int(s.applied) > len(l.durable) && l.pendingResets == 0:
 		return fmt.Errorf("node %d applied %d, commit %d, durable %d", id, s.applied, s.commit, len(l.durable))
 	case s.applied < was.applied:
 		return fmt.Errorf("node %d applied %d after %d", id, s.applied, was.applied)
@@ -85,10 +85,10 @@ func (f *safety) observe(id wire.NodeID, incarnation int, s *state, l *replicaLo
 
 // matching is log matching, entry by entry, for what was written since the last check.
 func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
-	if l.low == 0 {
+	if l.firstChanged == 0 {
 		return nil
 	}
-	for i := int(l.low) - 1; i < len(l.log); i++ {
+	for i := int(l.firstChanged) - 1; i < len(l.log); i++ {
 		e := &l.log[i]
 		now := history{before: termAt(l.log, e.Index-1), kind: e.Kind, data: e.Data}
 		key := entryID{e.Index, e.Term}
@@ -102,7 +102,7 @@ func (f *safety) matching(id wire.NodeID, l *replicaLog) error {
 			return fmt.Errorf("log matching: entry %d of term %d differs on node %d, or follows another entry there", e.Index, e.Term, id)
 		}
 	}
-	l.low = 0
+	l.firstChanged = 0
 	return nil
 }
 
@@ -112,14 +112,14 @@ func (f *safety) commits(id wire.NodeID, s *state, l *replicaLog, from wire.Inde
 		e := l.log[i-1]
 		if int(i) > len(f.committed) {
 			f.committed = append(f.committed, e)
-			f.by = append(f.by, s.term)
+			f.committedInTerm = append(f.committedInTerm, s.term)
 			continue
 		}
 		if !sameEntry(f.committed[i-1], e) {
 			return fmt.Errorf("state machine safety: node %d commits entry %d of term %d, where term %d was committed",
 				id, i, e.Term, f.committed[i-1].Term)
 		}
-		f.by[i-1] = min(f.by[i-1], s.term)
+		f.committedInTerm[i-1] = min(f.committedInTerm[i-1], s.term)
 	}
 	return nil
 }
@@ -132,8 +132,8 @@ func (f *safety) elected(id wire.NodeID, incarnation int, s *state, l *replicaLo
 	}
 	f.leaders[s.term] = now
 	for i := range f.committed {
-		if f.by[i] < s.term && (i >= len(l.log) || !sameEntry(f.committed[i], l.log[i])) {
-			return fmt.Errorf("leader completeness: node %d leads term %d without entry %d, committed in term %d", id, s.term, i+1, f.by[i])
+		if f.committedInTerm[i] < s.term && (i >= len(l.log) || !sameEntry(f.committed[i], l.log[i])) {
+			return fmt.Errorf("leader completeness: node %d leads term %d without entry %d, committed in term %d", id, s.term, i+1, f.committedInTerm[i])
 		}
 	}
 	return nil

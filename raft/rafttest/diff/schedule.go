@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxFlights bounds the network: more messages, and the oldest are lost.
-const maxFlights = 128
+// maxInFlight bounds the network: more messages, and the oldest are lost.
+const maxInFlight = 128
 
 // plan is what a seed draws before the first step: the cluster and the rates of its faults.
 type plan struct {
@@ -168,7 +168,7 @@ func (w *simulation) play(k kind) {
 		w.lag(p)
 	case doSync:
 		if p.alive && p.pending() {
-			w.scripted = "sync"
+			w.action = "sync"
 			w.sync(p, 1+w.rng.IntN(3))
 		}
 	}
@@ -248,7 +248,7 @@ func (w *simulation) transmit() {
 	}
 	if w.rng.Float64() < w.plan.drop || w.blocked[f.from].has(f.to) {
 		w.tracef("%5d lost %s\n", w.steps, &f.message)
-		w.missed(&f.message)
+		w.reportSnapshotLost(&f.message)
 		return
 	}
 	w.deliver(f)
@@ -259,7 +259,7 @@ func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 	for n := 0; n < limit && w.failure == nil; n++ {
 		for _, p := range w.pairs() {
 			if p.alive && p.pending() {
-				w.scripted = "sync"
+				w.action = "sync"
 				w.sync(p, all)
 			}
 		}
@@ -269,7 +269,7 @@ func (w *simulation) quiesce(limit int, cutOff wire.NodeID) {
 		f := w.network[0]
 		w.network = slices.Delete(w.network, 0, 1)
 		if cutOff == f.to {
-			w.missed(&f.message)
+			w.reportSnapshotLost(&f.message)
 			continue
 		}
 		w.deliver(f)
@@ -295,7 +295,7 @@ func (w *simulation) converge() {
 		return
 	}
 	if w.plan.carrier == sideTheirs && w.changeNotHeardOf() {
-		w.note(depStuckWithoutAdvice)
+		w.countDeparture(depStuckWithoutAdvice)
 		w.plan.carrier = sideOurs
 		if w.convergesInTime() || w.failure != nil {
 			return

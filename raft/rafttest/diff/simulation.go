@@ -18,28 +18,27 @@ type simulation struct {
 	rng  *rand.Rand
 
 	nodes   [maxNodes + 1]*pair // 1..plan.nodes
-	network []flight
+	network []inFlightMessage
 	blocked [maxNodes + 1]nodeSet // blocked[a] has b: nothing gets from a to b
 	safety  [2]*safety
 
-	steps    int // compared so far
-	total    *total
-	reads    uint64
-	data     uint64
-	top      wire.Index // highest commit index anywhere
-	trace    io.Writer  // nil for none
-	failure  error
-	scripted string // the present action, for traces
+	steps     int // compared so far
+	total     *total
+	reads     uint64
+	data      uint64
+	maxCommit wire.Index // highest commit index anywhere
+	trace     io.Writer  // nil for none
+	failure   error
+	action    string // the present action, for traces
 }
 
-// flight is one message on the network.
-type flight struct {
+type inFlightMessage struct {
 	message
 	commit wire.Index // the sender's commit index, which our heartbeat replies carry
 }
 
-// cause is the stimulus of one step: what both halves of a node were given.
-type cause struct {
+// stimulus is the stimulus of one step: what both halves of a node were given.
+type stimulus struct {
 	kind kind
 	m    *message // doDeliver
 	read uint64   // doRead
@@ -65,9 +64,9 @@ func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {
 // pairs are the nodes of the schedule.
 func (w *simulation) pairs() []*pair { return w.nodes[1 : w.plan.nodes+1] }
 
-func (w *simulation) note(d departure) {
+func (w *simulation) countDeparture(d departure) {
 	w.total.counts[d]++
-	w.tracef("        (%s)\n", table[d].id)
+	w.tracef("        (%s)\n", departures[d].id)
 }
 
 func (w *simulation) tracef(format string, args ...any) {
@@ -82,7 +81,7 @@ func (w *simulation) failf(p *pair, format string, args ...any) {
 		return
 	}
 	what := fmt.Sprintf(format, args...)
-	w.failure = fmt.Errorf("seed %d, step %d, node %d: %s: %s\n%s  replay: go run . -seed %d -v", w.seed, w.steps, p.id, w.scripted, what, p.report(), w.seed)
+	w.failure = fmt.Errorf("seed %d, step %d, node %d: %s: %s\n%s  replay: go run . -seed %d -v", w.seed, w.steps, p.id, w.action, what, p.report(), w.seed)
 }
 
 // report shows both halves of p.
@@ -108,9 +107,9 @@ func tail(log []wire.Entry) string {
 }
 
 // settle lets both halves of p hand out what the stimulus has made ready, compares, and takes the carrier's messages.
-func (w *simulation) settle(p *pair, c *cause) {
+func (w *simulation) settle(p *pair, c *stimulus) {
 	w.steps++
-	p.stepped = w.steps
+	p.currentStep = w.steps
 	p.before = p.now
 	p.ours.drain(w.steps, &p.out[sideOurs])
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
@@ -120,15 +119,15 @@ func (w *simulation) settle(p *pair, c *cause) {
 	if leads(&p.now) && p.now.outgoing != 0 && p.before.outgoing == 0 {
 		w.total.joints++
 	}
-	w.number(p, c)
-	p.markRounds()
+	w.translateReadIDs(p, c)
+	p.recordRounds()
 	w.fillRounds(p)
 	w.compareState(p)
 	w.compareMessages(p, c)
 	w.compareReads(p, c)
 	w.checkSafety(p)
 	w.alignClock(p, c)
-	w.top = max(w.top, p.now.commit)
+	w.maxCommit = max(w.maxCommit, p.now.commit)
 	w.post(p)
 	if w.trace != nil {
 		w.tracef("      %d: %s, log to %d, writes %d/%d\n", p.id, p.now.String(), len(p.ours.log), len(p.ours.pending), len(p.theirs.pending))
@@ -137,8 +136,8 @@ func (w *simulation) settle(p *pair, c *cause) {
 	p.out[sideTheirs].reset()
 }
 
-// number gives our messages of reads the numbers of the schedule.
-func (w *simulation) number(p *pair, c *cause) {
+// translateReadIDs gives our messages of reads the numbers of the schedule.
+func (w *simulation) translateReadIDs(p *pair, c *stimulus) {
 	for i := range p.out[sideOurs].messages {
 		switch m := &p.out[sideOurs].messages[i]; m.typ {
 		case wire.MsgReadIndex:
@@ -179,11 +178,11 @@ func (w *simulation) fillRounds(p *pair) {
 func (w *simulation) post(p *pair) {
 	for _, m := range p.out[w.plan.carrier].messages {
 		w.tracef("        says %s\n", &m)
-		w.network = append(w.network, flight{message: m, commit: p.now.commit})
+		w.network = append(w.network, inFlightMessage{message: m, commit: p.now.commit})
 	}
-	if over := len(w.network) - maxFlights; over > 0 {
+	if over := len(w.network) - maxInFlight; over > 0 {
 		for i := range w.network[:over] {
-			w.missed(&w.network[i].message)
+			w.reportSnapshotLost(&w.network[i].message)
 		}
 		w.network = slices.Delete(w.network, 0, over)
 	}
@@ -214,13 +213,13 @@ func (w *simulation) checkSafety(p *pair) {
 func (w *simulation) sync(p *pair, maxWrites int) {
 	for ; maxWrites != 0 && p.alive && p.pending() && w.failure == nil; maxWrites-- {
 		// One write is one step: the reference moves its commit index with each, ours once for all that are reported durable together.
-		stamp := p.oldest()
-		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stamp)
+		stepNum := p.oldest()
+		w.tracef("%5d sync %d to the write of step %d\n", w.steps, p.id, stepNum)
 		w.guard(p, func() {
-			p.ours.sync(stamp)
-			p.theirs.sync(stamp, &p.out[sideTheirs])
+			p.ours.sync(stepNum)
+			p.theirs.sync(stepNum, &p.out[sideTheirs])
 			p.theirs.first = max(p.theirs.first, p.ours.first) // the reference leaves compaction to its storage
-			w.settle(p, &cause{kind: doSync})
+			w.settle(p, &stimulus{kind: doSync})
 		})
 		w.compareDisks(p)
 	}
@@ -245,7 +244,7 @@ func (w *simulation) compareDisks(p *pair) {
 func (w *simulation) guard(p *pair, f func()) {
 	defer func() {
 		if r := recover(); r != nil {
-			w.failf(p, "panic: %v%s", r, where())
+			w.failf(p, "panic: %v%s", r, panicLocation())
 		}
 	}()
 	f()
@@ -259,7 +258,7 @@ func must(err error) {
 }
 
 // act gives both halves of p one stimulus.
-func (w *simulation) act(p *pair, c *cause, f func()) {
+func (w *simulation) act(p *pair, c *stimulus, f func()) {
 	if w.failure != nil || !p.alive {
 		return
 	}
@@ -277,7 +276,7 @@ func (w *simulation) crash(p *pair) {
 	w.tracef("%5d crash %d\n", w.steps, p.id)
 	for side := range p.unmatched {
 		for range p.unmatched[side] {
-			w.note(depLostWithCrash)
+			w.countDeparture(depLostWithCrash)
 		}
 	}
 	p.alive = false
@@ -305,7 +304,7 @@ func (w *simulation) start(p *pair) {
 				w.failf(p, "%s: %v", sideNames[side], err)
 			}
 		}
-		w.settle(p, &cause{kind: doRestart})
+		w.settle(p, &stimulus{kind: doRestart})
 	})
 }
 

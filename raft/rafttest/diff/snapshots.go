@@ -9,7 +9,7 @@ import (
 
 // snapshot lets both halves of p store the same snapshot, if both have applied the same.
 func (w *simulation) snapshot(p *pair) {
-	w.levelApplied(p)
+	w.equalizeApplied(p)
 	if !p.alive || p.ours.applied != p.theirs.applied || p.ours.applied <= p.ours.snap.Index {
 		return
 	}
@@ -39,7 +39,7 @@ func (w *simulation) compact(p *pair) {
 		to -= wire.Index(n)
 	}
 	w.describe("compact %d to %d", p.id, to)
-	w.act(p, &cause{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
+	w.act(p, &stimulus{kind: doCompact}, func() { p.ours.core.Compact(to, to-1) })
 }
 
 // lag cuts p off while the others continue and compact the entries that it lacks.
@@ -55,19 +55,18 @@ func (w *simulation) lag(p *pair) {
 	w.compact(leader)
 }
 
-// missed tells the leader that a snapshot got lost.
-func (w *simulation) missed(m *message) {
+func (w *simulation) reportSnapshotLost(m *message) {
 	if m.typ != wire.MsgSnapshot {
 		return
 	}
 	for side := range sideNames {
-		w.failed(w.nodes[m.from], side, m)
+		w.reportSnapshotFailed(w.nodes[m.from], side, m)
 	}
 }
 
-// failed tells one half of p that a snapshot which it sent in this term will not arrive. It has no consequences in this
+// reportSnapshotFailed tells one half of p that a snapshot which it sent in this term will not arrive. It has no consequences in this
 // step.
-func (w *simulation) failed(p *pair, side int, m *message) {
+func (w *simulation) reportSnapshotFailed(p *pair, side int, m *message) {
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
 	}
@@ -78,8 +77,8 @@ func (w *simulation) failed(p *pair, side int, m *message) {
 	}
 }
 
-// arrived tells the leader that the receiver of a snapshot has the data.
-func (w *simulation) arrived(m *message) {
+// reportSnapshotSent tells the leader that the receiver of a snapshot has the data.
+func (w *simulation) reportSnapshotSent(m *message) {
 	p := w.nodes[m.from]
 	if !p.alive || p.now.role != raft.Leader || p.now.term != m.term {
 		return
@@ -91,7 +90,7 @@ func (w *simulation) arrived(m *message) {
 // isValidSnapshot reports whether a snapshot is committed and has the membership of its index. Its sender must lead, or have
 // led until this step removed it from the voters.
 func (w *simulation) isValidSnapshot(p *pair, m *message) bool {
-	inOffice := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
-	return inOffice && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&
+	isLeader := leads(&p.now) || leads(&p.before) && !p.now.voting().has(p.id)
+	return isLeader && m.term == p.now.term && m.index <= p.now.applied && termAt(p.ours.log, m.index) == m.logTerm &&
 		m.snap.Index == p.ours.snap.Index && m.snap.Membership.Equal(&p.ours.snap.Membership)
 }

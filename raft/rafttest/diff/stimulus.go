@@ -12,28 +12,28 @@ import (
 )
 
 // deliver gives message m to both halves of its receiver.
-func (w *simulation) deliver(f flight) {
+func (w *simulation) deliver(f inFlightMessage) {
 	p := w.nodes[f.to]
 	nonMember := f.typ == wire.MsgSnapshot && !f.snap.Membership.Contains(f.to)
 	if nonMember {
-		w.note(depSnapshotOfOthers)
+		w.countDeparture(depSnapshotOfOthers)
 	}
 	if !p.alive || nonMember {
-		w.missed(&f.message)
+		w.reportSnapshotLost(&f.message)
 		return
 	}
-	w.scripted = "deliver " + typeNames[f.typ]
+	w.action = "deliver " + typeNames[f.typ]
 	if w.trace != nil {
-		w.scripted = "deliver " + f.String()
-		w.tracef("%5d %s\n", w.steps, w.scripted)
+		w.action = "deliver " + f.String()
+		w.tracef("%5d %s\n", w.steps, w.action)
 	}
 	m := &f.message
 	if m.typ == wire.MsgTimeoutNow {
-		w.levelApplied(p)
+		w.equalizeApplied(p)
 	}
-	w.act(p, &cause{kind: doDeliver, m: m}, func() {
+	w.act(p, &stimulus{kind: doDeliver, m: m}, func() {
 		if (m.typ == wire.MsgVote || m.typ == wire.MsgSnapshot) && m.term < p.now.term {
-			p.dueNotice(m.from)
+			p.expectTermNotice(m.from)
 		}
 		if p.now.role == raft.Leader && m.term == p.now.term && (m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
 			p.heard[m.from] = 0
@@ -42,12 +42,12 @@ func (w *simulation) deliver(f flight) {
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
 			w.total.installs++
 		}
-		if !w.advise(p, m) {
+		if !w.applyCommitHint(p, m) {
 			w.deliverTheirs(p, m)
 		}
 	})
 	if m.typ == wire.MsgSnapshot {
-		w.arrived(m)
+		w.reportSnapshotSent(m)
 	}
 }
 
@@ -74,16 +74,16 @@ func (w *simulation) deliverTheirs(p *pair, m *message) {
 	s := &p.now
 	switch {
 	case m.typ == wire.MsgTimeoutNow && m.term >= s.term && (s.lead != m.from || m.term > s.term):
-		w.note(depOrderOfNobody)
+		w.countDeparture(depOrderOfNobody)
 		return
 	case m.typ == wire.MsgPreVoteReply && !m.reject && m.term != s.term+1:
-		w.note(depStalePreVote)
+		w.countDeparture(depStalePreVote)
 		return
 	case m.typ == wire.MsgReadIndex && (s.role != raft.Leader || m.term != s.term):
-		w.note(depReadNotLeader)
+		w.countDeparture(depReadNotLeader)
 		return
 	case m.typ == wire.MsgAppend && m.term >= s.term && m.index < s.commit && m.index+wire.Index(len(m.entries)) > s.commit:
-		w.note(depAppendBeyondCommit)
+		w.countDeparture(depAppendBeyondCommit)
 		cut := *m
 		cut.index, cut.logTerm = s.commit, termAt(p.theirs.log, s.commit)
 		cut.entries = m.entries[s.commit-m.index:]
@@ -109,7 +109,7 @@ func (w *simulation) heartbeatCommit(p *pair, m *message) wire.Index {
 		w.failf(p, "commit index %d after a heartbeat, %d is right: the log was compared up to %d", got, want, verified)
 	}
 	if want < m.commit {
-		w.note(depHeartbeatCommit)
+		w.countDeparture(depHeartbeatCommit)
 	}
 	return min(want, m.commit)
 }
@@ -126,16 +126,16 @@ func (w *simulation) tick(p *pair) {
 		p.waiting = 0
 	}
 	w.describe("tick %d", p.id)
-	w.levelApplied(p)
+	w.equalizeApplied(p)
 	for n := range p.heard {
 		p.heard[n]++
 	}
-	w.act(p, &cause{kind: doTick}, func() {
+	w.act(p, &stimulus{kind: doTick}, func() {
 		was := p.ours.core.Status()
 		p.ours.core.Tick()
 		p.theirs.node.Tick()
 		if was.Role == raft.Follower && !was.Membership.IsVoter(p.id) && p.ours.core.Status().Leader != was.Leader {
-			w.note(depLearnerForgets)
+			w.countDeparture(depLearnerForgets)
 			_ = p.theirs.node.ForgetLeader() // if it fails, the states differ
 		}
 	})
@@ -143,24 +143,24 @@ func (w *simulation) tick(p *pair) {
 
 // campaign lets p campaign. While its disk is busy one half may have applied what the other has not; then it has to wait.
 func (w *simulation) campaign(p *pair) {
-	w.levelApplied(p)
+	w.equalizeApplied(p)
 	w.describe("campaign %d", p.id)
-	w.act(p, &cause{kind: doCampaign}, func() {
+	w.act(p, &stimulus{kind: doCampaign}, func() {
 		p.ours.core.Campaign()
 		_ = p.theirs.node.Campaign()
 	})
 }
 
-// levelApplied completes the writes of p if one half has applied more than the other, because that decides whether it may campaign.
-func (w *simulation) levelApplied(p *pair) {
-	if p.ours.applied != p.theirs.applied || p.ours.moving > 0 || p.theirs.moving > 0 {
+// equalizeApplied completes the writes of p if one half has applied more than the other, because that decides whether it may campaign.
+func (w *simulation) equalizeApplied(p *pair) {
+	if p.ours.applied != p.theirs.applied || p.ours.pendingResets > 0 || p.theirs.pendingResets > 0 {
 		w.sync(p, all)
 	}
 }
 
 func (w *simulation) describe(format string, args ...any) {
-	w.scripted = fmt.Sprintf(format, args...)
-	w.tracef("%5d %s\n", w.steps, w.scripted)
+	w.action = fmt.Sprintf(format, args...)
+	w.tracef("%5d %s\n", w.steps, w.action)
 }
 
 // propose asks p to append data that nobody proposed before.
@@ -168,7 +168,7 @@ func (w *simulation) propose(p *pair) {
 	w.data++
 	data := binary.BigEndian.AppendUint32(make([]byte, 0, 4), uint32(w.data))
 	w.describe("propose %x to %d", data, p.id)
-	w.act(p, &cause{kind: doPropose}, func() {
+	w.act(p, &stimulus{kind: doPropose}, func() {
 		_, _, err := p.ours.core.Propose(data)
 		theirErr := p.theirs.node.Propose(data)
 		if (err == nil) != (theirErr == nil) {
@@ -181,9 +181,9 @@ func (w *simulation) propose(p *pair) {
 func (w *simulation) change(p *pair, set wire.ChangeSet) {
 	w.sync(p, all)
 	w.describe("change %v (base %d, %v) asked of %d", set.Changes, set.Base, set.SetBase, p.id)
-	w.act(p, &cause{kind: doChange}, func() {
+	w.act(p, &stimulus{kind: doChange}, func() {
 		if _, _, err := p.ours.core.ProposeChange(set); err != nil {
-			w.note(depChangeRefused)
+			w.countDeparture(depChangeRefused)
 			return
 		}
 		if err := p.theirs.node.ProposeConfChange(changeToTheirs(wire.AppendChangeSet(nil, &set))); err != nil {
@@ -195,9 +195,9 @@ func (w *simulation) change(p *pair, set wire.ChangeSet) {
 // transfer asks p to hand leadership over.
 func (w *simulation) transfer(p *pair, to wire.NodeID) {
 	w.describe("transfer from %d to %d", p.id, to)
-	w.act(p, &cause{kind: doTransfer}, func() {
+	w.act(p, &stimulus{kind: doTransfer}, func() {
 		if err := p.ours.core.TransferTo(to); err != nil || to == p.id {
-			w.note(depTransferRefused)
+			w.countDeparture(depTransferRefused)
 			return
 		}
 		if p.now.role == raft.Leader {
@@ -212,8 +212,8 @@ func (w *simulation) readIndex(p *pair) {
 	w.reads++
 	id := w.reads
 	w.describe("read %d at %d", id, p.id)
-	p.asked[id] = &read{floor: w.top}
-	w.act(p, &cause{kind: doRead, read: id}, func() {
+	p.asked[id] = &read{floor: w.maxCommit}
+	w.act(p, &stimulus{kind: doRead, read: id}, func() {
 		p.ours.core.ReadIndex(id)
 		p.theirs.node.ReadIndex(readContext(id))
 	})
@@ -222,7 +222,7 @@ func (w *simulation) readIndex(p *pair) {
 // unreachable tells p that messages to peer could not be sent.
 func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	w.describe("%d cannot reach %d", p.id, peer)
-	w.act(p, &cause{kind: doUnreachable}, func() {
+	w.act(p, &stimulus{kind: doUnreachable}, func() {
 		p.ours.core.Unreachable(peer)
 		if p.now.role == raft.Leader {
 			p.theirs.node.ReportUnreachable(uint64(peer))
@@ -230,10 +230,10 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	})
 }
 
-// advise tells the reference what ours has learned from the advice in an election message, if that was right. It reports
+// applyCommitHint tells the reference what ours has learned from the commit hint in an election message, if that was right. It reports
 // whether the message itself is not to be delivered: the vote is won, but ours knows now that it must not campaign.
-func (w *simulation) advise(p *pair, m *message) bool {
-	if m.advice == 0 {
+func (w *simulation) applyCommitHint(p *pair, m *message) bool {
+	if m.commitHint == 0 {
 		return false
 	}
 	s := p.ours.core.Status()
@@ -241,22 +241,22 @@ func (w *simulation) advise(p *pair, m *message) bool {
 	if wire.Index(*theirs) == s.Commit {
 		return false
 	}
-	if s.Commit > m.advice || termAt(p.ours.log, m.advice) != m.adviceTerm {
-		w.failf(p, "commit index %d after advice %d of term %d", s.Commit, m.advice, m.adviceTerm)
+	if s.Commit > m.commitHint || termAt(p.ours.log, m.commitHint) != m.commitHintTerm {
+		w.failf(p, "commit index %d after advice %d of term %d", s.Commit, m.commitHint, m.commitHintTerm)
 	}
-	w.note(depCommitAdvice)
+	w.countDeparture(depCommitAdvice)
 	*theirs = uint64(s.Commit)
 	grant := (m.typ == wire.MsgVoteReply || m.typ == wire.MsgPreVoteReply) && !m.reject
 	if !grant || s.Role != raft.Follower || p.now.role == raft.Follower || s.Term != p.now.term {
 		return false
 	}
-	w.note(depAdvisedNotToStand)
-	w.lose(p)
+	w.countDeparture(depAdvisedNotToStand)
+	w.loseElection(p)
 	return true
 }
 
-// lose lets the reference lose the election that it holds: all who have not answered refuse.
-func (w *simulation) lose(p *pair) {
+// loseElection lets the reference lose the election that it holds: all who have not answered refuse.
+func (w *simulation) loseElection(p *pair) {
 	for _, n := range p.now.voting().list() {
 		s := p.theirs.state()
 		typ := pb.MsgPreVoteResp
@@ -283,7 +283,7 @@ func (w *simulation) recount(p *pair) {
 }
 
 // alignState brings the reference in line where ours departs from it on purpose and a state follows from that.
-func (w *simulation) alignState(p *pair, c *cause) {
+func (w *simulation) alignState(p *pair, c *stimulus) {
 	was := &p.before
 	theirs := p.theirs.state()
 	switch {
@@ -291,16 +291,16 @@ func (w *simulation) alignState(p *pair, c *cause) {
 		w.alignQuorumClock(p)
 	case p.now.role == raft.Follower && theirs.role == raft.PreCandidate && c.kind == doDeliver && c.m.typ == wire.MsgVote &&
 		p.now.vote == c.m.from && p.now.term == theirs.term:
-		w.note(depPreCandidateYields)
-		w.lose(p)
+		w.countDeparture(depPreCandidateYields)
+		w.loseElection(p)
 	case p.now.role == raft.Follower && theirs.role != raft.Follower && !p.now.voting().has(p.id) && was.voting().has(p.id):
-		w.note(depRemovedYields)
-		w.lose(p)
+		w.countDeparture(depRemovedYields)
+		w.loseElection(p)
 	case !was.sameVoters(&p.now) && was.role != raft.Follower && p.now.role != theirs.role && !leads(&theirs):
-		w.note(depCountAtChange)
+		w.countDeparture(depCountAtChange)
 		w.recount(p)
-	case leads(was) && was.transferee != 0 && p.now.transferee == 0 && theirs.transferee == was.transferee && hopeless(p, c, was.transferee):
-		w.note(depTransferDeclined)
+	case leads(was) && was.transferee != 0 && p.now.transferee == 0 && theirs.transferee == was.transferee && transferCannotSucceed(p, c, was.transferee):
+		w.countDeparture(depTransferDeclined)
 		p.theirs.node.TransferLeader(uint64(p.id))
 	default:
 		return
@@ -321,7 +321,7 @@ func (w *simulation) alignQuorumClock(p *pair) {
 		w.failf(p, "steps down although %v of voters %v, outgoing %v, were heard within an election timeout", heard.list(), s.voters.list(), s.outgoing.list())
 		return
 	}
-	w.note(depQuorumClock)
+	w.countDeparture(depQuorumClock)
 	local := ^uint64(0) // the name of the reference's own append thread, which may send local messages
 	for range 2 {
 		p.theirs.step(&pb.Message{Type: pb.MsgCheckQuorum.Enum(), From: new(local)})
@@ -341,15 +341,15 @@ func (w *simulation) alignLeave(p *pair) {
 		w.failf(p, "ours leaves a joint configuration before the reference does")
 		return
 	}
-	w.note(depLeaveSooner)
+	w.countDeparture(depLeaveSooner)
 	if err := p.theirs.node.ProposeConfChange(&pb.ConfChangeV2{}); err != nil {
 		w.failf(p, "ours leaves a joint configuration, the reference says %v", err)
 	}
 	p.theirs.drain(w.steps, &p.out[sideTheirs])
 }
 
-// hopeless reports whether a transfer to n cannot succeed: n declines, cannot be reached, or needs a snapshot.
-func hopeless(p *pair, c *cause, n wire.NodeID) bool {
+// transferCannotSucceed reports whether a transfer to n cannot succeed: n declines, cannot be reached, or needs a snapshot.
+func transferCannotSucceed(p *pair, c *stimulus, n wire.NodeID) bool {
 	if c.kind == doUnreachable || c.kind == doDeliver && c.m.reject {
 		return true
 	}

@@ -24,22 +24,23 @@ type theirs struct {
 	conf    *pb.ConfState
 	applied wire.Index
 	// confBefore goes with replicaLog.before.
-	confBefore *pb.ConfState
-	pending    []theirWrite
-	note       func(departure)
+	confBefore     *pb.ConfState
+	pending        []theirWrite
+	countDeparture func(departure)
 }
 
 // theirWrite is one MsgStorageAppend on its way to the disk.
 type theirWrite struct {
-	stamp   int
+	stepNum int
 	message *pb.Message
 	entries []wire.Entry // the same in our types
 	// held are requests for votes: we let them leave when the vote for oneself is durable (departure vote-request-held).
 	held []*pb.Message
 }
 
-func newTheirs(id wire.NodeID, initial wire.Membership, past func(wire.Index) []wire.Entry, note func(departure)) *theirs {
-	return &theirs{replicaLog: newReplicaLog(past), id: id, conf: &pb.ConfState{Voters: ids[uint64](initial.Voters)}, note: note}
+func newTheirs(id wire.NodeID, initial wire.Membership, committedUpTo func(wire.Index) []wire.Entry, countDeparture func(departure)) *theirs {
+	conf := &pb.ConfState{Voters: ids[uint64](initial.Voters)}
+	return &theirs{replicaLog: newReplicaLog(committedUpTo), id: id, conf: conf, countDeparture: countDeparture}
 }
 
 // start makes a RawNode from what is durable, with a commit index that is durable on both sides.
@@ -56,7 +57,7 @@ func (t *theirs) start(commit wire.Index) {
 }
 
 func (t *theirs) crash() {
-	if t.moving > 0 {
+	if t.pendingResets > 0 {
 		t.conf = t.confBefore
 	}
 	t.applied = t.replicaLog.crash(t.applied)
@@ -106,17 +107,17 @@ func (t *theirs) Snapshot() (*pb.Snapshot, error) {
 }
 
 // drain takes all that the node has ready.
-func (t *theirs) drain(stamp int, out *output) {
+func (t *theirs) drain(stepNum int, out *output) {
 	for t.node.HasReady() {
 		rd := t.node.Ready()
 		for _, r := range rd.ReadStates {
-			out.answers = append(out.answers, answer{read: binary.LittleEndian.Uint64(r.RequestCtx), index: wire.Index(r.Index)})
+			out.readResults = append(out.readResults, readResult{read: binary.LittleEndian.Uint64(r.RequestCtx), index: wire.Index(r.Index)})
 		}
 		var votes []*pb.Message
 		for _, m := range rd.Messages {
 			switch m.GetType() {
 			case pb.MsgStorageAppend:
-				t.write(stamp, m, out)
+				t.write(stepNum, m, out)
 			case pb.MsgStorageApply:
 				t.apply(m)
 			case pb.MsgVote:
@@ -143,7 +144,7 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 	if n := len(t.pending); n > 0 {
 		t.pending[n-1].held = append(t.pending[n-1].held, votes...)
 		for range votes {
-			t.note(depVoteRequestHeld)
+			t.countDeparture(depVoteRequestHeld)
 		}
 		return
 	}
@@ -154,13 +155,13 @@ func (t *theirs) hold(votes []*pb.Message, out *output) {
 
 // write handles a MsgStorageAppend. Pre-votes, the own among them, promise nothing and wait for no disk
 // (departure pre-vote-not-held).
-func (t *theirs) write(stamp int, m *pb.Message, out *output) {
+func (t *theirs) write(stepNum int, m *pb.Message, out *output) {
 	if s := m.GetSnapshot(); s != nil {
 		snap := snapshotFromTheirs(s)
-		if t.moving == 0 {
+		if t.pendingResets == 0 {
 			t.confBefore = t.conf
 		}
-		t.replicaLog.move(&snap, t.applied)
+		t.replicaLog.beginReset(&snap, t.applied)
 		t.applied, t.conf = snap.Index, s.GetMetadata().GetConfState()
 	}
 	entries := entriesFromTheirs(m.GetEntries())
@@ -174,7 +175,7 @@ func (t *theirs) write(stamp int, m *pb.Message, out *output) {
 		}
 	}
 	m.Responses = kept
-	t.pending = append(t.pending, theirWrite{stamp: stamp, message: m, entries: entries})
+	t.pending = append(t.pending, theirWrite{stepNum: stepNum, message: m, entries: entries})
 }
 
 func (t *theirs) apply(m *pb.Message) {
@@ -203,15 +204,15 @@ func (t *theirs) applyChange(cc *pb.ConfChangeV2) {
 		t.conf = t.node.ApplyConfChange(cc)
 		return
 	}
-	t.note(depSimpleSet)
+	t.countDeparture(depSimpleSet)
 	for i := range changes {
 		t.conf = t.node.ApplyConfChange(&pb.ConfChangeV2{Changes: changes[i : i+1]})
 	}
 }
 
-// sync makes all writes up to stamp durable and delivers what waited for them.
-func (t *theirs) sync(stamp int, out *output) {
-	for len(t.pending) > 0 && t.pending[0].stamp <= stamp {
+// sync makes all writes up to step stepNum durable and delivers what waited for them.
+func (t *theirs) sync(stepNum int, out *output) {
+	for len(t.pending) > 0 && t.pending[0].stepNum <= stepNum {
 		w := t.pending[0]
 		t.pending = t.pending[1:]
 		if w.message.Term != nil {
@@ -221,7 +222,7 @@ func (t *theirs) sync(stamp int, out *output) {
 		}
 		if s := w.message.GetSnapshot(); s != nil {
 			snap := snapshotFromTheirs(s)
-			t.replicaLog.moved(&snap)
+			t.replicaLog.finishReset(&snap)
 			t.disk = make([]*pb.Entry, snap.Index) // what lies below is never read
 		}
 		if len(w.entries) > 0 {

@@ -152,8 +152,8 @@ func (a arguments) message() wire.Message {
 	entries, _ := a.values("entries")
 	for _, text := range entries {
 		// index@term:data, or index@term:+kind/node/kind/node for a change (see changes)
-		place, data, _ := strings.Cut(text, ":")
-		index, term, _ := strings.Cut(place, "@")
+		position, data, _ := strings.Cut(text, ":")
+		index, term, _ := strings.Cut(position, "@")
 		e := wire.Entry{Index: wire.Index(parseNumber(index)), Term: wire.Term(parseNumber(term)), Kind: wire.EntryEmpty}
 		if words, ok := strings.CutPrefix(data, "+"); ok {
 			set, err := changes(strings.Split(words, "/"))

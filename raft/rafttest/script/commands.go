@@ -158,7 +158,7 @@ func (s *Script) cmdNodes(a arguments) {
 }
 
 func (s *Script) add(id wire.NodeID) {
-	s.manual[id] = !s.auto
+	s.manualDisk[id] = !s.auto
 	s.cluster.Add(id, uint64(id)*1000)
 }
 
@@ -174,7 +174,7 @@ func (s *Script) cmdTick(a arguments) {
 	for range a.count(1, 1) {
 		for _, n := range ids {
 			s.cluster.Call(n, (*raft.Core).Tick)
-			s.catchUp()
+			s.runAutomatic()
 		}
 	}
 }
@@ -184,16 +184,16 @@ func (s *Script) cmdTimeout(a arguments) {
 	for range 2 * s.config.ElectionTicks {
 		before, term := s.sent, s.cluster.Status(n).Term
 		s.cluster.Call(n, (*raft.Core).Tick)
-		s.catchUp()
-		if s.asked(before) || s.cluster.Status(n).Term > term {
+		s.runAutomatic()
+		if s.votesRequestedSince(before) || s.cluster.Status(n).Term > term {
 			return
 		}
 	}
 	fmt.Fprintf(&s.out, "%s does not campaign\n", n)
 }
 
-// asked reports whether anybody has asked for votes since packet before.
-func (s *Script) asked(before int) bool {
+// votesRequestedSince reports whether anybody has asked for votes since packet before.
+func (s *Script) votesRequestedSince(before int) bool {
 	return slices.ContainsFunc(s.net, func(p packet) bool {
 		return p.number > before && (p.m.Type == wire.MsgPreVote || p.m.Type == wire.MsgVote)
 	})
@@ -216,8 +216,8 @@ func (s *Script) cmdElect(a arguments) {
 	s.cmdGone(nil)
 	s.cluster.Call(n, (*raft.Core).Campaign)
 	for {
-		s.catchUp()
-		votes := s.choose(func(p *packet) bool { return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n) })
+		s.runAutomatic()
+		votes := s.takePackets(func(p *packet) bool { return isVoting(p.m.Type) && (p.m.From == n || p.m.To == n) })
 		if len(votes) == 0 {
 			return
 		}
@@ -317,7 +317,7 @@ func (s *Script) cmdSettle(arguments) { s.settle() }
 
 func (s *Script) cmdRestart(a arguments) {
 	if a.flag("finish") && !s.cluster.FinishInstall(a.node(0)) {
-		s.mistake("nothing to finish")
+		s.reportError("nothing to finish")
 		return
 	}
 	s.cluster.Restart(a.node(0))

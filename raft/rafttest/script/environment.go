@@ -15,7 +15,7 @@ import (
 // selected takes the packets of a selection out of the network.
 func (s *Script) selected(a arguments) []packet {
 	match, left := a.matcher(), a.number("n", 1<<30)
-	return s.choose(func(p *packet) bool {
+	return s.takePackets(func(p *packet) bool {
 		if left == 0 || !match(p) {
 			return false
 		}
@@ -26,7 +26,7 @@ func (s *Script) selected(a arguments) []packet {
 
 func (s *Script) cmdDeliver(a arguments) {
 	if s.deliver(s.selected(a)) == 0 {
-		s.mistake("no such message")
+		s.reportError("no such message")
 	}
 }
 
@@ -36,7 +36,7 @@ func (s *Script) cmdDrop(a arguments) {
 		s.cluster.Drop(packets[i].m)
 	}
 	if len(packets) == 0 {
-		s.mistake("no such message")
+		s.reportError("no such message")
 	}
 }
 
@@ -62,7 +62,7 @@ func (s *Script) cmdHold(a arguments) {
 		}
 	}
 	if n == 0 {
-		s.mistake("no such message")
+		s.reportError("no such message")
 	}
 }
 
@@ -122,7 +122,7 @@ func (s *Script) cmdPersist(a arguments) {
 func (s *Script) cmdSync(a arguments) {
 	token, ok := s.cluster.Sync(a.node(0))
 	if !ok {
-		s.mistake("nothing is queued")
+		s.reportError("nothing is queued")
 		return
 	}
 	s.synced[a.node(0)] = token
@@ -133,7 +133,7 @@ func (s *Script) cmdNotify(a arguments) {
 }
 
 func (s *Script) cmdDisk(a arguments) {
-	s.manual[a.node(0)] = a.word(1) == "manual"
+	s.manualDisk[a.node(0)] = a.word(1) == "manual"
 }
 
 // errUnreadable is what a broken disk answers.
@@ -151,7 +151,7 @@ func (s *Script) cmdApply(a arguments) {
 	n := a.node(0)
 	switch w := a.word(1); w {
 	case "auto", "manual":
-		s.hold[n] = w == "manual"
+		s.manualApply[n] = w == "manual"
 	default:
 		s.cluster.Apply(n, a.count(1, 1))
 	}
@@ -184,7 +184,7 @@ func (s *Script) cmdStatus(a arguments) {
 
 func (s *Script) cmdViolated(arguments) {
 	if s.cluster.Err() == nil {
-		s.mistake("no invariant is broken")
+		s.reportError("no invariant is broken")
 		return
 	}
 	s.expected = true

@@ -21,13 +21,13 @@ type Script struct {
 	config  raft.Config
 	keep    wire.Index // entries that a compaction leaves for followers
 
-	net    []packet
-	sent   int // number of the last packet
-	cuts   map[route]bool
-	manual map[wire.NodeID]bool // disks that wait for persist
-	hold   map[wire.NodeID]bool // state machines that wait for apply
-	auto   bool                 // disks of new nodes persist at once
-	synced map[wire.NodeID]raft.Token
+	net         []packet
+	sent        int // number of the last packet
+	cuts        map[route]bool
+	manualDisk  map[wire.NodeID]bool // disks that wait for persist
+	manualApply map[wire.NodeID]bool // state machines that wait for apply
+	auto        bool                 // disks of new nodes persist at once
+	synced      map[wire.NodeID]raft.Token
 	// transit are snapshots on their way; arrived is the last one that each node has received.
 	transit []rafttest.Transfer
 	arrived map[wire.NodeID]rafttest.Transfer
@@ -61,7 +61,7 @@ const (
 // New returns a script without nodes.
 func New() *Script {
 	return &Script{
-		cuts: map[route]bool{}, manual: map[wire.NodeID]bool{}, hold: map[wire.NodeID]bool{},
+		cuts: map[route]bool{}, manualDisk: map[wire.NodeID]bool{}, manualApply: map[wire.NodeID]bool{},
 		synced: map[wire.NodeID]raft.Token{}, arrived: map[wire.NodeID]rafttest.Transfer{},
 	}
 }
@@ -85,7 +85,7 @@ func (s *Script) Run(name string, args []Arg) string {
 		}
 	}
 	cmd.run(s, a)
-	s.catchUp()
+	s.runAutomatic()
 	if s.cluster.Err() != nil && !s.reported {
 		s.reported = true
 		fmt.Fprintf(&s.out, "VIOLATION %v\n", s.cluster.Err())
@@ -96,15 +96,15 @@ func (s *Script) Run(name string, args []Arg) string {
 	return abridge(s.out.String())
 }
 
-// mistake reports a command that cannot be carried out.
-func (s *Script) mistake(format string, args ...any) {
+// reportError reports a command that cannot be carried out.
+func (s *Script) reportError(format string, args ...any) {
 	fmt.Fprintf(&s.out, "error: "+format+"\n", args...)
 }
 
-// failed reports err as a mistake, if there is one.
+// failed reports err in the output, if there is one.
 func (s *Script) failed(err error) bool {
 	if err != nil {
-		s.mistake("%v", err)
+		s.reportError("%v", err)
 	}
 	return err != nil
 }
@@ -174,16 +174,16 @@ func (s *Script) show(e *rafttest.Event) {
 	fmt.Fprintln(&s.out, e.String())
 }
 
-// catchUp persists and applies on every node that does so by itself.
-func (s *Script) catchUp() bool {
+// runAutomatic persists and applies on every node that does so by itself.
+func (s *Script) runAutomatic() bool {
 	moved := false
 	for busy := true; busy && s.cluster.Err() == nil; {
 		busy = false
 		for _, n := range s.cluster.Nodes() {
-			if !s.manual[n] && s.cluster.Up(n) && s.cluster.Persist(n) {
+			if !s.manualDisk[n] && s.cluster.Up(n) && s.cluster.Persist(n) {
 				busy = true
 			}
-			if !s.hold[n] && s.cluster.Apply(n, 1<<20) > 0 {
+			if !s.manualApply[n] && s.cluster.Apply(n, 1<<20) > 0 {
 				busy = true
 			}
 		}
@@ -195,24 +195,24 @@ func (s *Script) catchUp() bool {
 // settle delivers, persists and applies until nothing is left to do but what is held back or cut off.
 func (s *Script) settle() {
 	for range settleLimit {
-		moved := s.catchUp()
+		moved := s.runAutomatic()
 		for _, n := range s.cluster.Nodes() {
 			for s.cluster.Up(n) && s.cluster.Persist(n) {
 				moved = true
 			}
 		}
-		if s.deliver(s.choose(func(*packet) bool { return true })) > 0 {
+		if s.deliver(s.takePackets(func(*packet) bool { return true })) > 0 {
 			moved = true
 		}
 		if s.cluster.Err() != nil || !moved {
 			return
 		}
 	}
-	s.mistake("no rest after %d rounds", settleLimit)
+	s.reportError("no rest after %d rounds", settleLimit)
 }
 
-// choose takes the packets out of the network that are not held and that match, in order.
-func (s *Script) choose(match func(*packet) bool) []packet {
+// takePackets takes the packets out of the network that are not held and that match, in order.
+func (s *Script) takePackets(match func(*packet) bool) []packet {
 	var chosen []packet
 	s.net = slices.DeleteFunc(s.net, func(p packet) bool {
 		if p.held || !match(&p) {

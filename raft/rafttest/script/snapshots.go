@@ -19,7 +19,7 @@ func (s *Script) cmdSnapshot(a arguments) {
 func (s *Script) cmdCompact(a arguments) {
 	n, to := a.node(0), wire.Index(a.count(1, 0))
 	if applied := s.cluster.Model().Replica(n).Applied; to > applied {
-		s.mistake("%s has applied only %d", n, applied)
+		s.reportError("%s has applied only %d", n, applied)
 		return
 	}
 	if s.cluster.Stored(n) < to {
@@ -82,7 +82,7 @@ func (s *Script) cmdLose(a arguments) {
 func (s *Script) cmdBegin(a arguments) {
 	t, ok := s.arrived[a.node(0)]
 	if !ok {
-		s.mistake("nothing has arrived at %s", a.node(0))
+		s.reportError("nothing has arrived at %s", a.node(0))
 		return
 	}
 	if err := s.cluster.BeginInstall(t); err != nil {
@@ -102,7 +102,7 @@ var reports = map[string]raft.SnapshotReport{
 func (s *Script) cmdReport(a arguments) {
 	r, ok := reports[a.word(2)]
 	if !ok {
-		s.mistake("unknown report %q", a.word(2))
+		s.reportError("unknown report %q", a.word(2))
 		return
 	}
 	s.cluster.Call(a.node(0), func(c *raft.Core) {

@@ -129,7 +129,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if err := old.Start(3); err != nil {
 		t.Fatal(err)
 	}
-	old.eventually(t, "the old node is told why it is refused", func() error {
+	old.eventually(t, "the old node logs why it is refused", func() error {
 		if logged := old.readLog(t, 3); !strings.Contains(logged, "wrong cluster") {
 			return errors.New(logged)
 		}

@@ -86,7 +86,8 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		}
 	}
 	t.Logf("writes: p99 %v of %d before, %v of %d during; memory of the sender at most %d MiB more, of the receiver %d to %d MiB while receiving",
-		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during), sender.maximum>>20, receiver.minimum>>20, receiver.maximum>>20)
+		latency.Quantile(quiet, 0.99), len(quiet), latency.Quantile(during, 0.99), len(during),
+		sender.maximum>>20, receiver.minimum>>20, receiver.maximum>>20)
 	if long {
 		if latency.Quantile(during, 0.99) > 2*latency.Quantile(quiet, 0.99) {
 			missedTiming(t, "p99 of writes more than doubled")

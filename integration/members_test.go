@@ -186,7 +186,7 @@ func TestRemovedWhileDown(t *testing.T) {
 	if _, err := c.Command("member", "remove", "3", "--wait"); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually(t, "two nodes in rest", func() error { return c.settled(2, 1, 2) })
+	c.eventually(t, "two nodes have settled", func() error { return c.settled(2, 1, 2) })
 	terms := func() (all []uint64) {
 		st, err := c.Status(1)
 		if err != nil {
@@ -228,7 +228,7 @@ func TestCopiedDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = second.Kill() }()
-	c.eventually(t, "the copy is told", func() error {
+	c.eventually(t, "the copy logs why it is refused", func() error {
 		raw, err := os.ReadFile(log)
 		if err == nil && !strings.Contains(string(raw), "the data directory is an older copy or a clone") {
 			err = errors.New("its log does not say so")

@@ -39,7 +39,8 @@ type fleet struct {
 	t *testing.T
 }
 
-// TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes. It fails if a stage does not end.
+// TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes.
+// It fails if a stage does not end.
 func TestScale(t *testing.T) {
 	if *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
@@ -146,7 +147,7 @@ func isBalanced(s *client.Status) error {
 	}
 	for _, g := range s.Groups[1:] {
 		if g.Moving || g.Preferred == wire.NoNode || slices.Contains(g.Voters, s.Node) && g.Leader != g.Preferred {
-			return fmt.Errorf("not at rest: %+v", g)
+			return fmt.Errorf("not balanced: %+v", g)
 		}
 	}
 	return nil

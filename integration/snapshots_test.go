@@ -267,7 +267,7 @@ func TestDiskStaysBounded(t *testing.T) {
 	}
 	const state = 16 * 1000 * 1100 // keys and values of all writers, and what a tree takes for an item
 	const gone = 1
-	var most int64
+	var maxUsed int64
 	began := time.Now()
 	for oldest := 0; time.Since(began) < *soak || oldest <= gone; {
 		if time.Since(began) > *soak+2*waitTimeout {
@@ -280,16 +280,16 @@ func TestDiskStaysBounded(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			most = max(most, used)
+			maxUsed = max(maxUsed, used)
 			oldest = min(oldest, oldestLogFile(t, c.DataDir(id)))
 		}
 	}
 	stop()
 	wg.Wait()
 	made := c.sum(t, "flotilla_snapshot_made_total")
-	t.Logf("%d MiB at most after %v, %v snapshots made; four times the state are %d MiB", most>>20, time.Since(began).Round(time.Second), made, 4*state>>20)
-	if most > 4*state+diskFloor {
-		t.Errorf("a node took %d MiB, more than four times its state of %d MiB and %d for the log", most>>20, state>>20, diskFloor>>20)
+	t.Logf("%d MiB at most after %v, %v snapshots made; four times the state are %d MiB", maxUsed>>20, time.Since(began).Round(time.Second), made, 4*state>>20)
+	if maxUsed > 4*state+diskFloor {
+		t.Errorf("a node took %d MiB, more than four times its state of %d MiB and %d for the log", maxUsed>>20, state>>20, diskFloor>>20)
 	}
 	if made < 6 {
 		t.Errorf("%v snapshots were made: this was no load", made)

@@ -58,7 +58,7 @@ func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
 	return errors.Join(err, heal())
 }
 
-// linkFault says what x does to which links. side has the ids of its nodes, and rest those of the other members.
+// linkFault says what x does to which links. side has the ids of its nodes, and others those of the other members.
 func linkFault(x *activeFault, side, others []int) (network.Fault, []network.Link) {
 	between := func(low, high int) int { return low + x.rand.IntN(high-low+1) }
 	cut, everywhere := network.Fault{Cut: true}, network.OneWay(side, side)

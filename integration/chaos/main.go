@@ -28,8 +28,8 @@ const (
 const dirVariable, seedVariable = "FLOTILLA_CHAOS_DIR", "FLOTILLA_CHAOS_SEED"
 
 const planLegend = `Each line is a step, with its earliest start. The faults of a step overlap, and each says when it begins within the step.
-The numbers in brackets are ranks, not node ids: the run ranks the nodes anew for each step.
-"held until reported" means that the fault lasts until status and health tell of it.
+The numbers in brackets are ranks, not node ids: the run ranks the nodes again for each step.
+"held until reported" means that the fault lasts until status and health report it.
 `
 
 func main() {

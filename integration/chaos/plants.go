@@ -72,7 +72,7 @@ func (r *run) diverge(ctx context.Context) error {
 	if err := r.fill(ctx, name); err != nil { // the planted fault acts at the 50th put of a key that exists
 		return err
 	}
-	err := r.within(ctx, judgeDiverged, "the replica is reported and made anew", func(ctx context.Context) error {
+	err := r.within(ctx, judgeDiverged, "the replica is reported and rebuilt", func(ctx context.Context) error {
 		status, err := r.cluster.Members()[1].Survey(ctx)
 		if err != nil {
 			return err

@@ -177,18 +177,18 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 		Facts: r.record.summary(), LeftOut: r.leftOut, Judges: r.judges(), Faults: r.record.faults, Leaders: r.observer.history, Samples: &r.samples,
 		NeverEntered: unentered,
 	}
-	verdict := "PASSED"
+	result := "PASSED"
 	switch {
 	case slices.ContainsFunc(page.Judges, func(j report.Judge) bool { return !j.Passed }):
-		code, verdict = exitFailed, "FAILED"
+		code, result = exitFailed, "FAILED"
 	case abandoned:
-		code, verdict = exitInterrupted, "ABANDONED"
+		code, result = exitInterrupted, "ABANDONED"
 		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: "it was interrupted before all was read back"})
 	case cause != nil:
-		code, verdict = exitBroken, "BROKEN"
+		code, result = exitBroken, "BROKEN"
 		page.Judges = append(page.Judges, report.Judge{Name: "the run came to its end", Detail: cause.Error()})
 	case r.wasInterrupted():
-		code, verdict = exitInterrupted, "INTERRUPTED, and passed until then"
+		code, result = exitInterrupted, "INTERRUPTED, and passed until then"
 	}
 	keep := code == exitFailed || code == exitBroken
 	if keep {
@@ -201,9 +201,9 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	}
 	text := summarize(page)
 	if r.plant != "" && (code == exitPassed || code == exitFailed) {
-		code, verdict = r.plantResult(code, page.Judges)
+		code, result = r.plantResult(code, page.Judges)
 	}
-	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n", verdict, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
+	text += fmt.Sprintf("\n%s after %v\nreport:   %s\n", result, page.Length.Round(time.Second), filepath.Join(r.dir, "report.html"))
 	if keep {
 		text += fmt.Sprintf("evidence: %s\n", r.dir)
 	}

@@ -38,8 +38,10 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.Kill: (*run).kill, schedule.KillMajority: (*run).kill, schedule.KillAll: (*run).kill,
 	schedule.Pause: (*run).pause, schedule.PauseCut: (*run).pauseCut, schedule.Upgrade: (*run).upgrade,
 
-	schedule.Partition: (*run).injectNetworkFault, schedule.OneWay: (*run).injectNetworkFault, schedule.Bridge: (*run).injectNetworkFault, schedule.Flap: (*run).injectNetworkFault,
-	schedule.Loss: (*run).injectNetworkFault, schedule.Delay: (*run).injectNetworkFault, schedule.Duplicate: (*run).injectNetworkFault, schedule.SmallMTU: (*run).injectNetworkFault,
+	schedule.Partition: (*run).injectNetworkFault, schedule.OneWay: (*run).injectNetworkFault,
+	schedule.Bridge: (*run).injectNetworkFault, schedule.Flap: (*run).injectNetworkFault,
+	schedule.Loss: (*run).injectNetworkFault, schedule.Delay: (*run).injectNetworkFault,
+	schedule.Duplicate: (*run).injectNetworkFault, schedule.SmallMTU: (*run).injectNetworkFault,
 
 	schedule.PowerCut: (*run).cutPower, schedule.PowerCutAll: (*run).cutPower,
 	schedule.SlowDisk: (*run).slowDisk, schedule.HungDisk: (*run).hangDisk, schedule.FullDisk: (*run).fillDisk, schedule.EIO: (*run).failDisk,

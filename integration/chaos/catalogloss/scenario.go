@@ -287,7 +287,7 @@ func (s *scenario) audit(ctx context.Context) {
 	})
 	err = errors.Join(err, s.verifyBackup(ctx))
 	if s.figures.reject(err); err == nil {
-		say("%d keyspaces with %d revisions have every write, event and lease, and the backup is sound", len(s.kept), revisions)
+		say("%d keyspaces with %d revisions have every write, event and lease, and the backup is intact", len(s.kept), revisions)
 	}
 }
 

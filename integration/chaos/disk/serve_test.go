@@ -192,5 +192,5 @@ func (s *server) noticesDamage(damage func(*Disk) (string, error)) {
 		}
 		missed = append(missed, description)
 	}
-	s.t.Errorf("damage did not bite:\n%s", strings.Join(missed, "\n"))
+	s.t.Errorf("no damage was noticed:\n%s", strings.Join(missed, "\n"))
 }

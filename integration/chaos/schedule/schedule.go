@@ -28,7 +28,7 @@ type Config struct {
 	// Alone gives each fault a step of its own, so that a gap in service has one cause. All kinds are then equally frequent, and all
 	// aim at a leader.
 	Alone bool
-	// Spare keeps the last rank from all that ends a process, so that one process lives long enough to show a leak.
+	// Spare exempts the last rank from faults that end a process, so that one process lives long enough to show a leak.
 	Spare bool
 }
 

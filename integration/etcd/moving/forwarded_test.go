@@ -265,7 +265,7 @@ func (l *forwardedLoad) judge(watches []check.Watch) {
 	for i, op := range l.operations {
 		l.operations[i].Output = op.Output.(model.MaybeEtcdResponse).EtcdResponse
 	}
-	if verdict := porcupine.CheckOperationsTimeout(etcd, l.operations, rig.Timeout); verdict != porcupine.Ok {
-		l.t.Fatalf("the check for linearizability says %s", verdict)
+	if result := porcupine.CheckOperationsTimeout(etcd, l.operations, rig.Timeout); result != porcupine.Ok {
+		l.t.Fatalf("the check for linearizability says %s", result)
 	}
 }

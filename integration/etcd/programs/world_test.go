@@ -204,7 +204,7 @@ func (w *world) until(what string, check func() error) {
 			return
 		}
 		if time.Now().After(deadline) {
-			w.Fatalf("waited %v in vain until %s: %v", rig.Timeout, what, err)
+			w.Fatalf("timed out after %v waiting until %s: %v", rig.Timeout, what, err)
 		}
 	}
 }

@@ -77,7 +77,7 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 // parkLarge stores ("parks") a keyspace's large reply, and returns a ticket with which the caller fetches it.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
-	if len(reply) <= peerrpc.MaxWhole || in.host.catalogGroup(id).Name == "" {
+	if len(reply) <= peerrpc.MaxInlineBytes || in.host.catalogGroup(id).Name == "" {
 		return reply, err
 	}
 	if in.host.cfg.KeyspaceMemory == nil {

@@ -25,9 +25,9 @@ func (h *Host) engineEvent(e multiraft.Event) {
 	h.events.Publish(e)
 	switch e := e.(type) {
 	case multiraft.RequestPanicked:
-		h.guard.Note(e.Group, "the state machine's "+e.Method, e.Err)
+		h.guard.RecordCaught(e.Group, "the state machine's "+e.Method, e.Err)
 	case multiraft.GroupQuarantined:
-		h.guard.Note(e.Group, "the state machine", e.Err)
+		h.guard.RecordCaught(e.Group, "the state machine", e.Err)
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
 		if h.steward != nil { // nil while the engine is made
 			h.steward.Wake()

@@ -67,7 +67,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		return h.copyState(id, m, applied, false)
 	}
 	if !isOwner { // a full disk must not stop the replica: without the record, less is erased and never more
-		if err := ownership.Take(id, machinestate.UnknownSize); err != nil {
+		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
@@ -127,7 +127,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 	case size > 0:
 		h.initialStates.Store(id, initialState{path, size})
 	}
-	return ownership.Take(id, size)
+	return ownership.Acquire(id, size)
 }
 
 // initialState is the copy of what a machine held at index 0.

@@ -57,7 +57,7 @@ func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	changed, can := h.engine.LastCommand(id)
 	return hashcheck.Replica{
-		Able: can && s.Condition.Serves(), Leader: s.Leader, Changed: changed, Applied: s.Applied, Members: s.Members,
+		Checkable: can && s.Condition.Serves(), Leader: s.Leader, Changed: changed, Applied: s.Applied, Members: s.Members,
 	}, here
 }
 

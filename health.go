@@ -60,7 +60,7 @@ func (h *Host) Health() Health {
 	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
-	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
+	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.KeptInService(), h.checker.Disputed()
 	health.Isolated, health.Frozen = !h.catalogSync.ReachesLeader(), h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Fetching()

@@ -475,8 +475,8 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(func() { h.guard.Keep(h.ctx, "the scrub", func() { h.scrub.Run(h.ctx) }) })
 	h.tasks.Go(func() { h.checker.Run(stewardCtx) })
 	reclaimer := &reclaim.Reclaimer{
-		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshotFiles, Shelf: h.snapshotStore, Engine: h.engine,
-		ShortOfRoom: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
+		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshotFiles, Reader: h.snapshotStore, Engine: h.engine,
+		SizesIfLowOnSpace: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
 	}
 	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
 	h.tasks.Go(h.watchSplitBrain)

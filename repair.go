@@ -54,7 +54,7 @@ func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
 	return repair.New(h.ctx, repair.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
-		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.snapshotStore, Catalog: node, Peers: node, Node: node,
+		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, SnapshotReader: h.snapshotStore, Catalog: node, Peers: node, Node: node,
 		LogBounds: h.store.Bounds, Staged: h.snapshotFiles.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,
 	})
 }
@@ -62,10 +62,10 @@ func (h *Host) newRepairer() *repair.Repairer {
 // repairHost implements repair.Catalog, repair.Peers and repair.Node.
 type repairHost struct{ *Host }
 
-func (h repairHost) Placed(id GroupID) *catalog.Group { return h.catalogGroup(id) }
-func (h repairHost) IsKeyspace(id GroupID) bool       { return h.cfg.isKeyspace(h.catalogGroup(id).Kind) }
-func (h repairHost) Connected(peer NodeID) bool       { return h.isConnected(peer) }
-func (h repairHost) WakeSteward()                     { h.steward.Wake() }
+func (h repairHost) Entry(id GroupID) *catalog.Group { return h.catalogGroup(id) }
+func (h repairHost) IsKeyspace(id GroupID) bool      { return h.cfg.isKeyspace(h.catalogGroup(id).Kind) }
+func (h repairHost) Connected(peer NodeID) bool      { return h.isConnected(peer) }
+func (h repairHost) WakeSteward()                    { h.steward.Wake() }
 
 func (h repairHost) AppliedAt(ctx context.Context, peer NodeID, id GroupID) (Index, error) {
 	p, err := h.Group(id).positionAt(ctx, peer)
@@ -81,5 +81,5 @@ func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig {
 }
 
 func (h repairHost) Differs(id GroupID) bool {
-	return slices.Contains(h.checker.Spared(), id) || slices.Contains(h.checker.Disputed(), id)
+	return slices.Contains(h.checker.KeptInService(), id) || slices.Contains(h.checker.Disputed(), id)
 }

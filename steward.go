@@ -116,7 +116,7 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
-		if err := h.checker.Renew(g.ID); err != nil {
+		if err := h.checker.ResetReplica(g.ID); err != nil {
 			return multiraft.GroupConfig{}, fmt.Errorf("make a replica of group %d: %w", g.ID, err)
 		}
 	}

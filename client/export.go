@@ -40,7 +40,7 @@ func (links exportLinks) close() {
 // export is Export over links. likely is a guess at the leader, or NoNode.
 func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, consume func(io.Reader) error) error {
 	op := "export group " + g.String()
-	if g == ops.CatalogInReach {
+	if g == ops.NewestReachableCatalog {
 		op = "export the catalog"
 	}
 	ctx, onData, end, err := c.beginTransfer(ctx)

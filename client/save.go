@@ -62,7 +62,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 			err = fetch.export(ctx, f.Catalog(), g, s.addSnapshot)
 			hasData = hasData || g != wire.MetadataGroup
 		case g == wire.MetadataGroup:
-			err = fetch.export(ctx, nil, ops.CatalogInReach, s.addSnapshot)
+			err = fetch.export(ctx, nil, ops.NewestReachableCatalog, s.addSnapshot)
 		default:
 			err = s.addEmpty(g)
 		}

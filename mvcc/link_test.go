@@ -63,7 +63,7 @@ func TestWhatALinkedKeyspaceRefuses(t *testing.T) {
 		expect(want[1], stale, linkwire.AfterBarrier(read, 2), linkwire.AfterBarrier(txn(everything(0)), 2), linkwire.MayWrite(put("b", 1)))
 		expect(want[2], linkwire.AfterBarrier(read, 3))
 		expect(mvccwire.ErrUsersLinked, addUser("ann"))
-		expect(nil, linkwire.Inspect(read), linkwire.Ask(), mvccwire.SetQuota(0), mvccwire.Request(mvccwire.OpLeaseRenew, nil))
+		expect(nil, linkwire.Inspect(read), linkwire.InfoQuery(), mvccwire.SetQuota(0), mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 		if s != linkwire.Switched && !bytes.Equal(r.state(), before) {
 			t.Errorf("%v: the state has changed", s)
 		}

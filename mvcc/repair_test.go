@@ -88,7 +88,7 @@ func (c *replicaSet) adopt(i int, r *replica) {
 
 // corrupt replaces each file by a changed copy, and scrubs it. It reports whether each entry is intact somewhere.
 func (c *replicaSet) corrupt(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
-	census := disktest.Census{}
+	census := disktest.IntactEntries{}
 	for i, r := range c.replicas {
 		file := bytes.Clone(c.files[i])
 		change(i, file, disktest.ReadLayout(file))
@@ -99,7 +99,7 @@ func (c *replicaSet) corrupt(change func(i int, file []byte, l *disktest.Layout)
 		must(c.t, err)
 		r.make(1)
 	}
-	return census.Whole()
+	return census.AllIntact()
 }
 
 // repair has each replica try the given methods, and apply the rest of the log if one works. It returns nil if any replica is

@@ -79,7 +79,7 @@ func fieldsOf(message []byte) fieldSource {
 }
 
 func (d *draft) replayPiece(item mvccwire.Fields) error {
-	p, err := linkwire.ReadPiece(item.Bytes)
+	p, err := linkwire.ReadChunk(item.Bytes)
 	apply := d.replayRevision
 	switch {
 	case err != nil || p.Revision < 0:

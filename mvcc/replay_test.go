@@ -194,7 +194,7 @@ func FuzzReplay(f *testing.F) {
 	f.Add(linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 5}}, []int64{7})[0], linkwire.MayWrite(put("a", 1)))
 	f.Add(linkwire.Users(3, true, [][]byte{state.User{Name: "root", Roles: []string{"root"}}.Append(nil)}, [][]byte{state.Role{Name: "r"}.Append(nil)})[0],
 		linkwire.Change{Step: linkwire.Configure, Source: linkwire.Source{Endpoints: []string{"e"}}}.Command())
-	part := linkwire.Piece{Revision: 2, Body: mvccwire.AppendBytes(nil, linkwire.EventPut, replayed("a", 2, 2, 1).Append(nil))}
+	part := linkwire.Chunk{Revision: 2, Body: mvccwire.AppendBytes(nil, linkwire.EventPut, replayed("a", 2, 2, 1).Append(nil))}
 	staged := mvccwire.AppendBytes(mvccwire.AppendInt(mvccwire.AppendInt(nil, 1, 2), 4, int64(part.SumAfter(0))), 6, part.Body)
 	f.Add(mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, linkwire.ItemPart, staged),
 		mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, linkwire.ItemPart, mvccwire.AppendBool(staged, 5, true)))

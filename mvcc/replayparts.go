@@ -16,7 +16,7 @@ func (d *draft) setStaged(s linkwire.Staged) {
 	d.setLink(l)
 }
 
-func (d *draft) addPart(p linkwire.Piece) error {
+func (d *draft) addPart(p linkwire.Chunk) error {
 	if s := d.link.Staged; len(p.Body) == 0 {
 		return mvccwire.ErrMalformed
 	} else if s.Parts == p.Index+1 && s.Sum == p.Sum {

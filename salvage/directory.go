@@ -74,7 +74,7 @@ func (j *job) dropDiverged(d *directory) error {
 	})
 	for _, g := range groups {
 		j.addNote("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
-			g, d.path, hashcheck.MarkPath(d.path, g))
+			g, d.path, hashcheck.MarkerPath(d.path, g))
 		delete(d.snapshots, g)
 		if len(j.diskStates[g]) > 0 {
 			j.diskStates[g] = slices.DeleteFunc(j.diskStates[g], func(k diskState) bool { return k.dir == d })

@@ -27,7 +27,7 @@ func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
 	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
 		return map[string][]salvage.Kept{cfg.Dirs[0]: {file("XYZ", 1, nil)}}[dir], nil
 	}
-	mark := hashcheck.MarkPath(cfg.Dirs[0], 1)
+	mark := hashcheck.MarkerPath(cfg.Dirs[0], 1)
 	check(t, os.MkdirAll(filepath.Dir(mark), 0o700))
 	check(t, os.WriteFile(mark, []byte("0\n"), 0o600))
 	report, err := salvage.Save(t.Context(), cfg)

@@ -21,7 +21,7 @@ func trust(ctx context.Context, t *task) error {
 	return t.host().Admin().TrustAuthorities(ctx, t.keyspace.Name, authorities...)
 }
 
-func planTrust(ctx context.Context, t *task, q ops.Trusting) (ops.TrustPlan, error) {
+func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
 		return ops.TrustPlan{}, badRequest(err.Error())
@@ -33,7 +33,7 @@ func planTrust(ctx context.Context, t *task, q ops.Trusting) (ops.TrustPlan, err
 	return ops.TrustPlan{Warnings: certauth.Warnings(view, q.Keyspace, ca, q.Move), Bound: certauth.IsBound(view, ca)}, nil
 }
 
-func moveClients(ctx context.Context, t *task, q ops.Trusting) (ops.None, error) {
+func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
 		return ops.None{}, badRequest(err.Error())
@@ -41,7 +41,7 @@ func moveClients(ctx context.Context, t *task, q ops.Trusting) (ops.None, error)
 	return ops.None{}, t.host().Admin().MoveClients(ctx, q.Keyspace, ca)
 }
 
-func trustingText(q ops.Trusting) (keyspace, target string) {
+func trustingText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
 

@@ -14,7 +14,7 @@ import (
 // keyspaceNode is what the commands of this file need of package server/keyspaces, which a program without keyspaces must not compile.
 // Its Node describes the methods. They block, and are called concurrently.
 type keyspaceNode interface {
-	Diagnose(context.Context, diagnose.Question) ops.Diagnosis
+	Diagnose(context.Context, diagnose.Query) ops.Diagnosis
 	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
 }
 
@@ -33,7 +33,7 @@ func diagnoseKeyspace(ctx context.Context, t *task, q ops.EntryRequest) (ops.Dia
 	if err != nil {
 		return ops.Diagnosis{}, err
 	}
-	return keyspaces.Diagnose(ctx, diagnose.Question{Group: g.ID(), Keys: t.conn.rights.MayRead(q.Keyspace)}), nil
+	return keyspaces.Diagnose(ctx, diagnose.Query{Group: g.ID(), Keys: t.conn.rights.MayRead(q.Keyspace)}), nil
 }
 
 func compactKeyspace(ctx context.Context, t *task, q ops.CompactRequest) (ops.Compaction, error) {
@@ -66,5 +66,5 @@ func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
-	writeJSON(w, http.StatusOK, s.cfg.keyspaces.Diagnose(r.Context(), diagnose.Question{Group: id}))
+	writeJSON(w, http.StatusOK, s.cfg.keyspaces.Diagnose(r.Context(), diagnose.Query{Group: id}))
 }

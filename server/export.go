@@ -30,7 +30,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	out, stop := t.startChunks()
 	defer stop()
 	ctx := out.ctx
-	if t.group == ops.CatalogInReach {
+	if t.group == ops.NewestReachableCatalog {
 		ctx, t.group = catalogsync.BestEffort(ctx), wire.MetadataGroup
 	}
 	err := c.server.host.Export(ctx, t.group, out)

@@ -54,7 +54,7 @@ var handlers = byRow(
 	importing(ops.Restore, restoreKeyspace).withAuditTarget(restoredText),
 	importing(ops.Copy, copyKeyspace).withAuditTarget(restoredText),
 	streaming(ops.Export, exportKeyspace),
-	streaming(ops.ExportRemains, exportRemains),
+	streaming(ops.ExportStale, exportRemains),
 	streaming(ops.Hash, hashKeyspace),
 	streaming(ops.BackupSettings, readBackupSettings),
 	streaming(ops.ConfigureBackup, configureBackup).withAuditTarget(backupText),

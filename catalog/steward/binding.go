@@ -84,7 +84,7 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Ce
 func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
 		g, _ := v.FindGroup(id)
-		return certauth.BeforeLeaving(v, &g)
+		return certauth.BeforeDistrust(v, &g)
 	}
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil

@@ -27,14 +27,14 @@ var Properties = []string{
 	"CatchesUp", "Administrable",
 }
 
-// Broken is a property that does not hold, and the steps that lead there.
-type Broken struct {
+// Violation is a property that does not hold, and the steps that lead there.
+type Violation struct {
 	Property, Detail string
 	Steps            []string
 }
 
 // Error names the property and the steps, in order.
-func (b *Broken) Error() string {
+func (b *Violation) Error() string {
 	return fmt.Sprintf("%s: %s, after:\n  %s", b.Property, b.Detail, strings.Join(b.Steps, "\n  "))
 }
 
@@ -45,7 +45,7 @@ type walk struct {
 	seen  map[state]arrival
 	queue []state
 	at    state
-	found *Broken
+	found *Violation
 }
 
 // arrival is how a state was first reached.
@@ -55,7 +55,7 @@ type arrival struct {
 }
 
 // Explore visits every state of w and returns how many there are and the first property found broken, nil if all hold.
-func (w World) Explore(code Code) (states int, broken *Broken) {
+func (w World) Explore(code Code) (states int, violation *Violation) {
 	x := walk{World: w, code: &code, seen: map[state]arrival{{}: {}}, queue: []state{{}}}
 	for len(x.queue) > 0 && x.found == nil {
 		x.at, x.queue = x.queue[0], x.queue[1:]
@@ -64,7 +64,7 @@ func (w World) Explore(code Code) (states int, broken *Broken) {
 			x.save(n)
 			x.restart(n)
 			x.frames(n)
-			x.heals(n)
+			x.checkResync(n)
 		}
 		x.quiesce()
 	}
@@ -80,13 +80,13 @@ func (x *walk) step(s state, format string, args ...any) {
 	}
 }
 
-// require notes that a property is broken in the present state, unless ok.
+// require records that a property is broken in the present state, unless ok.
 func (x *walk) require(property string, ok bool, format string, args ...any) {
 	assert.That(slices.Contains(Properties, property), "fencemodel: property %s is not listed", property)
 	if ok || x.found != nil {
 		return
 	}
-	x.found = &Broken{Property: property, Detail: fmt.Sprintf(format, args...)}
+	x.found = &Violation{Property: property, Detail: fmt.Sprintf(format, args...)}
 	for s := x.at; s != (state{}); s = x.seen[s].from {
 		x.found.Steps = append([]string{x.seen[s].step}, x.found.Steps...)
 	}
@@ -190,8 +190,8 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
 }
 
-// heals lets node n send to each other node. If it is refused, it reads the stamp on the refusal and sends again.
-func (x *walk) heals(n int) {
+// checkResync lets node n send to each other node. If it is refused, it reads the stamp on the refusal and sends again.
+func (x *walk) checkResync(n int) {
 	for to := range nodes {
 		if to == n {
 			continue

@@ -42,12 +42,12 @@ func TestPlantedFaults(t *testing.T) {
 	} {
 		code := Real
 		f.plant(&code)
-		states, broken := f.world.Explore(code)
-		if broken == nil || broken.Property != f.property {
-			t.Errorf("%s: %d states, found %v, want %s", f.name, states, broken, f.property)
+		states, violation := f.world.Explore(code)
+		if violation == nil || violation.Property != f.property {
+			t.Errorf("%s: %d states, found %v, want %s", f.name, states, violation, f.property)
 			continue
 		}
-		t.Logf("%s: %d states: %v", f.name, states, broken)
+		t.Logf("%s: %d states: %v", f.name, states, violation)
 	}
 }
 

@@ -32,8 +32,8 @@ const (
 	lostEpochs = 3
 )
 
-// split is one state of the world of docs/internals/model/recovery.pml.
-type split struct {
+// recoveryState is one state of the world of docs/internals/model/recovery.pml.
+type recoveryState struct {
 	survivors [nodes]survivor
 	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered the one after it, or 0 before.
 	lost, kept, recovered epoch.Epoch
@@ -46,11 +46,11 @@ type survivor struct {
 
 // ExploreRecovery visits every order in which three survivors can receive frames from a lost majority that goes on, restart, and take the
 // steps of a recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
-func ExploreRecovery(code RecoveryCode) (states int, broken *Broken) {
-	seen, queue := map[split]bool{{}: true}, []split{{}}
+func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
+	seen, queue := map[recoveryState]bool{{}: true}, []recoveryState{{}}
 	for ; len(queue) > 0; queue = queue[1:] {
-		if property := queue[0].broken(); property != "" {
-			return len(seen), &Broken{Property: property, Detail: fmt.Sprintf("%+v", queue[0])}
+		if property := queue[0].violation(); property != "" {
+			return len(seen), &Violation{Property: property, Detail: fmt.Sprintf("%+v", queue[0])}
 		}
 		for _, next := range queue[0].successors(&code) {
 			if !seen[next] {
@@ -61,7 +61,7 @@ func ExploreRecovery(code RecoveryCode) (states int, broken *Broken) {
 	return len(seen), nil
 }
 
-func (s split) successors(code *RecoveryCode) (all []split) {
+func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {
 	with := func(n int, v survivor) {
 		next := s
 		next.survivors[n] = v
@@ -100,7 +100,7 @@ func (v survivor) holder() *epoch.Holder {
 	return f
 }
 
-func (s split) reports() (reports []recovery.Report) {
+func (s recoveryState) reports() (reports []recovery.Report) {
 	for n, v := range s.survivors {
 		r := recovery.Report{
 			Node: wire.NodeID(n + 1), Members: wire.Membership{Voters: []wire.NodeID{lostNode}}, Last: wire.Index(v.fence.Applied),
@@ -114,8 +114,8 @@ func (s split) reports() (reports []recovery.Report) {
 	return reports
 }
 
-// broken returns the property that does not hold in s, or "".
-func (s split) broken() string {
+// violation returns the property that does not hold in s, or "".
+func (s recoveryState) violation() string {
 	if s.recovered == 0 {
 		return ""
 	}

@@ -10,13 +10,13 @@ import (
 )
 
 func TestEveryStateOfARecovery(t *testing.T) {
-	if states, broken := ExploreRecovery(RealRecovery); broken != nil || states < 1_000 {
-		t.Errorf("%d states: %v", states, broken)
+	if states, violation := ExploreRecovery(RealRecovery); violation != nil || states < 1_000 {
+		t.Errorf("%d states: %v", states, violation)
 	}
 }
 
 func TestPlantedFaultsOfARecovery(t *testing.T) {
-	misled := func(edit func(*recovery.Report)) func(*RecoveryCode) {
+	withEditedReport := func(edit func(*recovery.Report)) func(*RecoveryCode) {
 		return func(c *RecoveryCode) {
 			c.Next = func(gone []wire.NodeID, reports []recovery.Report) (recovery.Step, error) {
 				edit(&reports[nodes-1])
@@ -35,15 +35,15 @@ func TestPlantedFaultsOfARecovery(t *testing.T) {
 		property string
 	}{
 		{"a restart lets the lost nodes in", func(c *RecoveryCode) { c.Forgetful = true }, "OneHistory"},
-		{"one survivor has not shut them out", misled(func(r *recovery.Report) { r.ShutOut = []wire.NodeID{lostNode} }), "OneHistory"},
-		{"one survivor's log is overlooked", misled(func(r *recovery.Report) { r.Last = 0 }), "OneHistory"},
+		{"one survivor has not shut them out", withEditedReport(func(r *recovery.Report) { r.ShutOut = []wire.NodeID{lostNode} }), "OneHistory"},
+		{"one survivor's log is overlooked", withEditedReport(func(r *recovery.Report) { r.Last = 0 }), "OneHistory"},
 		{"the epoch rises by one", leap(1), "LostAreStale"},
 		{"the epoch leaps too far", leap(epoch.MaxJump + 1), "Administrable"},
 	} {
 		code := RealRecovery
 		f.plant(&code)
-		if _, broken := ExploreRecovery(code); broken == nil || broken.Property != f.property {
-			t.Errorf("%s: found %v, want %s", f.name, broken, f.property)
+		if _, violation := ExploreRecovery(code); violation == nil || violation.Property != f.property {
+			t.Errorf("%s: found %v, want %s", f.name, violation, f.property)
 		}
 	}
 }

@@ -14,9 +14,9 @@ func TestEveryState(t *testing.T) {
 		if testenv.Quick() {
 			w.Crashes = 0
 		}
-		states, broken := w.Explore(Real)
-		if broken != nil {
-			t.Errorf("%s: %v", name, broken)
+		states, violation := w.Explore(Real)
+		if violation != nil {
+			t.Errorf("%s: %v", name, violation)
 		}
 		if states < 1_000 {
 			t.Errorf("%s: %d states only: the world stands still", name, states)

@@ -110,7 +110,7 @@ func (s *Sim) openClients() {
 		if id > 0 {
 			c.group = wire.GroupID((id-1)%s.plan.Groups + 1)
 		}
-		s.move(c)
+		s.switchNode(c)
 		if c.session = (&session{}); id > s.plan.Groups && chance(s.rng, 400) {
 			c.session = s.clients[id-s.plan.Groups].session
 		}
@@ -121,8 +121,8 @@ func (s *Sim) openClients() {
 	}
 }
 
-// move sends a client to another member, now and then to any node.
-func (s *Sim) move(c *client) {
+// switchNode sends a client to another member, now and then to any node.
+func (s *Sim) switchNode(c *client) {
 	members := s.memberships[c.group].Members()
 	if len(members) == 0 || (s.plan.ChangeInterval > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {
 		members = ids(s.hosts)
@@ -130,7 +130,7 @@ func (s *Sim) move(c *client) {
 	c.home = pick(s.rng, members...)
 }
 
-// beginPhase begins a busy or a idle phase.
+// beginPhase begins a busy or an idle phase.
 func (s *Sim) beginPhase() {
 	s.busy = !s.busy
 	mean := s.plan.QuietMean
@@ -192,7 +192,7 @@ func (s *Sim) beginOperation(c *client) {
 	}
 	switch n := s.rng.IntN(100); {
 	case c.group == wire.MetadataGroup:
-		op.kind, op.command = opAdmin, s.administer()
+		op.kind, op.command = opAdmin, s.drawAdminCommand()
 	case c.session.id == kv.NoSession:
 		op.kind = opOpen
 	case n < 50 || op.final:
@@ -206,7 +206,7 @@ func (s *Sim) beginOperation(c *client) {
 	}
 	if c.group != wire.MetadataGroup {
 		op.key = s.key()
-		op.floor = s.checks.registers[c.group].Asked(op.key)
+		op.floor = s.checks.registers[c.group].Floor(op.key)
 	}
 	if op.kind == opPut || op.kind == opDelete {
 		op.seq = op.session.next()
@@ -220,8 +220,8 @@ func (s *Sim) beginOperation(c *client) {
 // key draws a key.
 func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Keys))} }
 
-// administer draws a metadata command.
-func (s *Sim) administer() []byte {
+// drawAdminCommand draws a metadata command.
+func (s *Sim) drawAdminCommand() []byte {
 	if s.plan.Disaster { // a drain would leave the data groups too few voters to survive it
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
@@ -239,7 +239,7 @@ func (s *Sim) administer() []byte {
 func (s *Sim) try(c *client) {
 	s.send(c)
 	if chance(s.rng, s.rate(20)) && c.op.kind <= opDelete {
-		s.move(c)
+		s.switchNode(c)
 		s.send(c)
 	}
 }
@@ -263,9 +263,9 @@ func (s *Sim) send(c *client) {
 		t.command = op.command
 	default:
 		t.command = kv.AppendGet(nil, op.key)
-		t.floor = s.checks.registers[c.group].Asked(op.key)
+		t.floor = s.checks.registers[c.group].Floor(op.key)
 	}
-	s.note("%v to node %d", t, t.h.id)
+	s.tracef("%v to node %d", t, t.h.id)
 	t.h.afterInAnyIncarnation(s.clientDelay(), func() { s.request(t.h, t) })
 	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
@@ -298,7 +298,7 @@ func (s *Sim) request(h *host, t *try) {
 		s.after(s.clientDelay(), func() { s.answer(t) }) // refused: nothing was sent
 		return
 	}
-	t.caller = s.checks.callers.Asked(t.String)
+	t.caller = s.checks.callers.Requested(t.String)
 	h.tries = append(h.tries, t)
 	served := func(r multiraft.Result, err error) { s.served(h, t, r, err) }
 	query := func(value []byte, err error) { s.served(h, t, multiraft.Result{Value: value}, err) }
@@ -334,11 +334,11 @@ func (s *Sim) request(h *host, t *try) {
 		h.after(callTimeout, func() {
 			if t.call != nil {
 				t.call.Leave(errDeadline)
-				s.pump(h)
+				s.scheduleDueWork(h)
 			}
 		})
 	}
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // served checks the engine's answer and sends it to the client.
@@ -348,7 +348,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	h.tries = without(h.tries, t)
 	code := wire.CodeOf(err)
 	s.trace.words(uint64(t.op.id), uint64(t.number), uint64(code), uint64(r.Index), uint64(r.Term))
-	s.note("node %d answers %v: index %d, %v", h.id, t, r.Index, err)
+	s.tracef("node %d answers %v: index %d, %v", h.id, t, r.Index, err)
 	switch {
 	case err != nil && code == 0:
 		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
@@ -394,11 +394,11 @@ func (s *Sim) answer(t *try) {
 	}
 	if op.tries >= maxTries || s.groupStates[c.group] == groupDeleted {
 		s.stats.Unanswered++
-		s.note("client %d gives up on operation %d", c.id, op.id)
+		s.tracef("client %d gives up on operation %d", c.id, op.id)
 		s.abandon(c)
 		return
 	}
-	s.move(c)
+	s.switchNode(c)
 	s.after(between(s.rng, 10*time.Millisecond, 800*time.Millisecond), func() {
 		if c.op != nil {
 			s.try(c)
@@ -423,7 +423,7 @@ func (s *Sim) succeed(t *try) {
 	c, op := t.c, t.op
 	switch op.kind {
 	case opRead, opStale, opFollow:
-		s.found(t)
+		s.checkReadAnswer(t)
 		return
 	case opAdmin:
 		s.stats.Metadata++
@@ -446,37 +446,37 @@ func (s *Sim) succeed(t *try) {
 		s.failIf("registers", registers.Wrote(op.key, op.floor, r.Revision))
 		c.final = op.final
 		if chance(s.rng, 200) && !op.final {
-			s.follow(t, r.Revision)
+			s.readOwnWrite(t, r.Revision)
 		}
 	case r.Status == kv.StatusConflict && r.Revision > 0:
 		s.stats.Conflicts++
 		s.failIf("registers", registers.Found(op.key, op.floor, r.Revision, nil))
 	case r.Status == kv.StatusConflict, r.Status == kv.StatusNotFound:
-		s.failIf("registers", registers.Missed(op.key, op.floor))
+		s.failIf("registers", registers.NotFound(op.key, op.floor))
 	default:
 		s.failIf("sessions", fmt.Errorf("%v is answered with status %d", t, r.Status))
 	}
 }
 
-// follow has a client read its own write on any node.
-func (s *Sim) follow(t *try, revision kv.Revision) {
+// readOwnWrite has a client read its own write on any node.
+func (s *Sim) readOwnWrite(t *try, revision kv.Revision) {
 	s.operations++
 	c := t.c
 	c.op = &operation{id: s.operations, kind: opFollow, key: t.op.key, index: t.result.Index, floor: revision}
-	s.move(c)
+	s.switchNode(c)
 	s.try(c)
 }
 
-// found checks the answer to a client's read.
-func (s *Sim) found(t *try) {
+// checkReadAnswer checks the answer to a client's read.
+func (s *Sim) checkReadAnswer(t *try) {
 	g, key := t.c.group, t.op.key
 	switch t.op.kind {
 	case opRead:
 		s.stats.ReadsOK++
-		s.seen(g, key, t.floor, t.result.Value)
+		s.checkRead(g, key, t.floor, t.result.Value)
 	case opFollow:
 		s.stats.Followed++
-		s.seen(g, key, t.op.floor, t.result.Value)
+		s.checkRead(g, key, t.op.floor, t.result.Value)
 	case opStale:
 		s.stats.Stale++
 		item, ok, err := kv.DecodeValue(t.result.Value)
@@ -487,8 +487,8 @@ func (s *Sim) found(t *try) {
 	}
 }
 
-// seen checks that a read of key is not older than floor.
-func (s *Sim) seen(g wire.GroupID, key []byte, floor kv.Revision, value []byte) {
+// checkRead checks that a read of key is not older than floor.
+func (s *Sim) checkRead(g wire.GroupID, key []byte, floor kv.Revision, value []byte) {
 	registers := &s.checks.registers[g]
 	item, ok, err := kv.DecodeValue(value)
 	switch {
@@ -496,7 +496,7 @@ func (s *Sim) seen(g wire.GroupID, key []byte, floor kv.Revision, value []byte) 
 	case ok:
 		err = registers.Found(key, floor, item.Revision, item.Value)
 	default:
-		err = registers.Missed(key, floor)
+		err = registers.NotFound(key, floor)
 	}
 	s.failIf("registers", err)
 }

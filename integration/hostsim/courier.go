@@ -64,7 +64,7 @@ func (h *host) stopCourier() {
 // within runs do after a random time of at most d, if the process still runs then.
 func (c *hostCourier) within(d time.Duration, do func()) {
 	if delay := between(c.s.rng, 0, d); !c.dead {
-		c.h.work(delay, do)
+		c.h.afterInEngine(delay, do)
 	}
 }
 
@@ -149,7 +149,7 @@ func (c *hostCourier) offer(_ context.Context, m wire.Message) error {
 func (c *hostCourier) install(_ context.Context, g wire.GroupID, at wire.Snapshot) error {
 	s, h := c.s, c.h
 	return c.await(s.plan.TurnMax, func(then func(error)) {
-		if chance(s.rng, s.rate(s.plan.DieHolding)) {
+		if chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) {
 			s.crashAndRestart(h)
 			return
 		}
@@ -167,15 +167,15 @@ func (c *hostCourier) event(e courier.Event) {
 	case courier.TransferStarted:
 		if e.Direction == courier.In && e.BytesBefore > 0 && e.BytesBefore < e.BytesTotal {
 			s.stats.Resumed++
-			s.noteAndHash("node %d goes on with snapshot %d of group %d at %d, from node %d", h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
+			s.traceAndHash("node %d goes on with snapshot %d of group %d at %d, from node %d", h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
 		}
 	case courier.TransferEnded:
-		s.note("node %d ends the transfer of snapshot %d of group %d with node %d: %v", h.id, e.Index, e.Group, e.Peer, e.Err)
-		if e.Direction == courier.In && !h.snapDisk.Cut() {
+		s.tracef("node %d ends the transfer of snapshot %d of group %d with node %d: %v", h.id, e.Index, e.Group, e.Peer, e.Err)
+		if e.Direction == courier.In && !h.snapDisk.PowerIsCut() {
 			c.received(&e)
 		}
 	case courier.NotInstalled:
-		s.note("node %d does not install snapshot %d of group %d: %v", h.id, e.Index, e.Group, e.Err)
+		s.tracef("node %d does not install snapshot %d of group %d: %v", h.id, e.Index, e.Group, e.Err)
 	}
 }
 
@@ -184,7 +184,7 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	switch s, err := c.s, e.Err; {
 	case err == nil:
 		s.stats.Received++
-		s.noteAndHash("node %d holds snapshot %d of group %d from node %d", c.h.id, e.Index, e.Group, e.Peer)
+		s.traceAndHash("node %d holds snapshot %d of group %d from node %d", c.h.id, e.Index, e.Group, e.Peer)
 	case errors.As(err, new(*snapshotstream.QuarantinedError)):
 		s.stats.CorruptTwice++
 	case errors.Is(err, snapshotstream.ErrCorrupt):
@@ -207,5 +207,5 @@ func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then 
 		answered()
 		s.later(h, func() { then(err) })
 	})
-	s.pump(h)
+	s.scheduleDueWork(h)
 }

@@ -27,7 +27,7 @@ func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
 	p.Disaster, p.FaultFree, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = true, false, false, 7, 7, 1, 1
 	p.Rounds, p.Length, p.CrashInterval, p.DownMax, p.ChangeInterval = 1, 40*time.Second, 4*time.Second, time.Second, 0
-	p.Membership, p.Placing, p.Imports, p.CorruptionInterval = Membership{Managed: true, Spare: 1}, Placing{}, Imports{}, 0
+	p.Membership, p.Placement, p.Imports, p.CorruptionInterval = Membership{Managed: true, Spare: 1}, Placement{}, Imports{}, 0
 	return p
 }
 
@@ -37,17 +37,17 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 // forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.
 func (h *host) forked(g wire.GroupID) bool { return g == wire.MetadataGroup && h.lost() }
 
-// cannotHear reports whether the disaster or the recovery keeps h from hearing node n.
-func (h *host) cannotHear(n wire.NodeID) bool {
+// isCutOffFrom reports whether the disaster or the recovery keeps h from receiving frames of node n.
+func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	d := &h.s.disaster
 	return d.partitioned && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 }
 
-// awaitDisaster makes learners of two founders, and then starts the disaster.
+// awaitDisaster makes learners of two bootstrap nodes, and then starts the disaster.
 func (s *Sim) awaitDisaster() {
 	m := s.memberships[wire.MetadataGroup]
-	if meta, _ := s.newest().FindGroup(wire.MetadataGroup); len(m.Voters) != 5 || !meta.Settled() {
-		if h, all := s.member(), ids(s.hosts); h != nil && len(meta.Voters) != 5 {
+	if meta, _ := s.newestCatalog().FindGroup(wire.MetadataGroup); len(m.Voters) != 5 || !meta.Settled() {
+		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) != 5 {
 			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
 		}
 		s.after(s.plan.Election, s.awaitDisaster)
@@ -58,7 +58,7 @@ func (s *Sim) awaitDisaster() {
 		d.gone = append(d.gone, m.Voters[i])
 	}
 	slices.Sort(d.gone)
-	s.noteAndHash("nodes %v are lost", d.gone)
+	s.traceAndHash("nodes %v are lost", d.gone)
 	s.partition(true)
 	s.continueInMinority()
 	pause := between(s.rng, 0, 8*s.plan.Election)
@@ -122,10 +122,10 @@ func (s *Sim) operateRecovery() {
 		return
 	}
 	step, err := recovery.Next(d.gone, reports)
-	s.note("recovery: %+v, %v", step, err)
+	s.tracef("recovery: %+v, %v", step, err)
 	call := func(n wire.NodeID, do func(*recovery.Survivor) error) {
 		if h := s.hosts[n-1]; chance(s.rng, 700) {
-			h.work(between(s.rng, 0, s.plan.Election), func() { s.note("node %d answers the recovery: %v", n, do(h.survivor())) })
+			h.afterInEngine(between(s.rng, 0, s.plan.Election), func() { s.tracef("node %d answers the recovery: %v", n, do(h.survivor())) })
 		}
 	}
 	for _, n := range step.ShutOutAt {
@@ -153,7 +153,7 @@ func (s *Sim) forgetLostHistory() {
 	for _, h := range s.survivors() {
 		applied, highest = max(applied, h.catalog.Applied), max(highest, h.catalog.Epoch)
 	}
-	s.noteAndHash("what group 0 has committed after %d may be lost", applied)
+	s.traceAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)
 	s.checks.snapshots.Forget(wire.MetadataGroup, applied)
 	s.checks.epochs.Forget(highest)
@@ -161,7 +161,7 @@ func (s *Sim) forgetLostHistory() {
 
 // endDisaster checks that the survivors use no number that the lost nodes have used, and switches those off.
 func (s *Sim) endDisaster() {
-	r := s.newest().Recovery()
+	r := s.newestCatalog().Recovery()
 	for _, n := range s.disaster.gone {
 		h := s.hosts[n-1]
 		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID

@@ -15,8 +15,8 @@ var errIO = errors.New("input/output error")
 type disk struct {
 	*logstoretest.Memory
 	h *host
-	// full refuses commits with entries. If tight is set too, all commits and the catalog's transactions are refused.
-	full, tight bool
+	// full refuses commits with entries. If noReserve is set too, all commits and the catalog's transactions are refused.
+	full, noReserve bool
 	// failing says that a commit failure was injected into this process.
 	failing bool
 	// commits counts the commits that are known to be durable, as logstore.Store.Commits does.
@@ -43,7 +43,7 @@ func (d *disk) crash() *disk {
 func (d *disk) Commit(batch []wire.LogUpdate) error {
 	if d.full {
 		for i := range batch {
-			if u := &batch[i]; d.tight || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
+			if u := &batch[i]; d.noReserve || len(u.Entries) > 0 && u.Group != wire.MetadataGroup && !u.Closing {
 				return wire.ErrNoSpace
 			}
 		}
@@ -110,12 +110,12 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 	for i := range batch {
 		u := &batch[i]
 		s.trace.words(uint64(h.id)<<32|uint64(u.Group), uint64(u.HardState.Term), uint64(u.HardState.Vote), uint64(u.HardState.Commit), uint64(len(u.Entries)))
-		if h.lying() {
+		if h.fakesSyncs() {
 			continue
 		}
-		state, held := h.disk.State(u.Group)
-		if held && !h.forked(u.Group) {
-			s.failIf("snapshots", s.checks.snapshots.Held(h.id, u.Group, state.Membership.Index, state.First))
+		state, found := h.disk.State(u.Group)
+		if found && !h.forked(u.Group) {
+			s.failIf("snapshots", s.checks.snapshots.CheckStoredMembership(h.id, u.Group, state.Membership.Index, state.First))
 		}
 		s.checks.durability.Synced(h.id, u.Group, state.HardState, state.Last)
 	}

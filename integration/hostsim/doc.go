@@ -18,7 +18,8 @@
 // Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk are not simulated.
 //
 // Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots are corrupted on disk, are
-// damaged in transit and meet full disks. Zones crash and change, dead nodes are replaced, and a synthetic load moves replicas (placing.go).
+// damaged in transit and meet full disks. Zones crash and change, dead nodes are replaced, and a synthetic load moves replicas
+// (placement.go).
 // Peers learn of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one disk is lost at a time, and
 // only when every group can survive that. With DrawDisaster, group 0 loses its majority and package recovery brings it back; only its calls
 // and its file are imitated (disaster.go).
@@ -42,7 +43,7 @@
 //	courier.go, stream.go                    snapshot transfers
 //	client.go, operator.go                   clients of kv; the operator's commands
 //	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers
-//	joining.go, placing.go                   joins; zones, dead nodes and load
+//	joining.go, placement.go                 joins; zones, dead nodes and load
 //	imports.go, importing.go                 the plan and the checks of imports; the steps of one import
 //	loss.go, revert.go, disaster.go          lost disks, disks that go back in time, and a lost majority of group 0
 package hostsim

@@ -69,7 +69,7 @@ func (s *Sim) boostLoad() {
 	s.wake()
 	for range 2 + s.rng.IntN(6) {
 		h := pick(s.rng, s.hosts...)
-		h.work(between(s.rng, 0, window), func() { s.probeRead(h) })
+		h.afterInEngine(between(s.rng, 0, window), func() { s.probeRead(h) })
 	}
 }
 
@@ -90,13 +90,13 @@ func (s *Sim) probeRead(h *host) {
 	}
 	key := s.key()
 	registers := &s.checks.registers[g]
-	floor := registers.Asked(key)
+	floor := registers.Floor(key)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(g, kv.AppendGet(nil, key), func(value []byte, err error) {
 			if err == nil {
 				s.stats.ReadsOK++
-				s.seen(g, key, floor, value)
+				s.checkRead(g, key, floor, value)
 			}
 			done(err)
 		})
@@ -134,13 +134,13 @@ func (s *Sim) pause(h *host) {
 	}
 	d := between(s.rng, time.Millisecond, s.plan.PauseMax)
 	s.stats.Pauses++
-	s.noteAndHash("node %d is paused for %v", h.id, d)
+	s.traceAndHash("node %d is paused for %v", h.id, d)
 	h.pausedTo = s.now + d
 	if chance(s.rng, 700) { // a read is the first thing it sees on waking
-		h.work(d, func() { s.probeRead(h) })
+		h.afterInEngine(d, func() { s.probeRead(h) })
 	}
 	h.after(d, func() {
-		s.noteAndHash("node %d resumes", h.id)
+		s.traceAndHash("node %d resumes", h.id)
 		s.reviewLinks(h)
 	})
 	s.reviewLinks(h)
@@ -199,7 +199,7 @@ func (s *Sim) sever(as, bs []*host, there, back bool) {
 			s.review(l)
 		}
 	}
-	s.noteAndHash("cut: %v to %v %t, back %t", ids(as), ids(bs), there, back)
+	s.traceAndHash("cut: %v to %v %t, back %t", ids(as), ids(bs), there, back)
 }
 
 func ids(hosts []*host) (out []wire.NodeID) {
@@ -211,7 +211,7 @@ func ids(hosts []*host) (out []wire.NodeID) {
 
 // restoreLinks ends all partitions.
 func (s *Sim) restoreLinks() {
-	s.noteAndHash("all links are restored")
+	s.traceAndHash("all links are restored")
 	for _, l := range s.links {
 		if l != nil && (l.cut[0] || l.cut[1]) {
 			l.cut = [2]bool{}
@@ -232,31 +232,31 @@ func (s *Sim) injectDiskFault(h *host) {
 		if chance(s.rng, 500) {
 			fate = logstoretest.Kept
 		}
-		s.noteAndHash("node %d: the next commit fails, outcome %d", h.id, fate)
+		s.traceAndHash("node %d: the next commit fails, outcome %d", h.id, fate)
 		h.disk.failing = true
 		h.disk.FailNext(errIO, fate)
 	case 1:
-		h.disk.full, h.disk.tight = true, chance(s.rng, 300)
+		h.disk.full, h.disk.noReserve = true, chance(s.rng, 300)
 		d := between(s.rng, time.Millisecond, 30*time.Second)
-		s.noteAndHash("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.tight)
+		s.traceAndHash("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.noReserve)
 		h.after(d, func() {
-			s.noteAndHash("node %d has space again", h.id)
+			s.traceAndHash("node %d has space again", h.id)
 			h.disk.full = false
 		})
 	case 2:
 		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
-		s.noteAndHash("node %d: the next commit takes %v", h.id, h.hung)
+		s.traceAndHash("node %d: the next commit takes %v", h.id, h.hung)
 	case 3:
 		h.catalogOutcome = outcomeLost
 		if chance(s.rng, 500) {
 			h.catalogOutcome = outcomeKept
 		}
-		s.noteAndHash("node %d: the catalog's next transaction fails, outcome %d", h.id, h.catalogOutcome)
+		s.traceAndHash("node %d: the catalog's next transaction fails, outcome %d", h.id, h.catalogOutcome)
 	case 4:
 		m := h.machines[1+s.rng.IntN(int(s.plan.groups())-1)]
 		if m != nil {
 			m.fails = true
-			s.noteAndHash("node %d: the machine of group %d fails", h.id, m.group)
+			s.traceAndHash("node %d: the machine of group %d fails", h.id, m.group)
 		}
 	}
 }
@@ -272,13 +272,13 @@ func (s *Sim) transfer(h *host) {
 	}
 	to := pick(s.rng, s.memberships[g].Members()...)
 	s.stats.Transfers++
-	s.noteAndHash("node %d is asked to have group %d led by node %d", h.id, g, to)
+	s.traceAndHash("node %d is asked to have group %d led by node %d", h.id, g, to)
 	s.adminRequest(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
 }
 
 // expect records a request at h that comes from no client. Unless the process dies, answered must be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
-	caller := s.checks.callers.Asked(func() string { return fmt.Sprintf("%s on node %d", what, h.id) })
+	caller := s.checks.callers.Requested(func() string { return fmt.Sprintf("%s on node %d", what, h.id) })
 	h.adminRequests = append(h.adminRequests, caller)
 	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
@@ -288,10 +288,10 @@ func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *mul
 	answered := s.expect(h, what)
 	call := ask(func(err error) {
 		answered()
-		s.note("node %d answers the %s: %v", h.id, what, err)
+		s.tracef("node %d answers the %s: %v", h.id, what, err)
 	})
-	h.work(callTimeout, func() { call.Leave(errDeadline) })
-	s.pump(h)
+	h.afterInEngine(callTimeout, func() { call.Leave(errDeadline) })
+	s.scheduleDueWork(h)
 }
 
 // change asks a host for a change of a data group's membership, sensible or not: one node, or an exchange of several.
@@ -317,6 +317,6 @@ func (s *Sim) change(h *host) {
 		}
 		set.Changes = append(set.Changes, ch)
 	}
-	s.noteAndHash("node %d is asked to change group %d: %+v", h.id, g, set)
+	s.traceAndHash("node %d is asked to change group %d: %+v", h.id, g, set)
 	s.adminRequest(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, set, done) })
 }

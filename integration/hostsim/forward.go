@@ -36,7 +36,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 
 // complete notifies the caller, if it waits.
 func (f *forward) complete(reply []byte, err error) {
-	f.from.on(f.incarnation, func() {
+	f.from.runIn(f.incarnation, func() {
 		if done := f.done; done != nil {
 			f.done = nil
 			done(reply, err)
@@ -48,7 +48,7 @@ func (f *forward) complete(reply []byte, err error) {
 func (f *forward) lost() {
 	if call := f.serving; call != nil {
 		f.serving = nil
-		f.to.on(f.toIncarnation, func() { call.Leave(errGone) })
+		f.to.runIn(f.toIncarnation, func() { call.Leave(errGone) })
 	}
 	f.complete(nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended before the reply"})
 }

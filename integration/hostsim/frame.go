@@ -127,10 +127,10 @@ func (s *Sim) write(h *host, f *frame) {
 	p := &s.plan
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Loss)) {
 		s.stats.Lost++
-		s.note("lost %v", f)
+		s.tracef("lost %v", f)
 		return
 	}
-	s.note("send %v", f)
+	s.tracef("send %v", f)
 	if f.kind == frameMessages && chance(s.rng, s.rate(p.Duplicates)) {
 		g := s.newFrame(h, f.to.id, f.kind, f.lane)
 		g.stamp = f.stamp
@@ -162,20 +162,20 @@ func (s *Sim) arrive(h *host, f *frame) {
 	switch {
 	case !h.up || f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages) || cut && f.kind == frameMessages:
 		s.stats.Lost++
-		s.note("lost %v", f)
+		s.tracef("lost %v", f)
 		return
 	case cut: // a stream repeats what was lost for as long as its connection is open
 		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
 		return
-	case !h.knows(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
-		s.stats.Disowned++
-		s.note("%d disowns %v", h.id, f)
+	case !h.accepts(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
+		s.stats.WrongGeneration++
+		s.tracef("%d disowns %v", h.id, f)
 		return
 	}
-	s.note("recv %v", f)
+	s.tracef("recv %v", f)
 	if f.kind == framePacket {
 		s.arrivePacket(h, f)
-		s.pump(h)
+		s.scheduleDueWork(h)
 		return
 	}
 	if err := h.fence.Admit(f.stamp); err != nil && s.plan.sabotage != blindFence {
@@ -185,7 +185,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 	switch f.kind {
 	case frameMessages:
 		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
-		s.reached(h, f)
+		s.checkSender(h, f)
 		if f.conn == l.conn {
 			h.starts.Note(f.from.id, f.start)
 		}
@@ -200,7 +200,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 	default:
 		s.arriveForward(h, f)
 	}
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // refuse answers a stale frame with a notice whose own stamp carries the epoch.
@@ -212,7 +212,7 @@ func (s *Sim) refuse(h *host, f *frame, err error) {
 	}
 	s.stats.Refused++
 	s.trace.words(uint64(stale.Claimed), uint64(stale.Current))
-	s.note("%d refuses %v: %v", h.id, f, err)
+	s.tracef("%d refuses %v: %v", h.id, f, err)
 	if f.conn != f.link.conn || f.kind == frameRefused || f.kind == frameGoodbye {
 		return
 	}

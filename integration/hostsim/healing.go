@@ -20,8 +20,8 @@ const (
 	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
 	healTimeouts = 60
 	healTime     = time.Minute
-	// placeTime comes on top where nodes have to join or to leave, and groups to move.
-	placeTime = 2 * time.Minute
+	// placementTime comes on top where nodes have to join or to leave, and groups to move.
+	placementTime = 2 * time.Minute
 )
 
 // healing is the end of a round: no more faults, and the cluster must become stable.
@@ -35,11 +35,11 @@ type healing struct {
 
 // beginHealing ends all faults. Pauses end by themselves, full disks too.
 func (s *Sim) beginHealing() {
-	s.noteAndHash("no more faults")
+	s.traceAndHash("no more faults")
 	s.heal.begun = true
 	s.heal.limit = s.now + healTime + healTimeouts*s.plan.Election + s.plan.LateMax + s.plan.SlowSyncMax
 	if s.plan.Managed {
-		s.heal.limit += placeTime
+		s.heal.limit += placementTime
 	}
 	if s.keyspace != nil {
 		s.keyspace.steady = 0
@@ -67,7 +67,7 @@ func (s *Sim) beginHealing() {
 // beginRound starts a period of faults.
 func (s *Sim) beginRound() {
 	s.round++
-	s.noteAndHash("round %d of faults", s.round)
+	s.traceAndHash("round %d of faults", s.round)
 	s.heal = healing{}
 	s.beginFaults()
 	for _, c := range s.clients {
@@ -80,7 +80,7 @@ func (s *Sim) beginRound() {
 
 // probe checks whether the cluster has healed.
 func (s *Sim) probe() {
-	switch why := s.unhealed(); {
+	switch why := s.whyNotHealed(); {
 	case why == "" && s.round < s.plan.Rounds:
 		s.beginRound()
 	case why == "":
@@ -90,13 +90,13 @@ func (s *Sim) probe() {
 	case s.now > s.heal.limit:
 		s.failIf("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
 	default:
-		s.note("probe: %s", why)
+		s.tracef("probe: %s", why)
 		s.after(probeInterval, s.probe)
 	}
 }
 
-// unhealed returns what is still wrong, "" when nothing is.
-func (s *Sim) unhealed() string {
+// whyNotHealed returns what is still wrong, "" when nothing is.
+func (s *Sim) whyNotHealed() string {
 	if s.plan.Disaster && !s.disaster.over {
 		return "group 0 is not recovered"
 	}
@@ -116,7 +116,7 @@ func (s *Sim) unhealed() string {
 		if s.groupStates[g] != groupLive {
 			continue
 		}
-		st, why := s.agreed(g)
+		st, why := s.commonStatus(g)
 		if why != "" {
 			return why
 		}
@@ -130,8 +130,8 @@ func (s *Sim) unhealed() string {
 			return fmt.Sprintf("client %d has not succeeded", c.id)
 		}
 	}
-	for _, unhealed := range []func() string{s.misplaced, s.keyspaceUnhealed, s.differing} {
-		if why := unhealed(); why != "" {
+	for _, whyNotHealed := range []func() string{s.placementProblem, s.keyspaceUnhealed, s.stateDifference} {
+		if why := whyNotHealed(); why != "" {
 			return why
 		}
 	}
@@ -144,12 +144,12 @@ func (s *Sim) unhealed() string {
 	return s.awakeMember()
 }
 
-// misplaced returns what is not where it is wanted, "" when everything is.
-func (s *Sim) misplaced() string {
+// placementProblem returns what is not where it is wanted, "" when everything is.
+func (s *Sim) placementProblem() string {
 	if !s.plan.Managed {
 		return ""
 	}
-	v, replicas := *s.newest(), map[wire.NodeID][]wire.GroupID{} // a node that was removed by force may not know it
+	v, replicas := *s.newestCatalog(), map[wire.NodeID][]wire.GroupID{} // a node that was removed by force may not know it
 	for _, h := range s.remainingMembers() {
 		if n, _ := v.Topology.Find(h.id); n.State == catalog.NodeRemoved {
 			s.switchOff(h)
@@ -163,15 +163,15 @@ func (s *Sim) misplaced() string {
 		return err.Error()
 	}
 	for _, h := range s.remainingMembers() {
-		if err := s.checks.imports.Healed(&h.catalog, h.strays(), h.snapDisk.Staged()); err != nil {
+		if err := s.checks.imports.Healed(&h.catalog, h.orphanedSnapshots(), h.snapDisk.Staged()); err != nil {
 			return err.Error()
 		}
 	}
-	return s.unplanned(&v)
+	return s.pendingPlacement(&v)
 }
 
-// agreed returns the status that all members of group g share, or how they differ.
-func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
+// commonStatus returns the status that all members of group g share, or how they differ.
+func (s *Sim) commonStatus(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 	leaders := 0
 	if s.memberships[g].Joint() {
 		return all, fmt.Sprintf("group %d is in a joint configuration", g)
@@ -201,8 +201,8 @@ func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 	return all, ""
 }
 
-// differing compares the machines; it is called when all have applied the same.
-func (s *Sim) differing() string {
+// stateDifference compares the machines; it is called when all have applied the same.
+func (s *Sim) stateDifference() string {
 	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)
 	for _, h := range s.remainingMembers() {
@@ -218,7 +218,7 @@ func (s *Sim) differing() string {
 			if m == nil || s.groupStates[g] != groupLive || !slices.Contains(members, h.id) {
 				continue
 			}
-			s.holds(m)
+			s.checkImportedValue(m)
 			other := s.hosts[members[0]-1].machines[g]
 			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.stableSince == 0 && m.hash() != other.hash() {
 				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d", h.id, other.h.id, g, m.count, other.count,
@@ -231,9 +231,9 @@ func (s *Sim) differing() string {
 
 // end stops all nodes and checks that every caller was answered.
 func (s *Sim) end() {
-	s.noteAndHash("healed for good")
+	s.traceAndHash("healed for good")
 	s.heal.done = true
-	s.bounded()
+	s.checkLogSizes()
 	for _, h := range s.remainingMembers() {
 		s.countSleeps(h)
 		h.stepper.Kill()

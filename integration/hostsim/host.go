@@ -97,12 +97,12 @@ func (h *host) status(g wire.GroupID) multiraft.GroupStatus {
 
 func (h *host) paused() bool { return h.pausedTo > h.s.now }
 
-// lying reports whether the disk acknowledges writes that are not durable.
-func (h *host) lying() bool {
+// fakesSyncs reports whether the disk acknowledges writes that are not durable.
+func (h *host) fakesSyncs() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
 
-// newHost makes a host with the data directory of a newly founded cluster.
+// newHost makes a host with the data directory of a newly bootstrapped cluster.
 func (s *Sim) newHost(id wire.NodeID) *host {
 	h := &host{s: s, id: id, tick: s.plan.Heartbeat}
 	if k := int64(s.plan.Skew); k > 0 {
@@ -117,14 +117,14 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	}
 	s.failIf("disk", m.Commit(initialCatalog))
 	h.disk = newDisk(h, m)
-	if h.lying() {
+	if h.fakesSyncs() {
 		m.HoldSyncs()
 	}
-	h.snapDisk, h.catalog, h.kept = snapdisk.New(), s.initialCatalog(id), make([]keptState, s.plan.groups())
+	h.snapDisk, h.catalog, h.persisted = snapdisk.New(), s.initialCatalog(id), make([]persistedState, s.plan.groups())
 	return h
 }
 
-// initialCatalog returns the catalog of a founding member.
+// initialCatalog returns the catalog of a bootstrap node.
 func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	c := catalog.View{
 		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
@@ -139,7 +139,7 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
 	}
-	s.plan.foundZones(&c)
+	s.plan.setInitialZones(&c)
 	for i := range c.Routing.Shards {
 		c.Routing.Shards[i] = wire.GroupID(i%s.plan.Groups + 1)
 	}
@@ -179,7 +179,7 @@ func (s *Sim) start(h *host) {
 	h.watchers = make([]*multiraft.Watcher, s.plan.groups())
 	for _, st := range h.disk.Groups() {
 		if !h.forked(st.Group) {
-			s.effect(st.Group, &st.Membership)
+			s.membershipApplied(st.Group, &st.Membership)
 		}
 		err := h.engine().AddGroup(h.groupConfig(st.Group))
 		s.failIf("engine", err)
@@ -187,7 +187,7 @@ func (s *Sim) start(h *host) {
 	}
 	h.starting = false
 	s.stats.Restarts++
-	s.noteAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
+	s.traceAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
 	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
 		h.after(between(s.rng, 0, steward.LookEvery), func() { s.poll(h) })
@@ -202,7 +202,7 @@ func (s *Sim) start(h *host) {
 			s.review(l)
 		}
 	}
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // groupConfig returns the engine's configuration for a group.
@@ -231,8 +231,8 @@ func (s *Sim) watchGroup(h *host, g wire.GroupID) {
 	s.failIf("engine", err)
 }
 
-// inspect reports to the checkers what is on the disk.
-func (s *Sim) inspect(h *host) {
+// reportDiskState reports to the checkers what is on the disk.
+func (s *Sim) reportDiskState(h *host) {
 	for g := range s.plan.groups() {
 		st, _ := h.disk.State(g)
 		s.checks.durability.Synced(h.id, g, st.HardState, st.Last)
@@ -248,7 +248,7 @@ func (s *Sim) crash(h *host) {
 	if batch := h.stepper.Writing(); batch != nil && s.plan.sabotage != earlyAck && chance(s.rng, 400) {
 		kept = h.disk.Commit(batch) == nil
 	}
-	s.noteAndHash("node %d crashes; commit under way kept %t", h.id, kept)
+	s.traceAndHash("node %d crashes; commit under way kept %t", h.id, kept)
 	s.discardProcess(h)
 	s.detectCrash(h)
 }
@@ -274,17 +274,17 @@ func (s *Sim) discardProcess(h *host) {
 	for _, caller := range h.adminRequests {
 		s.checks.callers.Died(caller)
 	}
-	s.cutOff(h)
+	s.countInterruptedImports(h)
 	s.abandonStore(h)
 	h.up, h.stepper, h.machines, h.watchers, h.tries, h.adminRequests = false, nil, nil, nil, nil, nil
 	h.incarnation++
 	s.crashSnapDisk(h)
 	h.stopCourier()
 	h.disk = h.disk.crash()
-	if h.lying() {
+	if h.fakesSyncs() {
 		h.disk.HoldSyncs()
 	}
-	s.inspect(h)
+	s.reportDiskState(h)
 	s.forgetForwards(h)
 	s.reviewLinks(h)
 }
@@ -296,15 +296,15 @@ func (s *Sim) stop(h *host) {
 	}
 	h.stopping = true
 	s.stats.Stops++
-	s.noteAndHash("node %d is stopped", h.id)
+	s.traceAndHash("node %d is stopped", h.id)
 	h.stepper.Drain()
 	h.after(2*s.plan.Election, func() { s.stopped(h) })
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // stopped ends a drained node.
 func (s *Sim) stopped(h *host) {
-	s.noteAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
+	s.traceAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
 	h.stepper.Kill()
 	for _, t := range h.tries {
 		s.failIf("callers", fmt.Errorf("node %d has stopped and has not answered %s", h.id, t))
@@ -319,29 +319,29 @@ func (s *Sim) crashQuietly(h *host) {
 	s.restart(h, s.plan.DownMax)
 }
 
-// pump schedules the work that is due in the engine of h.
-func (s *Sim) pump(h *host) {
+// scheduleDueWork schedules the work that is due in the engine of h.
+func (s *Sim) scheduleDueWork(h *host) {
 	due := h.stepper.Due()
 	if due&multiraft.TurnDue != 0 && !h.turning {
 		h.turning = true
-		h.after(s.delay(s.plan.TurnMax, s.plan.Hiccup, s.plan.HiccupMax), func() { s.turned(h) })
+		h.after(s.delay(s.plan.TurnMax, s.plan.Hiccup, s.plan.HiccupMax), func() { s.runTurn(h) })
 	}
 	if due&multiraft.CommitDue != 0 && h.stepper.BeginCommit() {
 		if s.plan.sabotage == earlyAck {
 			h.stepper.EndCommit()
 		}
-		h.after(s.syncTime(h), func() { s.synced(h) })
+		h.after(s.syncTime(h), func() { s.finishCommit(h) })
 	}
 	if due&multiraft.ApplyDue != 0 && !h.applying {
 		h.applying = true
-		h.after(s.delay(s.plan.ApplyMax, s.plan.Slow, s.plan.SlowMax), func() { s.appliedSome(h) })
+		h.after(s.delay(s.plan.ApplyMax, s.plan.Slow, s.plan.SlowMax), func() { s.runApply(h) })
 	}
 	if due&multiraft.SaveDue != 0 && !h.saving {
 		h.saving = true
 		h.after(between(s.rng, 0, s.plan.WriteMax), func() {
 			h.saving = false
 			h.stepper.Save()
-			s.pump(h)
+			s.scheduleDueWork(h)
 		})
 	}
 	s.endIfPowerCut(h)
@@ -371,64 +371,64 @@ func (s *Sim) syncTime(h *host) time.Duration {
 func (s *Sim) tick(h *host) {
 	h.after(h.tick, func() { s.tick(h) })
 	h.stepper.Tick()
-	s.turned(h)
+	s.runTurn(h)
 	s.watchSleepers(h)
 	s.tickKeyspace(h)
 }
 
-// turned, synced and appliedSome run the tasks that pump scheduled.
-func (s *Sim) turned(h *host) {
+// runTurn, finishCommit and runApply run the tasks that scheduleDueWork has scheduled.
+func (s *Sim) runTurn(h *host) {
 	h.turning = false
 	s.stats.Turns++
 	h.stepper.Turn()
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
-func (s *Sim) synced(h *host) {
+func (s *Sim) finishCommit(h *host) {
 	if s.plan.sabotage == earlyAck {
 		h.disk.Sync()
 		h.disk.HoldSyncs()
-		s.inspect(h)
+		s.reportDiskState(h)
 	}
 	h.stepper.EndCommit()
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
-func (s *Sim) appliedSome(h *host) {
+func (s *Sim) runApply(h *host) {
 	h.applying = false
 	h.stepper.Apply()
 	for g := range h.watchers {
 		s.watch(h, wire.GroupID(g), 0)
 	}
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // event handles an event of the engine.
 func (s *Sim) event(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:
-		s.noteAndHash("node %d: group %d is led by %d in term %d", h.id, e.Group, e.Leader, e.Term)
+		s.traceAndHash("node %d: group %d is led by %d in term %d", h.id, e.Group, e.Leader, e.Term)
 		s.leaderChanged(h, &e)
 	case multiraft.NodeReady:
-		s.noteAndHash("node %d is ready in term %d", h.id, e.Term)
+		s.traceAndHash("node %d is ready in term %d", h.id, e.Term)
 		h.ready = true
-		s.failIf("readiness", s.checks.readiness.Flipped(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
+		s.failIf("readiness", s.checks.readiness.BecameReady(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
 		s.stats.Quarantined++
-		switch s.noteAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err); {
+		switch s.traceAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err); {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
-		case h.snapDisk.Cut(): // what is damaged could not be set aside
+		case h.snapDisk.PowerIsCut(): // what is damaged could not be set aside
 		case s.quarantineExpected(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
 			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 		}
 	case multiraft.MembershipChanged:
-		s.noteAndHash("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
+		s.traceAndHash("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
 		if h.forked(e.Group) {
 			return
 		}
-		s.effect(e.Group, &e.Membership)
+		s.membershipApplied(e.Group, &e.Membership)
 		if m := &s.memberships[e.Group]; m.Index < e.Membership.Index {
 			*m = e.Membership
 			s.stats.Changes++
@@ -436,7 +436,7 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 	case multiraft.ChangeRefused:
 		s.failIf("membership", fmt.Errorf("node %d, group %d, change at %d: %w", h.id, e.Group, e.Index, e.Err))
 	case multiraft.LogFenced:
-		s.noteAndHash("node %d: log halted: %v", h.id, e.Err)
+		s.traceAndHash("node %d: log halted: %v", h.id, e.Err)
 		if !h.disk.failing {
 			s.failIf("disk", fmt.Errorf("node %d: %w", h.id, e.Err))
 		}

@@ -22,7 +22,7 @@ type importCall struct {
 	s           *Sim
 	h           *host
 	incarnation int
-	token       uint64 // its place in Sim.imports, from 1
+	token       uint64 // its position in Sim.imports, from 1
 	export      *export
 	staged      *snapshotstream.Staged
 	answered    func()
@@ -34,25 +34,25 @@ type importCall struct {
 	announced bool
 	// first is the first index of the replica's log at that time, or 0.
 	first wire.Index
-	// given is the id that group 0 reserved, or 0. The process may not know it yet.
-	given wire.GroupID
+	// reservedID is the id that group 0 reserved, or 0. The process may not know it yet.
+	reservedID wire.GroupID
 }
 
 // importGroup hands an export to some node.
 func (s *Sim) importGroup() {
-	h := s.member()
+	h := s.randomReadyMember()
 	if h == nil || len(s.imports) == s.plan.Imported {
 		return
 	}
 	x := s.newExport()
 	staged, err := h.snapDisk.Stage(context.Background(), bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
 	switch {
-	case h.snapDisk.Cut():
+	case h.snapDisk.PowerIsCut():
 		s.endIfPowerCut(h)
 		return
 	case x.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
 		s.stats.Damaged++
-		s.noteAndHash("node %d does not import: %v", h.id, err)
+		s.traceAndHash("node %d does not import: %v", h.id, err)
 		return
 	case err != nil || x.damaged:
 		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w", h.id, x.damaged, h.disk.full, err))
@@ -62,7 +62,7 @@ func (s *Sim) importGroup() {
 	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
-	s.noteAndHash("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
+	s.traceAndHash("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
 	timeout := time.Minute
 	if chance(s.rng, 300) {
 		timeout = between(s.rng, 0, s.plan.TimeoutMax)
@@ -73,7 +73,7 @@ func (s *Sim) importGroup() {
 
 // after schedules do, which is skipped once the process or the import has ended.
 func (im *importCall) after(d time.Duration, do func()) {
-	im.h.work(d, func() {
+	im.h.afterInEngine(d, func() {
 		if !im.over {
 			do()
 		}
@@ -118,13 +118,13 @@ func (im *importCall) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
 	im.answered()
-	s.noteAndHash("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
+	s.traceAndHash("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
 	switch {
 	case err == nil:
 		s.failIf("imports", s.checks.imports.Acknowledged(im.id))
 	default:
-		if s.stats.GivenUp++; !im.announced && im.given != 0 { // else its outcome is unknown
-			s.failIf("imports", s.checks.imports.Refused(im.given))
+		if s.stats.ImportsFailed++; !im.announced && im.reservedID != 0 { // else its outcome is unknown
+			s.failIf("imports", s.checks.imports.Refused(im.reservedID))
 		}
 	}
 	_ = im.staged.Discard() // what stays is removed by the next start
@@ -143,21 +143,21 @@ func (im *importCall) reserve() {
 			im.next(im.announce)
 			return
 		}
-		im.next(im.adopt)
+		im.next(im.assignSnapshot)
 	})
 }
 
-func (im *importCall) adopt() {
+func (im *importCall) assignSnapshot() {
 	s, h := im.s, im.h
 	var err error
 	if im.at, err = im.staged.Adopt(im.id); err != nil {
-		if !h.snapDisk.Cut() {
+		if !h.snapDisk.PowerIsCut() {
 			im.answer(err)
 		}
 		return // else it ends with the process
 	}
-	s.noteAndHash("node %d has named the state of group %d", h.id, im.id)
-	s.failIf("imports", s.checks.imports.Adopted(h.id, im.id, &im.at.Membership))
+	s.traceAndHash("node %d has named the state of group %d", h.id, im.id)
+	s.failIf("imports", s.checks.imports.CheckMembers(h.id, im.id, &im.at.Membership))
 	im.next(im.createLog)
 }
 
@@ -171,7 +171,7 @@ func (im *importCall) create() {
 		if made := h.status(im.id); err == nil {
 			err = made.Err
 		}
-		im.onSuccess(im.lead)(err)
+		im.onSuccess(im.awaitLeadership)(err)
 	})
 }
 
@@ -188,13 +188,13 @@ func (im *importCall) onSuccess(step func()) func(error) {
 	}
 }
 
-func (im *importCall) lead() {
+func (im *importCall) awaitLeadership() {
 	s, h := im.s, im.h
 	if chance(s.rng, 500) {
 		im.proposeEarly()
 	}
 	im.retry(func(then func(error)) {
-		s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) }, then)
+		s.requestThen(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) }, then)
 	}, im.onSuccess(im.announce))
 }
 

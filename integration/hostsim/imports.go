@@ -92,18 +92,18 @@ func (s *Sim) newExport() *export {
 	return x
 }
 
-// begun gives the checkers the initial state of an import whose id was just reserved.
-func (s *Sim) begun(im *importCall, g wire.GroupID) {
+// importBegun gives the checkers the initial state of an import whose id was just reserved.
+func (s *Sim) importBegun(im *importCall, g wire.GroupID) {
 	s.stats.Begun++
-	s.noteAndHash("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
+	s.traceAndHash("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
 	x := im.export
 	sum := check.Sum(x.items[slices.IndexFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, constantKey) })].Value)
 	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, x.at.Index, sum, s.groupStates[g] != groupNotCreated))
-	im.given, s.groupStates[g] = g, groupImported
+	im.reservedID, s.groupStates[g] = g, groupImported
 	at := x.at
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
-	s.effect(g, &at.Membership)
+	s.membershipApplied(g, &at.Membership)
 	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(x.state), 0, 0))
 	s.checks.sessions[g].Begin(x.last)
 	for _, item := range x.items {
@@ -111,15 +111,15 @@ func (s *Sim) begun(im *importCall, g wire.GroupID) {
 	}
 }
 
-// ended records an applied EndImport.
-func (s *Sim) ended(im *importCall, made bool) {
-	g := im.given
+// importEnded records an applied EndImport.
+func (s *Sim) importEnded(im *importCall, made bool) {
+	g := im.reservedID
 	if !made {
 		s.importCancelled(im, im.h.up && im.h.incarnation == im.incarnation && !im.over)
 		return
 	}
 	s.stats.Imported++
-	s.noteAndHash("group %d is there, imported by node %d", g, im.h.id)
+	s.traceAndHash("group %d is there, imported by node %d", g, im.h.id)
 	s.groupStates[g] = groupLive
 	s.startClients(g)
 	s.failIf("imports", s.checks.imports.Made(g, im.first))
@@ -128,25 +128,25 @@ func (s *Sim) ended(im *importCall, made bool) {
 // importCancelled records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
 func (s *Sim) importCancelled(im *importCall, working bool) {
 	s.stats.Cancelled++
-	s.noteAndHash("the import of group %d by node %d is cancelled", im.given, im.h.id)
-	s.groupStates[im.given] = groupDeleted
-	s.failIf("imports", s.checks.imports.Ended(im.given, working))
+	s.traceAndHash("the import of group %d by node %d is cancelled", im.reservedID, im.h.id)
+	s.groupStates[im.reservedID] = groupDeleted
+	s.failIf("imports", s.checks.imports.Ended(im.reservedID, working))
 }
 
 // endImports records that the imports of node n were cancelled, because it was removed or lost its disk.
 func (s *Sim) endImports(n wire.NodeID) {
 	for _, im := range s.imports {
-		if im.h.id == n && im.given != 0 && s.groupStates[im.given] == groupImported {
+		if im.h.id == n && im.reservedID != 0 && s.groupStates[im.reservedID] == groupImported {
 			s.importCancelled(im, false)
 		}
 	}
 }
 
-// cutOff counts the imports that die with the process of h.
-func (s *Sim) cutOff(h *host) {
+// countInterruptedImports counts the imports that die with the process of h.
+func (s *Sim) countInterruptedImports(h *host) {
 	for _, im := range s.imports {
 		if im.h == h && im.incarnation == h.incarnation && !im.over {
-			s.stats.CutOff++
+			s.stats.ImportsInterrupted++
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (s *Sim) cutOff(h *host) {
 // announcing reports whether an import whose only replica is on h may become a group at any moment.
 func (s *Sim) announcing(h *host) bool {
 	return slices.ContainsFunc(s.imports, func(im *importCall) bool {
-		return im.h == h && im.announced && s.groupStates[im.given] == groupImported
+		return im.h == h && im.announced && s.groupStates[im.reservedID] == groupImported
 	})
 }
 
@@ -164,16 +164,16 @@ func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
 }
 
-// strays returns the groups that have snapshots on h but no replica.
-func (h *host) strays() []wire.GroupID {
+// orphanedSnapshots returns the groups that have snapshots on h but no replica.
+func (h *host) orphanedSnapshots() []wire.GroupID {
 	return slices.DeleteFunc(h.snapDisk.Groups(), func(g wire.GroupID) bool {
 		_, here := h.engine().GroupStatus(g)
 		return here
 	})
 }
 
-// holds checks that a machine still has the imported value of constantKey.
-func (s *Sim) holds(m *machine) {
+// checkImportedValue checks that a machine still has the imported value of constantKey.
+func (s *Sim) checkImportedValue(m *machine) {
 	if s.plan.Imported == 0 || s.isKeyspace(m.group) {
 		return
 	}
@@ -181,5 +181,5 @@ func (s *Sim) holds(m *machine) {
 	s.failIf("imports", err)
 	item, _, err := kv.DecodeValue(value)
 	s.failIf("imports", err)
-	s.failIf("imports", s.checks.imports.Holds(m.h.id, m.group, check.Sum(item.Value)))
+	s.failIf("imports", s.checks.imports.CheckValue(m.h.id, m.group, check.Sum(item.Value)))
 }

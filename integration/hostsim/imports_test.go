@@ -44,7 +44,7 @@ func TestImportsAreAtomic(t *testing.T) {
 	}
 	t.Log(sum)
 	for what, times := range map[string]int{
-		"damaged": sum.Damaged, "begun": sum.Begun, "made": sum.Imported, "cancelled": sum.Cancelled, "given up": sum.GivenUp, "cut off": sum.CutOff,
+		"damaged": sum.Damaged, "begun": sum.Begun, "made": sum.Imported, "cancelled": sum.Cancelled, "given up": sum.ImportsFailed, "cut off": sum.ImportsInterrupted,
 	} {
 		if times < int(seeds)/4 {
 			t.Errorf("%d imports %s in %d seeds", times, what, seeds)

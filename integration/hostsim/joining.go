@@ -44,32 +44,32 @@ func (s *Sim) addNode() {
 	h := &host{s: s, id: wire.NodeID(len(s.hosts) + 1), tick: s.plan.Heartbeat}
 	s.add(h)
 	s.stats.Joined++
-	s.empty(h, between(s.rng, 0, 5*time.Second))
+	s.wipeAndJoin(h, between(s.rng, 0, 5*time.Second))
 }
 
-// empty gives a node a new and empty data directory, with which it begins to join.
-func (s *Sim) empty(h *host, after time.Duration) {
+// wipeAndJoin gives a node a new and empty data directory, with which it begins to join.
+func (s *Sim) wipeAndJoin(h *host, after time.Duration) {
 	s.generations++
 	h.disk, h.snapDisk, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), snapdisk.New(), 0, 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: h.id, Generation: wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
-	h.stage, h.kept = stageOutside, make([]keptState, s.plan.groups())
+	h.stage, h.persisted = stageOutside, make([]persistedState, s.plan.groups())
 	h.incarnation++
-	s.inspect(h)
-	s.noteAndHash("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
+	s.reportDiskState(h)
+	s.traceAndHash("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
 	h.afterInAnyIncarnation(after, func() { s.join(h) })
 }
 
-// knows reports whether h accepts node n with the generation came, as quictransport does.
-func (h *host) knows(n wire.NodeID, came wire.Generation, says wire.Registration) bool {
+// accepts reports whether h accepts node n with that generation, as quictransport does.
+func (h *host) accepts(n wire.NodeID, generation wire.Generation, registration wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
-	return known.State != catalog.NodeRemoved && !h.cannotHear(n) &&
-		(known.Generation == 0 || known.Generation == came || says.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
+	return known.State != catalog.NodeRemoved && !h.isCutOffFrom(n) &&
+		(known.Generation == 0 || known.Generation == generation || registration.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
-// reached reports to the checkers the messages that the engine of h is about to be given.
-func (s *Sim) reached(h *host, f *frame) {
+// checkSender reports to the checkers the messages that the engine of h is about to be given.
+func (s *Sim) checkSender(h *host, f *frame) {
 	known, _ := h.catalog.Topology.Find(f.from.id)
 	s.failIf("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
 }
@@ -87,13 +87,13 @@ func (s *Sim) remainingMembers() []*host {
 	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.stage != stageMember })
 }
 
-// newest returns the most advanced catalog, even if its node is down.
-func (s *Sim) newest() *catalog.View {
+// newestCatalog returns the most advanced catalog, even if its node is down.
+func (s *Sim) newestCatalog() *catalog.View {
 	return &slices.MaxFunc(s.survivors(), func(a, b *host) int { return cmp.Compare(a.catalog.Applied, b.catalog.Applied) }).catalog
 }
 
-// member picks a random node. It returns nil if that node cannot act for the cluster.
-func (s *Sim) member() *host {
+// randomReadyMember picks a random node. It returns nil if that node cannot act for the cluster.
+func (s *Sim) randomReadyMember() *host {
 	m := pick(s.rng, s.hosts...)
 	if !m.up || m.paused() || m.stopping || !m.ready || m.fence.Administrable() != nil {
 		return nil
@@ -107,7 +107,7 @@ func (s *Sim) join(h *host) {
 		return
 	}
 	h.afterInAnyIncarnation(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
-	m := s.member()
+	m := s.randomReadyMember()
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
 	}
@@ -116,7 +116,7 @@ func (s *Sim) join(h *host) {
 	if s.failIf("catalog", err) {
 		return
 	}
-	s.noteAndHash("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
+	s.traceAndHash("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
 	incarnation := h.incarnation
 	s.propose(m, c, func(r catalog.Result, err error) {
 		if err != nil || h.incarnation != incarnation { // in a later incarnation, another attempt has succeeded
@@ -124,7 +124,7 @@ func (s *Sim) join(h *host) {
 		}
 		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
 		case wire.CodeOf(err) == wire.CodeUnsafe:
-			s.noteAndHash("node %d was removed and does not join", h.id)
+			s.traceAndHash("node %d was removed and does not join", h.id)
 			s.switchOff(h)
 		case admitted:
 			s.finishJoin(h, m)
@@ -156,12 +156,12 @@ func (s *Sim) finishJoin(h, m *host) {
 	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
-	if h.lying() {
+	if h.fakesSyncs() {
 		h.disk.HoldSyncs()
 	}
 	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
-	s.noteAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
+	s.traceAndHash("node %d is admitted by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
 	if h.staleDir != nil {
 		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() { s.startFromStaleDir(h) })
@@ -184,8 +184,8 @@ func (s *Sim) learnTopology(h *host) {
 	})
 }
 
-// decided records a metadata command when the first node applies it.
-func (s *Sim) decided(data []byte, result []byte) {
+// recordMetadataCommand records a metadata command when the first node applies it.
+func (s *Sim) recordMetadataCommand(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)
 	if s.failIf("catalog", err) || s.failIf("catalog", malformed) || r.Outcome != catalog.Done {
@@ -193,10 +193,10 @@ func (s *Sim) decided(data []byte, result []byte) {
 	}
 	switch c := change.(type) {
 	case catalog.AdmitNode:
-		s.noteAndHash("node %d is admitted with generation %d", c.ID, c.Generation)
+		s.traceAndHash("node %d is admitted with generation %d", c.ID, c.Generation)
 		s.endImports(c.ID)
 	case catalog.SetNodeState:
-		s.noteAndHash("node %d is %s", c.ID, c.State)
+		s.traceAndHash("node %d is %s", c.ID, c.State)
 		if c.State == catalog.NodeRemoved {
 			s.stats.Left++
 			s.endImports(c.ID)
@@ -205,20 +205,20 @@ func (s *Sim) decided(data []byte, result []byte) {
 	case catalog.CreateGroup:
 		g := wire.GroupID(r.Value)
 		s.stats.Created++
-		s.noteAndHash("group %d is created on %v", g, c.Voters)
+		s.traceAndHash("group %d is created on %v", g, c.Voters)
 		s.memberships[g], s.groupStates[g] = wire.Membership{Voters: c.Voters}, groupLive
-		s.effect(g, &s.memberships[g])
+		s.membershipApplied(g, &s.memberships[g])
 		s.startClients(g)
 		s.failIf("imports", s.checks.imports.Created(g))
 	case catalog.DeleteGroup:
 		s.stats.Deleted++
-		s.noteAndHash("group %d is deleted", c.ID)
+		s.traceAndHash("group %d is deleted", c.ID)
 		s.groupStates[c.ID] = groupDeleted
 		s.failIf("imports", s.checks.imports.Ended(c.ID, false))
 	case catalog.BeginImport:
-		s.begun(s.imports[c.Token-1], wire.GroupID(r.Value))
+		s.importBegun(s.imports[c.Token-1], wire.GroupID(r.Value))
 	case catalog.EndImport:
-		s.ended(s.imports[c.Token-1], c.Made)
+		s.importEnded(s.imports[c.Token-1], c.Made)
 	}
 }
 
@@ -227,7 +227,7 @@ func (s *Sim) switchOff(h *host) {
 	if h.stage == stageGone {
 		return
 	}
-	s.noteAndHash("node %d is switched off for good", h.id)
+	s.traceAndHash("node %d is switched off for good", h.id)
 	s.crash(h)
 	h.stage = stageGone
 	h.incarnation++

@@ -20,11 +20,11 @@ type journalled struct {
 	writer *journal.Writer
 	// rng is separate from the run's, so that a change of the journal reshuffles no run.
 	rng *rand.Rand
-	// backlog holds the records from sequence next on, which only the journal has. They follow the cursor fed.
-	backlog     []journalRecord
-	next        uint64
-	fed         journal.Cursor
-	freeBuffers [][]byte // buffers of released records
+	// backlog holds the records from sequence next on, which only the journal has. They follow the cursor checkpointed.
+	backlog      []journalRecord
+	next         uint64
+	checkpointed journal.Cursor
+	freeBuffers  [][]byte // buffers of released records
 	// uncertain is the record whose sync failed, and kept says that all of it reached the disk.
 	uncertain []byte
 	kept      bool
@@ -58,12 +58,12 @@ func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
 // commit journals batch. As in the real store, bbolt takes the backlog now and then, and takes the batch too if the journal is full.
 func (j *journalled) commit(batch []wire.LogUpdate) error {
 	if j.rng.IntN(3) == 0 {
-		j.feed(j.rng.IntN(len(j.backlog) + 1))
+		j.checkpoint(j.rng.IntN(len(j.backlog) + 1))
 	}
 	data := j.encode(batch)
 	after, err := j.writer.Append(j.next+uint64(len(j.backlog)), data)
 	if errors.Is(err, journal.ErrFull) {
-		j.feed(len(j.backlog))
+		j.checkpoint(len(j.backlog))
 		j.next++
 		return nil
 	}
@@ -71,9 +71,9 @@ func (j *journalled) commit(batch []wire.LogUpdate) error {
 	return err
 }
 
-func (j *journalled) feed(n int) {
+func (j *journalled) checkpoint(n int) {
 	for _, r := range j.backlog[:n] {
-		j.fed, j.freeBuffers = r.after, append(j.freeBuffers, r.data)
+		j.checkpointed, j.freeBuffers = r.after, append(j.freeBuffers, r.data)
 	}
 	j.backlog, j.next = append(j.backlog[:0], j.backlog[n:]...), j.next+uint64(n)
 	j.writer.Release(j.next)
@@ -97,7 +97,7 @@ func (j *journalled) powerCut() error {
 		}
 		return j.rng.IntN(2) * j.rng.IntN(journal.SectorBytes/2)
 	})
-	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.fed, j.next)
+	records, err := journal.Image{ID: 1, Bytes: image}.Scan(j.checkpointed, j.next)
 	if err != nil {
 		return fmt.Errorf("a power cut is taken for damage: %w", err)
 	}

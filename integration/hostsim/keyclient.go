@@ -25,7 +25,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 			return
 		}
 		if c.op, c.final = nil, op.final && err == nil; err != nil || chance(s.rng, 50) {
-			s.move(c)
+			s.switchNode(c)
 		}
 		s.scheduleNext(c)
 	}
@@ -56,7 +56,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked, term := s.now, h.leadsKeyspace()
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
-	s.ask(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
+	s.requestThen(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(keyspaceGroup, mvccwire.Request(mvccwire.OpMayRenew, message), func(reply []byte, err error) {
 			if err == nil {
 				answer, refusal := mvccwire.ReadAnswer(reply)
@@ -150,8 +150,8 @@ func encodeTxn(t *check.Txn) []byte {
 	return b
 }
 
-// learnKeyspace reports a command to the checkers when the first node applies it.
-func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
+// recordKeyspaceCommand reports a command to the checkers when the first node applies it.
+func (s *Sim) recordKeyspaceCommand(c *multiraft.Command, result []byte) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(result)
 	var asked, answered [4]int64
@@ -178,7 +178,7 @@ func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 			s.stats.OutlivedExpiry++
 		}
 	}
-	s.note("keyspace: op %d %v at index %d leaves revision %d: %v", c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
+	s.tracef("keyspace: op %d %v at index %d leaves revision %d: %v", c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
 	s.failIf("revisions", k.revisions.Answered(answer.Revision))
 	s.stats.Revisions = int(k.revisions.Now())
 }
@@ -196,7 +196,7 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 	if chance(s.rng, 400) {
 		floor, past = 0, s.recentRevision()
 	}
-	s.ask(h, "keyspace's range", func(done func(error)) *multiraft.Call {
+	s.requestThen(h, "keyspace's range", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(keyspaceGroup, rangeQuery(past), func(reply []byte, err error) {
 			if err == nil {
 				s.checkRange(reply, floor, past)
@@ -212,7 +212,7 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 	answer, err := mvccwire.ReadAnswer(reply)
 	switch {
 	case past != 0 && errors.Is(err, mvccwire.ErrCompacted):
-		err = k.revisions.Gone(past)
+		err = k.revisions.CheckCompacted(past)
 	case err != nil:
 		err = fmt.Errorf("a read of revision %d at %d: %w", past, answer.Revision, err)
 	default:

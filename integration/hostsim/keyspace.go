@@ -96,7 +96,7 @@ func (s *Sim) openStore(h *host) {
 	}
 	dir, err := os.MkdirTemp(s.keyspace.dir, "")
 	must(err)
-	if left := h.kept[keyspaceGroup].dir; left != "" {
+	if left := h.persisted[keyspaceGroup].dir; left != "" {
 		must(os.CopyFS(dir, os.DirFS(left)))
 	}
 	n := &keyspaceNode{dir: dir, queue: expiry.New()}
@@ -124,9 +124,9 @@ func (s *Sim) abandonStore(h *host) {
 		must(f.Close())
 	}
 	h.keyspace.store.Abandon()
-	h.kept[keyspaceGroup] = keptState{dir: h.keyspace.dir}
+	h.persisted[keyspaceGroup] = persistedState{dir: h.keyspace.dir}
 	if m := h.machines[keyspaceGroup]; m != nil {
-		h.kept[keyspaceGroup].at = m.at
+		h.persisted[keyspaceGroup].at = m.at
 	}
 	h.keyspace = nil
 }
@@ -136,7 +136,7 @@ func (h *host) newKeyspaceMachine() *machine {
 	must(err)
 	state := made.(*mvcc.Machine)
 	m := &machine{h: h, group: keyspaceGroup, state: state, at: state.Applied()}
-	if m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at); m.at < h.kept[keyspaceGroup].at {
+	if m.count = h.s.checks.machines.CountTo(keyspaceGroup, m.at); m.at < h.persisted[keyspaceGroup].at {
 		h.s.stats.Unflushed++
 	}
 	return m
@@ -210,7 +210,7 @@ func (s *Sim) keyspaceUnhealed() string {
 	if k.steady == 0 {
 		k.steady = s.now
 	}
-	if s.failIf("leases", k.leases.Timely(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
+	if s.failIf("leases", k.leases.CheckNotOverdue(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
 		return fmt.Sprintf("%d leases live", k.leases.Count())
 	}
 	for _, w := range k.watchers {

@@ -65,8 +65,8 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	if w.stream != nil {
 		w.stream.Close()
 	}
-	s.stats.Rewatched++
-	s.note("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
+	s.stats.WatchesResumed++
+	s.tracef("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
 	w.host, w.incarnation, w.stream = h, h.incarnation, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
 	w.stream.Create(watch.Request{Key: []byte(w.Key), End: []byte(w.End), Start: w.Next, Options: watch.Options{ProgressNotify: true}}, now)
 }
@@ -96,9 +96,9 @@ func (s *Sim) deliver(w *keyWatcher, r *watch.Response) error {
 	case r.Canceled && r.Compacted <= w.Next:
 		return fmt.Errorf("a watch from revision %d is canceled with compact revision %d: %s", w.Next, r.Compacted, r.Reason)
 	case r.Canceled:
-		s.stats.Outrun++
+		s.stats.WatchesCompacted++
 		w.host, w.Next = nil, r.Compacted
-		return model.Gone(r.Compacted - 1)
+		return model.CheckCompacted(r.Compacted - 1)
 	case r.Created:
 		return nil
 	case r.Progress():

@@ -42,8 +42,8 @@ func (l *link) usable(halfOpen bool) bool {
 		cut = l.cut[0] && l.cut[1]
 	}
 	a, b := l.a, l.b
-	known := a.knows(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
-		b.knows(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
+	known := a.accepts(b.id, b.catalog.Identity.Generation, b.catalog.Registration(a.id)) &&
+		b.accepts(a.id, a.catalog.Identity.Generation, a.catalog.Registration(b.id))
 	return a.up && b.up && !a.paused() && !b.paused() && !cut && (known || a.s.plan.sabotage == blindGeneration)
 }
 
@@ -93,7 +93,7 @@ func (s *Sim) connect(l *link) {
 		l.up = true
 		l.conn++
 		s.stats.Connections++
-		s.noteAndHash("nodes %d and %d are connected", l.a.id, l.b.id)
+		s.traceAndHash("nodes %d and %d are connected", l.a.id, l.b.id)
 		s.peer(l, wire.PeerUp)
 	case !usable && l.up:
 		s.disconnect(l, wire.PeerDown)
@@ -107,10 +107,10 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 	}
 	l.up = false
 	l.conn++
-	s.noteAndHash("nodes %d and %d are not connected any more", l.a.id, l.b.id)
-	under := l.forwards
+	s.traceAndHash("nodes %d and %d are not connected any more", l.a.id, l.b.id)
+	inFlight := l.forwards
 	l.forwards = nil
-	for _, f := range under {
+	for _, f := range inFlight {
 		f.lost()
 	}
 	l.endTransfers()
@@ -121,7 +121,7 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 // peer delivers a peer event to both ends of a link.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
-		h.on(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })
+		h.runIn(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })
 	}
 }
 
@@ -150,8 +150,8 @@ func (s *Sim) falseDeath(h *host) {
 // assumeDead has the other end of l believe that h has died, and close the connection.
 func (s *Sim) assumeDead(l *link, h *host) {
 	o := l.other(h)
-	s.noteAndHash("node %d considers node %d dead", o.id, h.id)
-	o.on(o.incarnation, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
+	s.traceAndHash("node %d considers node %d dead", o.id, h.id)
+	o.runIn(o.incarnation, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
 	s.disconnect(l, wire.PeerDown)
 }
 

@@ -34,9 +34,9 @@ type directory struct {
 	disk      *disk
 	snapDisk  *snapdisk.Disk
 	catalog   catalog.View
-	kept      []keptState   // by group
-	metaCount int           // commands in the catalog
-	shutOut   []wire.NodeID // by a recovery
+	persisted []persistedState // by group
+	metaCount int              // commands in the catalog
+	shutOut   []wire.NodeID    // by a recovery
 }
 
 // planLoss begins to wait for a time when a disk may be lost.
@@ -52,9 +52,9 @@ func (s *Sim) advanceLoss() {
 	c := &s.loss
 	switch v := c.victim; {
 	case c.image != nil:
-		s.revertWhenMissed(v)
+		s.revertOnceDetectable(v)
 	case v == nil && (s.heal.begun || s.now > c.until), v != nil && s.repaired():
-		s.noteAndHash("the planned loss is over")
+		s.traceAndHash("the planned loss is over")
 		s.loss = plannedLoss{lastShrink: c.lastShrink}
 		return
 	case v == nil && s.lossIsSurvivable():
@@ -67,7 +67,7 @@ func (s *Sim) advanceLoss() {
 
 // lossIsSurvivable reports whether every group would survive the loss of any one disk until it is repaired.
 func (s *Sim) lossIsSurvivable() bool {
-	v := s.newest()
+	v := s.newestCatalog()
 	if s.clients[0].op != nil || s.now < s.loss.lastShrink+shrinkGrace || !s.settled(v) {
 		return false
 	}
@@ -96,14 +96,14 @@ func (s *Sim) settled(v *catalog.View) bool {
 
 // lose takes a disk, or a whole node.
 func (s *Sim) lose() {
-	active := len(nodesIn(s.newest(), catalog.NodeActive))
+	active := len(nodesIn(s.newestCatalog(), catalog.NodeActive))
 	h := s.randomHost()
 	if h.stage != stageMember || s.announcing(h) {
 		return
 	}
 	s.loss.victim = h
 	if s.loss.forced = active > 3 && chance(s.rng, 300) && !slices.ContainsFunc(s.hosts, s.announcing); s.loss.forced {
-		s.noteAndHash("node %d is to be removed by force", h.id)
+		s.traceAndHash("node %d is to be removed by force", h.id)
 		if chance(s.rng, 500) {
 			s.switchOff(h)
 		}
@@ -117,7 +117,7 @@ func (s *Sim) lose() {
 		return
 	}
 	s.stats.Replaced++
-	s.noteAndHash("node %d loses its disk", h.id)
+	s.traceAndHash("node %d loses its disk", h.id)
 	s.crash(h)
 	if s.plan.sabotage == silentLoss {
 		s.replaceSilently(h)
@@ -129,7 +129,7 @@ func (s *Sim) lose() {
 	if h.staleDir = nil; chance(s.rng, s.plan.StaleDirs) {
 		h.staleDir = new(h.directory)
 	}
-	s.empty(h, between(s.rng, time.Millisecond, s.plan.DownMax))
+	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }
 
 // replaceSilently is a sabotage: the logs of data groups are gone, and the node goes on as if they had never been.
@@ -137,7 +137,7 @@ func (s *Sim) replaceSilently(h *host) {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		if _, here := h.disk.State(g); here {
 			s.failIf("disk", h.disk.Commit([]wire.LogUpdate{{Group: g, Drop: true}}))
-			h.kept[g] = keptState{}
+			h.persisted[g] = persistedState{}
 			s.checks.recreations.Lost(h.id, g)
 		}
 	}
@@ -146,14 +146,14 @@ func (s *Sim) replaceSilently(h *host) {
 
 // removeByForce removes a node without moving its replicas first.
 func (s *Sim) removeByForce(h *host) {
-	if m := s.member(); m != nil && m != h {
+	if m := s.randomReadyMember(); m != nil && m != h {
 		s.propose(m, catalog.SetNodeState{ID: h.id, State: catalog.NodeRemoved}, func(catalog.Result, error) {})
 	}
 }
 
 // repaired reports whether the cluster has recovered from the loss.
 func (s *Sim) repaired() bool {
-	v, h := s.newest(), s.loss.victim
+	v, h := s.newestCatalog(), s.loss.victim
 	n, _ := v.Topology.Find(h.id)
 	switch {
 	case s.loss.forced && n.State != catalog.NodeRemoved, h.obsolete(), h.broken != wire.MetadataGroup, !s.settled(v):
@@ -170,7 +170,7 @@ func (s *Sim) startFromStaleDir(h *host) {
 		return
 	}
 	s.stats.StaleDirs++
-	s.noteAndHash("node %d runs with its lost data directory", h.id)
+	s.traceAndHash("node %d runs with its lost data directory", h.id)
 	h.onStaleDir = true
 	s.swapDirs(h)
 	h.afterInAnyIncarnation(between(s.rng, time.Second, 20*time.Second), func() { s.returnToNewDir(h) })
@@ -179,7 +179,7 @@ func (s *Sim) startFromStaleDir(h *host) {
 // returnToNewDir switches a node from its stale directory back to the new one.
 func (s *Sim) returnToNewDir(h *host) {
 	if h.onStaleDir {
-		s.noteAndHash("node %d runs with its new data directory again", h.id)
+		s.traceAndHash("node %d runs with its new data directory again", h.id)
 		h.onStaleDir = false
 		s.swapDirs(h)
 		h.staleDir = nil
@@ -198,7 +198,7 @@ func (s *Sim) swapDirs(h *host) {
 func (s *Sim) startFrom(h *host, other *directory) {
 	h.directory = *other
 	h.incarnation++
-	s.inspect(h)
+	s.reportDiskState(h)
 	if h.stage == stageMember {
 		s.start(h)
 	}

@@ -46,10 +46,10 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
 	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
-	defer m.keep(300)
+	defer m.persist(300)
 	for i := range batch {
 		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
-			s.learn(m.group, &batch[i], results[i])
+			s.recordCommand(m.group, &batch[i], results[i])
 		}
 		m.count++
 	}
@@ -88,10 +88,10 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	return fresh
 }
 
-// learn records a data command when the first node applies it.
-func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
+// recordCommand records a data command when the first node applies it.
+func (s *Sim) recordCommand(g wire.GroupID, c *multiraft.Command, result []byte) {
 	if s.isKeyspace(g) {
-		s.learnKeyspace(c, result)
+		s.recordKeyspaceCommand(c, result)
 		return
 	}
 	cmd, err := kv.DecodeCommand(c.Data)
@@ -138,7 +138,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	h, s := m.h, m.h.s
 	s.watch(h, wire.MetadataGroup, batch[0].Index)
 	switch {
-	case h.disk.full && h.disk.tight: // one file system for both
+	case h.disk.full && h.disk.noReserve: // one file system for both
 		return nil, wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
 		return nil, errMachine
@@ -160,7 +160,7 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 		}
 		for j, r := range results {
 			if s.applied(h, wire.MetadataGroup, h.metaCount, &batch[i+j], r) {
-				s.decided(batch[i+j].Data, r)
+				s.recordMetadataCommand(batch[i+j].Data, r)
 			}
 			h.metaCount++
 		}

@@ -11,7 +11,7 @@ import (
 
 // administerManaged draws a command that drains or reactivates a node. During a loss or healing it only reactivates.
 func (s *Sim) administerManaged() []byte {
-	v := s.newest()
+	v := s.newestCatalog()
 	on, off := nodesIn(v, catalog.NodeActive), nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
 	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: v.Topology.Version}
 	switch {
@@ -26,7 +26,7 @@ func (s *Sim) administerManaged() []byte {
 
 // removeNode removes a node, if others remain.
 func (s *Sim) removeNode() {
-	m := s.member()
+	m := s.randomReadyMember()
 	if m == nil || s.loss.active {
 		return
 	}
@@ -41,13 +41,13 @@ func (s *Sim) removeNode() {
 		return
 	}
 	s.loss.lastShrink = s.now
-	s.noteAndHash("node %d is asked to have node %d leave", m.id, n)
+	s.traceAndHash("node %d is asked to have node %d leave", m.id, n)
 	s.propose(m, catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, func(catalog.Result, error) {})
 }
 
 // makeOrDelete creates or deletes a spare group, or deletes an import, finished or not.
 func (s *Sim) makeOrDelete() {
-	m := s.member()
+	m := s.randomReadyMember()
 	if m == nil {
 		return
 	}
@@ -77,7 +77,7 @@ func (s *Sim) makeOrDelete() {
 
 // placeRandomly places a group on random nodes. If the number of voters is wrong, the planner corrects it.
 func (s *Sim) placeRandomly() {
-	m := s.member()
+	m := s.randomReadyMember()
 	if m == nil || s.loss.active {
 		return
 	}
@@ -99,7 +99,7 @@ func (s *Sim) placeRandomly() {
 	}
 	slices.Sort(c.Voters)
 	s.loss.lastShrink = s.now
-	s.noteAndHash("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
+	s.traceAndHash("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
 	s.propose(m, c, func(catalog.Result, error) {})
 }
 

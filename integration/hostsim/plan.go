@@ -68,7 +68,7 @@ type Plan struct {
 	DownMax, PauseMax, CutMax                                                                               time.Duration
 
 	Membership
-	Placing
+	Placement
 	Snapshots
 	Imports
 
@@ -139,7 +139,7 @@ func Draw(seed uint64) Plan {
 		p.drawFaults(r)
 	}
 	p.drawMembership()
-	p.drawPlacing()
+	p.drawPlacement()
 	p.drawSnapshots()
 	p.drawImports()
 	p.drawSleep(r)

@@ -53,7 +53,7 @@ func (s *Sim) handshake(l *link) bool {
 		h.starts.Reached(h.disk.commits)
 		switch err := h.starts.Check(peer.id, peer.starts.Seen(h.id)); {
 		case err != nil && h.reverted:
-			s.noteAndHash("node %d rejoins: %v", h.id, err)
+			s.traceAndHash("node %d rejoins: %v", h.id, err)
 			s.rejoin(h)
 			return false
 		case err != nil:
@@ -73,14 +73,14 @@ func (s *Sim) handshake(l *link) bool {
 // takeImage restarts h and keeps a copy of its directory: from before the start, or from just after it. Only the count of commits
 // distinguishes the second kind from the running node.
 func (s *Sim) takeImage(h *host) bool {
-	if h.lying() {
+	if h.fakesSyncs() {
 		return false
 	}
-	s.noteAndHash("an image is taken of the disk of node %d", h.id)
+	s.traceAndHash("an image is taken of the disk of node %d", h.id)
 	s.crash(h)
 	was := h.disk
 	h.disk = was.crash()
-	image := &directory{was.crash(), h.snapDisk.Image(), h.catalog, slices.Clone(h.kept), h.metaCount, h.shutOut}
+	image := &directory{was.crash(), h.snapDisk.Image(), h.catalog, slices.Clone(h.persisted), h.metaCount, h.shutOut}
 	s.start(h)
 	if chance(s.rng, 500) {
 		image.catalog.Incarnation, image.disk.starts = h.catalog.Incarnation, h.disk.starts
@@ -89,8 +89,8 @@ func (s *Sim) takeImage(h *host) bool {
 	return true
 }
 
-// revertWhenMissed puts the image of h back once every other node has saved a start or commit count of h that the image lacks.
-func (s *Sim) revertWhenMissed(h *host) {
+// revertOnceDetectable puts the image of h back once every other node has saved a start or commit count of h that the image lacks.
+func (s *Sim) revertOnceDetectable(h *host) {
 	image := s.loss.image
 	if s.heal.begun || s.now > s.loss.until {
 		s.loss.image = nil
@@ -110,7 +110,7 @@ func (s *Sim) revertWhenMissed(h *host) {
 	if !s.lossIsSurvivable() || s.announcing(h) {
 		return
 	}
-	s.noteAndHash("the disk of node %d goes back in time", h.id)
+	s.traceAndHash("the disk of node %d goes back in time", h.id)
 	s.crash(h)
 	for g := range s.plan.groups() {
 		s.checks.recreations.Lost(h.id, g)
@@ -124,5 +124,5 @@ func (s *Sim) rejoin(h *host) {
 	s.stats.Reverted++
 	s.crash(h)
 	h.reverted, h.staleDir = false, nil
-	s.empty(h, between(s.rng, time.Millisecond, s.plan.DownMax))
+	s.wipeAndJoin(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }

@@ -63,7 +63,7 @@ type checks struct {
 	identities  check.Identities
 	recreations check.Recreations
 	tombstones  check.Tombstones
-	placed      check.Placed
+	placed      check.Placement
 	snapshots   check.Snapshots
 	imports     check.Imports
 	sessions    []check.Sessions  // by group
@@ -133,7 +133,7 @@ func (s *Sim) open() {
 	s.led, s.groupStates = make([]int, s.plan.groups()), make([]groupState, s.plan.groups())
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		s.memberships = append(s.memberships, wire.Membership{Voters: s.plan.voters(g)})
-		s.effect(g, &s.memberships[g])
+		s.membershipApplied(g, &s.memberships[g])
 		s.groupStates[g] = groupLive
 	}
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)

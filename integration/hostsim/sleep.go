@@ -117,7 +117,7 @@ func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	}
 	if s.plan.DiskInterval > 0 && !h.failed && chance(s.rng, s.rate(perMille)) {
 		h.engine().Quarantine(st.ID, errMachine)
-		s.pump(h)
+		s.scheduleDueWork(h)
 	}
 }
 

@@ -25,8 +25,8 @@ type Snapshots struct {
 	// Slow is the rate of calls of a machine that take up to SlowMax, as taking over a large state does.
 	Slow    int
 	SlowMax time.Duration
-	// Flips is the rate of chunks damaged on their way, DieHolding that of receivers that die holding a snapshot that is not installed.
-	Flips, DieHolding int
+	// Flips is the rate of chunks damaged on their way, CrashBeforeInstall that of receivers that die holding a snapshot that is not installed.
+	Flips, CrashBeforeInstall int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
 	// PowerCutInterval, CorruptionInterval and SnapshotInterval are the mean times between power cuts during a write of the snapshot store,
@@ -37,7 +37,7 @@ type Snapshots struct {
 // drawSnapshots draws from a source of its own, as drawMembership does.
 func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
-	// A joiner's log of group 0 begins where it joined. Once all founders have lost their disks, only a snapshot can bring a
+	// A joiner's log of group 0 begins where it joined. Once all bootstrap nodes have lost their disks, only a snapshot can bring a
 	// lagging member up to date. The product always has snapshots of group 0.
 	if chance(r, 100) && p.LossInterval == 0 {
 		return
@@ -58,7 +58,7 @@ func (p *Plan) drawSnapshots() {
 	if chance(r, 500) {
 		s.Flips = pick(r, 5, 50, 500)
 	}
-	s.DieHolding, s.NoSpace = pick(r, 0, 30, 300), pick(r, 0, 0, 50, 300)
+	s.CrashBeforeInstall, s.NoSpace = pick(r, 0, 30, 300), pick(r, 0, 0, 50, 300)
 	s.PowerCutInterval = fault(r, 20*time.Second, 3*time.Minute)
 	s.CorruptionInterval = fault(r, 20*time.Second, 3*time.Minute)
 	s.SnapshotInterval = fault(r, 5*time.Second, 2*time.Minute)
@@ -70,12 +70,12 @@ func (s *Sim) openSnapDisk(h *host) bool {
 		h.snapDisk.CutAfter(s.rng.IntN(8))
 	}
 	if err := h.snapDisk.Open(func() bool { return h.disk.full }); err != nil {
-		if !h.snapDisk.Cut() {
+		if !h.snapDisk.PowerIsCut() {
 			s.failIf("snapshots", err)
 		}
 		return false
 	}
-	s.stats.Adopted += h.snapDisk.Recovered()
+	s.stats.RecoveredAtStart += h.snapDisk.Recovered()
 	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
@@ -101,7 +101,7 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 func (s *Sim) crashSnapDisk(h *host) {
 	survives := snapshottest.All
 	switch {
-	case h.snapDisk.Cut() || chance(s.rng, 300):
+	case h.snapDisk.PowerIsCut() || chance(s.rng, 300):
 		survives = snapshottest.Torn(s.rng)
 	case chance(s.rng, 300):
 		survives = snapshottest.None
@@ -116,45 +116,45 @@ func (s *Sim) crashSnapDisk(h *host) {
 // corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the
 // catalog, and the log.
 func (s *Sim) corruptSnapshot(h *host) {
-	if h.snapDisk.Store() == nil || h.snapDisk.Cut() {
+	if h.snapDisk.Store() == nil || h.snapDisk.PowerIsCut() {
 		return
 	}
 	g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
 	st, here := h.disk.State(g)
-	held := h.snapDisk.Held(g)
-	if !here || len(held) == 0 {
+	indexes := h.snapDisk.Indexes(g)
+	if !here || len(indexes) == 0 {
 		return
 	}
-	reach := wire.Index(0)
-	if len(held) > 1 {
-		reach = held[1]
+	fallback := wire.Index(0)
+	if len(indexes) > 1 {
+		fallback = indexes[1]
 	}
 	if g == wire.MetadataGroup {
-		reach = max(reach, min(h.catalog.Applied, st.Last))
+		fallback = max(fallback, min(h.catalog.Applied, st.Last))
 		if h.catalog.Applied > st.Last {
 			return
 		}
 	}
-	if reach+1 < st.First || h.kept[g].at > st.Last { // a machine that is ahead of its log needs the snapshot to finish the install
+	if fallback+1 < st.First || h.persisted[g].at > st.Last { // a machine that is ahead of its log needs the snapshot to finish the install
 		return
 	}
 	s.stats.CorruptOnDisk++
-	s.noteAndHash("node %d: the snapshot of group %d at %d is corrupted", h.id, g, held[0])
+	s.traceAndHash("node %d: the snapshot of group %d at %d is corrupted", h.id, g, indexes[0])
 	s.failIf("snapDisk", h.snapDisk.Corrupt(g, 1, s.rng.IntN))
 }
 
 // breakReplica damages all snapshots of a data group with a compacted log, so that its peers must rebuild the replica. It reports
 // whether h has such a group.
 func (s *Sim) breakReplica(h *host) bool {
-	if !h.up || h.snapDisk.Cut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
+	if !h.up || h.snapDisk.PowerIsCut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
 		return false
 	}
 	for _, st := range h.disk.Groups() {
-		if st.Group == wire.MetadataGroup || s.groupStates[st.Group] == groupImported || st.First == 1 || len(h.snapDisk.Held(st.Group)) == 0 {
+		if st.Group == wire.MetadataGroup || s.groupStates[st.Group] == groupImported || st.First == 1 || len(h.snapDisk.Indexes(st.Group)) == 0 {
 			continue
 		}
 		s.stats.Broken++
-		s.noteAndHash("node %d: all snapshots of group %d are corrupted", h.id, st.Group)
+		s.traceAndHash("node %d: all snapshots of group %d are corrupted", h.id, st.Group)
 		s.failIf("snapDisk", h.snapDisk.Corrupt(st.Group, 9, s.rng.IntN))
 		h.broken = st.Group
 		s.crashAndRestart(h)
@@ -165,13 +165,13 @@ func (s *Sim) breakReplica(h *host) bool {
 
 // endIfPowerCut ends a process whose disk has lost its power.
 func (s *Sim) endIfPowerCut(h *host) {
-	if h.dying || !h.snapDisk.Cut() {
+	if h.dying || !h.snapDisk.PowerIsCut() {
 		return
 	}
 	h.dying = true
 	s.later(h, func() {
 		s.stats.PowerCuts++
-		s.noteAndHash("node %d loses its power", h.id)
+		s.traceAndHash("node %d loses its power", h.id)
 		s.crash(h)
 		s.restart(h, s.plan.DownMax)
 	})
@@ -187,19 +187,19 @@ func (s *Sim) makeSnapshot(h *host) {
 		return
 	}
 	applied := h.watchers[g].Applied()
-	s.noteAndHash("node %d is asked for a snapshot of group %d", h.id, g)
+	s.traceAndHash("node %d is asked for a snapshot of group %d", h.id, g)
 	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
 	h.stepper.MakeSnapshot(g, func(made wire.Snapshot, err error) {
 		answered()
-		s.note("node %d answers with a snapshot of group %d at %d: %v", h.id, g, made.Index, err)
+		s.tracef("node %d answers with a snapshot of group %d at %d: %v", h.id, g, made.Index, err)
 		if err == nil {
-			s.stats.Asked++
+			s.stats.SnapshotsRequested++
 			if made.Index < applied {
 				s.failIf("snapshots", fmt.Errorf("node %d had applied group %d to %d and makes a snapshot at %d", h.id, g, applied, made.Index))
 			}
 		}
 	})
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 // snapshotEvent handles e if it is about snapshots, and else only traces it.
@@ -207,24 +207,24 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
 		s.stats.SnapshotsMade++
-		s.noteAndHash("node %d has a snapshot of group %d at %d of term %d, %d bytes", h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
+		s.traceAndHash("node %d has a snapshot of group %d at %d of term %d, %d bytes", h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
 	case multiraft.SnapshotSending:
 		s.stats.SnapshotsSent++
-		s.noteAndHash("node %d sends a snapshot of group %d at %d to node %d", h.id, e.Group, e.Index, e.Peer)
+		s.traceAndHash("node %d sends a snapshot of group %d at %d to node %d", h.id, e.Group, e.Index, e.Peer)
 	case multiraft.SnapshotSent:
-		s.noteAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
+		s.traceAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
 	case multiraft.SnapshotInstalled:
 		if s.stats.Installed++; h.starting {
 			s.stats.Finished++
 		}
-		s.noteAndHash("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)
+		s.traceAndHash("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)
 	case multiraft.SnapshotFailed:
-		s.noteAndHash("node %d: snapshot of group %d: %v", h.id, e.Group, e.Err)
+		s.traceAndHash("node %d: snapshot of group %d: %v", h.id, e.Group, e.Err)
 		if errors.Is(e.Err, wire.ErrNoSpace) {
 			s.stats.DiskFull++
 		}
 	default:
-		s.noteAndHash("node %d: %T %+v", h.id, e, e)
+		s.traceAndHash("node %d: %T %+v", h.id, e, e)
 	}
 }
 
@@ -238,8 +238,8 @@ func (s *Sim) appliedTerm(h *host) wire.Term {
 	return term
 }
 
-// bounded checks the sizes of the logs of a healed cluster.
-func (s *Sim) bounded() {
+// checkLogSizes checks the sizes of the logs of a healed cluster.
+func (s *Sim) checkLogSizes() {
 	if s.plan.SnapshotBytes == 0 {
 		return
 	}
@@ -266,17 +266,17 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
 	_, bytes, _ := h.snapDisk.Newest(g)
-	worth := s.plan.SnapshotBytes
-	for worth < bytes {
-		worth *= 2
+	interval := s.plan.SnapshotBytes
+	for interval < bytes {
+		interval *= 2
 	}
-	return 2*worth + max(bytes, 4*s.plan.TailBytes) + slack
+	return 2*interval + max(bytes, 4*s.plan.TailBytes) + slack
 }
 
-// effect reports to the checkers a membership that took effect.
-func (s *Sim) effect(g wire.GroupID, m *wire.Membership) {
-	s.checks.recreations.Effect(g, m)
-	s.checks.snapshots.Effect(g, m)
+// membershipApplied reports to the checkers a membership that took effect.
+func (s *Sim) membershipApplied(g wire.GroupID, m *wire.Membership) {
+	s.checks.recreations.MembershipApplied(g, m)
+	s.checks.snapshots.MembershipApplied(g, m)
 }
 
 // cutPower cuts the power of h during one of the next writes of its snapshot store.

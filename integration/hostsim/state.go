@@ -31,28 +31,28 @@ func openState(b []byte) (commands int, body []byte, err error) {
 
 // frozen is a frozen state with its header and padding.
 type frozen struct {
-	lead []byte
-	body func(io.Writer) (int64, error)
-	end  func() error
+	prefix []byte
+	body   func(io.Writer) (int64, error)
+	end    func() error
 }
 
 func (s *Sim) freeze(commands int, body func(io.Writer) (int64, error), end func() error) *frozen {
-	lead := binary.BigEndian.AppendUint64(nil, uint64(commands))
-	lead = binary.BigEndian.AppendUint64(lead, uint64(s.plan.Padding))
+	prefix := binary.BigEndian.AppendUint64(nil, uint64(commands))
+	prefix = binary.BigEndian.AppendUint64(prefix, uint64(s.plan.Padding))
 	for i := range s.plan.Padding {
-		lead = append(lead, byte(commands*31+i*i>>3))
+		prefix = append(prefix, byte(commands*31+i*i>>3))
 	}
-	return &frozen{lead: lead, body: body, end: end}
+	return &frozen{prefix: prefix, body: body, end: end}
 }
 
 // WriteTo implements multiraft.Frozen.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	lead, err := w.Write(f.lead)
+	prefix, err := w.Write(f.prefix)
 	if err != nil {
-		return int64(lead), err
+		return int64(prefix), err
 	}
 	n, err := f.body(w)
-	return n + int64(lead), err
+	return n + int64(prefix), err
 }
 
 // Close implements multiraft.Frozen.
@@ -67,7 +67,7 @@ func (m *machine) Freeze() (multiraft.Frozen, error) {
 	if m.h.s.isKeyspace(m.group) {
 		m.h.keyspace.frozen = f
 	}
-	m.keep(1000)
+	m.persist(1000)
 	return m.h.s.freeze(m.count, f.WriteTo, f.Close), nil
 }
 
@@ -91,8 +91,8 @@ func (m *machine) encode() []byte {
 	return b.Bytes()
 }
 
-// keptState is the persisted state of a durable machine.
-type keptState struct {
+// persistedState is the persisted state of a durable machine.
+type persistedState struct {
 	at    wire.Index
 	count int
 	state []byte
@@ -100,13 +100,13 @@ type keptState struct {
 	dir string
 }
 
-// keep persists a durable machine's state with a chance of perMille. A crash loses all later commands.
-func (m *machine) keep(perMille int) {
+// persist persists a durable machine's state with a chance of perMille. A crash loses all later commands.
+func (m *machine) persist(perMille int) {
 	s := m.h.s
 	if !s.plan.Durable || s.isKeyspace(m.group) || !chance(s.rng, perMille) {
 		return
 	}
-	m.h.kept[m.group] = keptState{at: m.at, count: m.count, state: m.encode()}
+	m.h.persisted[m.group] = persistedState{at: m.at, count: m.count, state: m.encode()}
 }
 
 // newMachine returns the machine of a data group, which may have kept its state.
@@ -115,7 +115,7 @@ func (h *host) newMachine(g wire.GroupID) *machine {
 		return h.newKeyspaceMachine()
 	}
 	m := &machine{h: h, group: g, state: kv.New()}
-	if k := h.kept[g]; k.at > 0 {
+	if k := h.persisted[g]; k.at > 0 {
 		h.s.failIf("machines", m.state.Restore(k.at, bytes.NewReader(k.state)))
 		m.at, m.count = k.at, k.count
 	}
@@ -148,13 +148,13 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 		s.failIf("machines", fmt.Errorf("node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
 	}
 	m.count, m.at = n, at
-	m.keep(1000)
+	m.persist(1000)
 	return nil
 }
 
 // Close implements io.Closer: the replica was ended.
 func (m *machine) Close() error {
-	m.h.kept[m.group] = keptState{}
+	m.h.persisted[m.group] = persistedState{}
 	if files, ok := m.state.(io.Closer); ok {
 		return files.Close()
 	}
@@ -168,13 +168,13 @@ func (s *Sim) noSpace(full bool) bool { return full || chance(s.rng, s.rate(s.pl
 func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) {
 	sum := check.Sum(raw)
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(was), uint64(at), sum)
-	s.noteAndHash("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
+	s.traceAndHash("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
 	if !h.forked(g) {
 		s.failIf("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	}
 	s.checks.imports.Restored(h.id, g, at)
-	if s.stats.Restored++; chance(s.rng, s.rate(s.plan.DieHolding)) { // before the log has moved, or after
-		h.work(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
+	if s.stats.Restored++; chance(s.rng, s.rate(s.plan.CrashBeforeInstall)) { // before the log has moved, or after
+		h.afterInEngine(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}
 }
 
@@ -191,7 +191,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 	switch {
 	case err != nil:
 		return err
-	case s.noSpace(h.disk.full && h.disk.tight):
+	case s.noSpace(h.disk.full && h.disk.noReserve):
 		return wire.ErrNoSpace
 	case h.catalogOutcome == outcomeLost:
 		return errMachine

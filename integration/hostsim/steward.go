@@ -59,7 +59,7 @@ func (s *Sim) pollNow(h *host) {
 			s.runTask(h, t, 0)
 		}
 	}
-	s.pump(h)
+	s.scheduleDueWork(h)
 }
 
 func (s *Sim) observe(h *host) *steward.Observation {
@@ -86,7 +86,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 		})
 	}
 	if s.plan.sabotage != abandonedImport {
-		o.Importing, o.Strays = func(token uint64) bool { return h.steward.imports[token] }, h.strays()
+		o.Importing, o.Strays = func(token uint64) bool { return h.steward.imports[token] }, h.orphanedSnapshots()
 		o.RunningImports = len(h.steward.imports)
 	}
 	return o
@@ -107,7 +107,7 @@ func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 		h.steward.schedule.End(t, err, s.clock())
 		h.steward.agenda.Touch(t.Key.Group)
 		if err != nil {
-			s.note("node %d: %s: %v", h.id, t.What, err)
+			s.tracef("node %d: %s: %v", h.id, t.What, err)
 			return
 		}
 		s.later(h, func() { s.pollNow(h) })
@@ -122,18 +122,18 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	case steward.RemoveReplica:
 		s.endReplica(h, g, ended)
 	case steward.Barrier:
-		s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
+		s.requestThen(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
 	case steward.ChangeMembers:
-		s.noteAndHash("node %d changes group %d: %+v", h.id, g, a.Set)
-		s.ask(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }, ended)
+		s.traceAndHash("node %d changes group %d: %+v", h.id, g, a.Set)
+		s.requestThen(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }, ended)
 	case steward.Transfer:
-		s.noteAndHash("node %d hands group %d to %d", h.id, g, a.To)
-		s.ask(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }, ended)
+		s.traceAndHash("node %d hands group %d to %d", h.id, g, a.To)
+		s.requestThen(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }, ended)
 	case steward.Propose:
 		if _, report := a.Command.(catalog.ReportMembers); report {
 			s.stats.Reports++
 		}
-		s.noteAndHash("node %d proposes %T %+v", h.id, a.Command, a.Command)
+		s.traceAndHash("node %d proposes %T %+v", h.id, a.Command, a.Command)
 		s.propose(h, a.Command, then)
 	case steward.PlaceAll:
 		s.perform(h, wire.MetadataGroup, steward.Barrier{}, func(_ catalog.Result, err error) {
@@ -144,7 +144,7 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 			s.placeAll(h, a, ended)
 		})
 	case steward.Relieve:
-		s.stats.Relieved += len(a.Commands)
+		s.stats.MovedForLoad += len(a.Commands)
 		s.perform(h, g, a.PlaceAll, func(_ catalog.Result, err error) {
 			h.steward.conditions.Shifts, h.steward.balanced = a.Relief.Shifts(&h.catalog), 0
 			ended(err)
@@ -174,10 +174,10 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	answered(catalog.Result{}, nil)
 }
 
-// ask is like adminRequest, and passes the answer to then in a task of its own.
-func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
+// requestThen is like adminRequest, and passes the answer to then in a task of its own.
+func (s *Sim) requestThen(h *host, what string, requestThen func(done func(error)) *multiraft.Call, then func(error)) {
 	s.adminRequest(h, what, func(done func(error)) *multiraft.Call {
-		return ask(func(err error) {
+		return requestThen(func(err error) {
 			done(err)
 			s.later(h, func() { then(err) })
 		})
@@ -187,7 +187,7 @@ func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Ca
 // submit proposes a command to group g at h, and checks that it was applied if it is acknowledged.
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
-	s.ask(h, what, func(done func(error)) *multiraft.Call {
+	s.requestThen(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
 			if result = r; err == nil && !h.forked(g) {
 				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
@@ -206,7 +206,7 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 			then(catalog.Result{}, err)
 			return
 		}
-		s.ask(h, "wait", func(done func(error)) *multiraft.Call { return h.stepper.Wait(wire.MetadataGroup, result.Index, done) }, func(err error) {
+		s.requestThen(h, "wait", func(done func(error)) *multiraft.Call { return h.stepper.Wait(wire.MetadataGroup, result.Index, done) }, func(err error) {
 			r, malformed := catalog.ParseResult(result.Value)
 			s.failIf("catalog", malformed)
 			then(r, err)
@@ -219,7 +219,7 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
-			s.noteAndHash("node %d has ended its replica of group %d", h.id, g)
+			s.traceAndHash("node %d has ended its replica of group %d", h.id, g)
 			if h.watchers[g], h.machines[g] = nil, nil; h.broken == g {
 				h.broken = wire.MetadataGroup
 			}
@@ -240,7 +240,7 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 	h.stepper.CreateGroup(h.groupConfig(g), origin, func(err error) {
 		if err == nil {
 			s.stats.Made++
-			s.noteAndHash("node %d has made a replica of group %d", h.id, g)
+			s.traceAndHash("node %d has made a replica of group %d", h.id, g)
 			s.watchGroup(h, g)
 		}
 		if err == nil && !h.obsolete() {

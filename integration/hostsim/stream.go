@@ -152,7 +152,7 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 		if chance(s.rng, s.rate(s.plan.Flips)) {
 			p.bytes[s.rng.IntN(len(b))] ^= 1 << s.rng.IntN(8)
 			s.stats.Flipped++
-			s.note("%v is damaged", p)
+			s.tracef("%v is damaged", p)
 		}
 		s.stats.SnapshotBytes += int64(len(b))
 	}
@@ -162,7 +162,7 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 
 func (e *streamEnd) send(p *packet) {
 	c, l := e.c, e.t.link
-	if c.dead || c.h.snapDisk.Cut() || !l.up || l.conn != e.t.conn {
+	if c.dead || c.h.snapDisk.PowerIsCut() || !l.up || l.conn != e.t.conn {
 		return // the peer will see the connection end
 	}
 	e.peer.inbox = append(e.peer.inbox, p)

@@ -25,21 +25,24 @@ func (h *host) afterInAnyIncarnation(d time.Duration, do func()) {
 	h.s.queue.Add(h.s.now+d, &task{h, anyIncarnation, do})
 }
 
-// work is like after, for a task that calls the engine.
-func (h *host) work(d time.Duration, do func()) { h.after(d, func() { h.on(h.incarnation, do) }) }
+// afterInEngine is like after, for a task that calls the engine.
+func (h *host) afterInEngine(d time.Duration, do func()) {
+	h.after(d, func() { h.runIn(h.incarnation, do) })
+}
 
-// on runs do in the given incarnation of h, and then pumps the engine. It defers do while h is paused, and drops it if h is down.
-func (h *host) on(incarnation int, do func()) {
+// runIn runs do in the given incarnation of h, and then schedules the engine's due work. It defers do while h is paused, and drops it if
+// h is down.
+func (h *host) runIn(incarnation int, do func()) {
 	switch {
 	case !h.up || h.incarnation != incarnation:
 	case h.paused():
-		h.work(h.pausedTo-h.s.now, do)
+		h.afterInEngine(h.pausedTo-h.s.now, do)
 	default:
 		if do(); h.up { // otherwise do has ended the process
-			h.s.pump(h)
+			h.s.scheduleDueWork(h)
 		}
 	}
 }
 
 // later runs do on h after the current task, unless the process ends first.
-func (s *Sim) later(h *host, do func()) { h.work(0, do) }
+func (s *Sim) later(h *host, do func()) { h.afterInEngine(0, do) }

@@ -34,15 +34,15 @@ func (t *trace) message(m *wire.Message) {
 	}
 }
 
-// note prints a line of the trace. It formats nothing if printing is off.
-func (s *Sim) note(format string, args ...any) {
+// tracef prints a line of the trace. It formats nothing if printing is off.
+func (s *Sim) tracef(format string, args ...any) {
 	if s.trace.lines != nil {
 		s.trace.lines(s.now, fmt.Sprintf(format, args...))
 	}
 }
 
-// noteAndHash is like note, but always formats and hashes the line. Use it for rare events.
-func (s *Sim) noteAndHash(format string, args ...any) {
+// traceAndHash is like tracef, but always formats and hashes the line. Use it for rare events.
+func (s *Sim) traceAndHash(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.trace.Text(line)
 	if s.trace.lines != nil {
@@ -92,16 +92,16 @@ type Stats struct {
 	Conflicts, Repeated, Unanswered int
 	Followed, Quarantined, Changes  int
 	// Managed membership.
-	Joined, Left, Replaced, StaleDirs  int
-	Made, Ended, Reports, Disowned     int
-	BulkPlaced, Relieved, DeadReplaced int
-	Created, Deleted                   int
+	Joined, Left, Replaced, StaleDirs      int
+	Made, Ended, Reports, WrongGeneration  int
+	BulkPlaced, MovedForLoad, DeadReplaced int
+	Created, Deleted                       int
 	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by a crash.
-	Damaged, Begun, Imported, Cancelled, GivenUp, CutOff int
+	Damaged, Begun, Imported, Cancelled, ImportsFailed, ImportsInterrupted int
 	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine, installed in a log, installed
 	// at a start, recovered by the store at a start, and requested.
-	SnapshotsMade, SnapshotsSent, Resumed, Received int
-	Restored, Installed, Finished, Adopted, Asked   int
+	SnapshotsMade, SnapshotsSent, Resumed, Received                     int
+	Restored, Installed, Finished, RecoveredAtStart, SnapshotsRequested int
 	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected, detected twice; superseded
 	// transfers; full disks; power cuts.
 	CorruptOnDisk, Broken, Flipped, Corrupt, CorruptTwice, Superseded, DiskFull, PowerCuts int
@@ -115,7 +115,7 @@ type Stats struct {
 	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry
 	// or were renewed in memory. Then events delivered, watches resumed, and watches ended by a compaction.
 	Revisions, Unflushed, Expired, OutlivedExpiry, Extended int
-	Delivered, Rewatched, Outrun                            int
+	Delivered, WatchesResumed, WatchesCompacted             int
 }
 
 // Plus returns the sum of two counts.
@@ -143,11 +143,11 @@ func (s Stats) String() string {
 		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
 		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
 		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
-		s.Joined, s.Left, s.Replaced, s.Reverted, s.StaleDirs, s.Disowned, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
-		s.Relieved, s.DeadReplaced,
-		s.Damaged, s.Begun, s.Imported, s.Cancelled, s.GivenUp, s.CutOff,
-		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.Superseded, s.Restored, s.Installed, s.Finished, s.Adopted,
+		s.Joined, s.Left, s.Replaced, s.Reverted, s.StaleDirs, s.WrongGeneration, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
+		s.MovedForLoad, s.DeadReplaced,
+		s.Damaged, s.Begun, s.Imported, s.Cancelled, s.ImportsFailed, s.ImportsInterrupted,
+		s.SnapshotsMade, s.SnapshotsRequested, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.Superseded, s.Restored, s.Installed, s.Finished, s.RecoveredAtStart,
 		s.CorruptOnDisk, s.Broken, s.Flipped, s.Corrupt, s.CorruptTwice, s.DiskFull, s.PowerCuts,
 		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1),
-		s.Revisions, s.Unflushed, s.Expired, s.OutlivedExpiry, s.Extended, s.Delivered, s.Rewatched, s.Outrun)
+		s.Revisions, s.Unflushed, s.Expired, s.OutlivedExpiry, s.Extended, s.Delivered, s.WatchesResumed, s.WatchesCompacted)
 }

@@ -56,7 +56,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		check(t, err)
 		want[string(q)] = answer
 	}
-	census := disktest.Census{}
+	census := disktest.IntactEntries{}
 	k.whileStopped(func(id flotilla.NodeID) {
 		for _, path := range k.copies(id) {
 			check(t, os.Remove(path))
@@ -88,7 +88,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 			return
 		}
 	}
-	if census.Whole() {
+	if census.AllIntact() {
 		t.Fatal("each record is intact somewhere, and the keyspace is not back")
 	}
 	t.Log("a record was hit in every file, so the keyspace rightly stays out of service")

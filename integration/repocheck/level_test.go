@@ -17,7 +17,7 @@ import (
 var formatOf = map[string]string{
 	"catalog.commandVersion": "catalog command", "catalog.currentFormat": "catalog", "catalog.formatUpgraded": "catalog",
 	"catalog.sharedFormat": "catalog", "catalog.formatWithKeyspaces": "catalog", "catalog.formatWithoutImports": "catalog",
-	"catalog/starts.format": "starts", "internal/replica/hashcheck.notesFormat": "checks", "internal/replica/machinestate.restoresFormat": "restores",
+	"catalog/starts.format": "starts", "internal/replica/hashcheck.checkLogFormat": "checks", "internal/replica/machinestate.restoresFormat": "restores",
 	"kv.commandVersion": "kv command", "kv.stateVersion": "kv state", "kv/ledger.version": "ledger",
 	"mvcc/internal/tree.magic": "keyspace file", "mvcc/internal/tree.magicNewer": "keyspace file",
 	"mvcc/state.magic": "keyspace state", "mvcc/state.magicAuth": "keyspace state",

@@ -41,7 +41,7 @@ var problems = []protocol.Finding{
 func (a Admin) led() (list []protocol.KeyspaceStatus) {
 	if m := a.Manager(); m != nil {
 		for _, r := range m.Reports() {
-			list = append(list, protocol.KeyspaceStatus{Name: r.Name, Group: r.Group, Link: measured(r)})
+			list = append(list, protocol.KeyspaceStatus{Name: r.Name, Group: r.Group, Link: measuredStatus(r)})
 		}
 	}
 	return list
@@ -57,24 +57,24 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 		k := &list[i]
 		if k.Link = led[k.Group]; k.Link == nil && k.Measured {
 			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
-				k.Link = stored(l)
+				k.Link = storedStatus(l)
 			}
 		}
 	}
 	return list
 }
 
-// stored describes the replicated part of a link.
-func stored(l linkwire.Link) *protocol.KeyspaceLink {
+// storedStatus describes the replicated part of a link.
+func storedStatus(l linkwire.Link) *protocol.KeyspaceLink {
 	return &protocol.KeyspaceLink{
 		State: l.State.String(), SinceUnixMS: max(l.Since, 0), Source: l.Endpoints, Forward: l.Forward,
 		ComparedRevision: l.Compared, ComparedUnixMS: max(l.ComparedAt, 0), FinalRevision: l.Final, Promoted: l.Promoted,
 	}
 }
 
-// measured describes a link as its leader sees it.
-func measured(r Report) *protocol.KeyspaceLink {
-	l := stored(r.Link)
+// measuredStatus describes a link as its leader sees it.
+func measuredStatus(r Report) *protocol.KeyspaceLink {
+	l := storedStatus(r.Link)
 	l.Measured, l.SourceRevision, l.CopiedBytes = true, r.SourceRevision, r.CopiedBytes
 	l.LagMS, l.LagConfirmed = max(r.Lag.Milliseconds(), 0), r.Confirmed
 	add := func(code, text string) {
@@ -91,8 +91,8 @@ func measured(r Report) *protocol.KeyspaceLink {
 	if r.Link.State == linkwire.Diverged {
 		add(diverged, "it differs from its source: "+r.Link.Reason)
 	}
-	for _, t := range r.Problems {
-		add(string(t.Kind), t.Detail)
+	for _, problem := range r.Problems {
+		add(string(problem.Kind), problem.Detail)
 	}
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
 		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
@@ -110,7 +110,7 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 }
 
 // Findings has one finding for each kind of problem of the links that this node leads. All are warnings, because a source is no part of
-// the cluster, and must not hold up a rolling restart.
+// the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
 	if led := a.led(); len(led) > 0 {
 		return findingsOf(a.Keyspaces.Host().NodeID(), led)

@@ -24,7 +24,7 @@ func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
 func TestProblemsAreReportedByName(t *testing.T) {
 	codes := func(r Report) string {
 		var list []string
-		for _, f := range findingsOf(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measured(r)}}) {
+		for _, f := range findingsOf(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measuredStatus(r)}}) {
 			list = append(list, f.Code)
 		}
 		return strings.Join(list, " ")
@@ -56,7 +56,7 @@ func TestProblemsAreReportedByName(t *testing.T) {
 func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 	r := report(linkwire.Diverged, 0, Restored)
 	r.Link.Credentials, r.Link.Reason, r.Problems[0].Detail = "/private", `the key "a \"private" is missing`, `it lacks "private and cut o`
-	text, err := json.Marshal(measured(r))
+	text, err := json.Marshal(measuredStatus(r))
 	if err != nil || strings.Contains(string(text), "private") || !strings.Contains(string(text), "is missing") {
 		t.Errorf("%s, %v", text, err)
 	}
@@ -66,7 +66,7 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 	var led []protocol.KeyspaceStatus
 	for i := range 1000 {
 		r := report(linkwire.Following, time.Duration(i)*time.Second, Unreachable)
-		led = append(led, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), Link: measured(r)})
+		led = append(led, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), Link: measuredStatus(r)})
 	}
 	if list := findingsOf(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
 		t.Errorf("findings: %v", list)

@@ -82,7 +82,7 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 		return deadline, fmt.Errorf("the keyspace's state has changed to %q", l.State)
 	}
 	if len(l.Unlifted) >= linkwire.MaxUnlifted { // the oldest alarm is the least likely still to arrive
-		if err := a.liftAndForget(ctx, l.Unlifted[0]); err != nil {
+		if err := a.liftAndRecord(ctx, l.Unlifted[0]); err != nil {
 			return deadline, err
 		}
 	}
@@ -112,7 +112,7 @@ func (a *attempt) takeOver(ctx context.Context) error {
 		done crashpoint.Point
 	}{
 		{"record the attempt", a.begin, crashpoint.SwitchBegun},
-		{"fence the source", a.raise, crashpoint.SwitchFenced},
+		{"fence the source", a.raiseAlarm, crashpoint.SwitchFenced},
 		{"replay the last revisions", a.drain, crashpoint.SwitchDrained},
 		{"reconcile the leases", a.reconcileLeases, crashpoint.SwitchReconciled},
 		{"check the fence", a.recheck, crashpoint.SwitchRechecked},
@@ -138,7 +138,7 @@ func (a *attempt) begin(ctx context.Context) error {
 	return err
 }
 
-func (a *attempt) raise(ctx context.Context) error {
+func (a *attempt) raiseAlarm(ctx context.Context) error {
 	err := a.source.Fence(ctx, a.id)
 	a.alarmSent, a.alarmConfirmed = true, err == nil
 	return err
@@ -177,7 +177,7 @@ func (a *attempt) recheck(ctx context.Context) error {
 	if revision != a.final {
 		return fmt.Errorf("the source went from revision %d to %d despite the alarm", a.final, revision)
 	}
-	return a.trusted()
+	return a.checkSourceUnchanged()
 }
 
 func (a *attempt) commit(ctx context.Context) error {
@@ -221,8 +221,8 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	for {
 		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
 		if errors.Is(err, mvccwire.ErrLinkChanged) {
-			l, _, unread := a.m.node.ReadLink(ctx, a.runner.id)
-			return unread == nil && l.State == linkwire.Switched && l.Attempt == a.id, err
+			l, _, readErr := a.m.node.ReadLink(ctx, a.runner.id)
+			return readErr == nil && l.State == linkwire.Switched && l.Attempt == a.id, err
 		}
 		if err == nil || syncutil.Sleep(ctx, abortRetry) != nil {
 			return false, err

@@ -17,7 +17,7 @@ var barrierService = newLeaderService[struct{}, barrierReply]("link.barrier")
 // barrierReply has a revision, or why there is none.
 type barrierReply struct {
 	Revision int64
-	Held     heldError
+	Blocked  blockedError
 }
 
 // Barrier returns a revision that includes every write which the source had acknowledged before the call. The keyspace's leader has
@@ -26,8 +26,8 @@ type barrierReply struct {
 // The leader that answers may have been deposed, and its source fenced long ago. So the revision is only a lower bound, and the read
 // that follows must itself be a linearizable read of the keyspace (linkwire.AfterBarrier).
 func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
-	err = whileHeld(ctx, func() error {
-		revision, err = f.barrier.pass(ctx, f.askBarrier)
+	err = retryWhileBlocked(ctx, func() error {
+		revision, err = f.barrier.do(ctx, f.askBarrier)
 		return err
 	})
 	return revision, err
@@ -40,16 +40,16 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, askTimeout+maxHold)
+	limited, cancel := context.WithTimeout(ctx, tryTimeout+maxRetryDelay)
 	defer cancel()
 	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
 	switch {
-	case err == nil && reply.Held == "":
+	case err == nil && reply.Blocked == "":
 		return reply.Revision, nil
 	case errors.Is(err, ErrNoLink):
-		err = errHeldBySwitch
+		err = errBlockedBySwitch
 	case err == nil:
-		err = reply.Held
+		err = reply.Blocked
 	}
 	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
 		return 0, refusal
@@ -59,7 +59,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 
 // refusal is Refusal after a linearizable read of the link.
 func (f *Forwarder) refusal(ctx context.Context) error {
-	l, _, err := f.readLink(ctx, linkwire.Ask())
+	l, _, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {
 		return err
 	}
@@ -67,14 +67,14 @@ func (f *Forwarder) refusal(ctx context.Context) error {
 }
 
 func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
-	if held := r.whyNotForward(); held != "" {
-		return barrierReply{Held: held}, nil
+	if blocked := r.whyNotForward(); blocked != "" {
+		return barrierReply{Blocked: blocked}, nil
 	}
 	revision, err := r.catchUp(ctx)
 	if err != nil {
-		return barrierReply{Held: r.heldBy(err)}, nil
+		return barrierReply{Blocked: r.blockedBy(err)}, nil
 	}
 	return barrierReply{Revision: revision}, nil
 }
@@ -82,24 +82,24 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 // sharedBarrier lets the reads at one node share their requests to the source. One request is under way at a time. It may miss a
 // write that was acknowledged after it began, so the reads that come meanwhile wait, and share the next.
 type sharedBarrier struct {
-	asking *semaphore.Weighted // a lock that can be waited for with a context
-	begun  atomic.Uint64       // counts the requests
+	inFlight *semaphore.Weighted // a lock that can be waited for with a context
+	begun    atomic.Uint64       // counts the requests
 
-	// Under asking.
+	// Guarded by inFlight.
 	answered uint64 // the number of the request that gave revision and err
 	revision int64
 	err      error
 }
 
-func newSharedBarrier() *sharedBarrier { return &sharedBarrier{asking: semaphore.NewWeighted(1)} }
+func newSharedBarrier() *sharedBarrier { return &sharedBarrier{inFlight: semaphore.NewWeighted(1)} }
 
-// pass returns the result of a call of ask that began after pass did.
-func (b *sharedBarrier) pass(ctx context.Context, ask func(context.Context) (int64, error)) (int64, error) {
+// do returns the result of a call of ask that began after this call did.
+func (b *sharedBarrier) do(ctx context.Context, ask func(context.Context) (int64, error)) (int64, error) {
 	tooOld := b.begun.Load()
-	if err := b.asking.Acquire(ctx, 1); err != nil {
+	if err := b.inFlight.Acquire(ctx, 1); err != nil {
 		return 0, &flotilla.Error{Code: flotilla.CodeTimeout, Cause: err}
 	}
-	defer b.asking.Release(1)
+	defer b.inFlight.Release(1)
 	if b.answered > tooOld {
 		return b.revision, b.err
 	}

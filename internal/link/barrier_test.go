@@ -20,7 +20,7 @@ func TestReadsShareOnlyARequestThatBeganAfterThem(t *testing.T) {
 		var reads sync.WaitGroup
 		for _, want := range []int64{1, 2, 2, 2, 3} {
 			reads.Go(func() {
-				if got, err := b.pass(t.Context(), ask); got != want || err != nil {
+				if got, err := b.do(t.Context(), ask); got != want || err != nil {
 					t.Errorf("got the answer to question %d (%v), want %d", got, err, want)
 				}
 			})

@@ -59,26 +59,26 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
 		return none, err
 	}
-	settings.Options = notesCodec.Marshal(&linkNotes{Flotilla: info.Flotilla})
+	settings.Options = leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla})
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
 		return none, err
 	}
 	m.log.Info("a keyspace begins to follow a source", "keyspace", name, "source", settings.Endpoints, "version", info.String())
-	made, err := m.awaitCopy(ctx, name, empty.Group)
-	if t, ok := errors.AsType[*Problem](err); ok && (t.Kind == QuotaFull || t.Kind == Credentials) {
+	imported, err := m.awaitCopy(ctx, name, empty.Group)
+	if problem, ok := errors.AsType[*Problem](err); ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
-			return none, conflictf("no keyspace was made: %v", t)
+			return none, conflictf("no keyspace was made: %v", problem)
 		}
 	}
 	if err != nil {
 		return none, unfinishedCopy(name, err)
 	}
 	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
-		made.Notes = append(made.Notes, "its quota is "+textutil.FormatSize(quota)+", to fit the source")
+		imported.Notes = append(imported.Notes, "its quota is "+textutil.FormatSize(quota)+", to fit the source")
 	}
-	return made, nil
+	return imported, nil
 }
 
 // settings checks o, and returns what the link stores of it.
@@ -94,9 +94,9 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 		return s, err
 	}
 	s.Credentials, s.Forward = o.Credentials, o.Forward
-	withNotes := s
-	withNotes.Options = notesCodec.Marshal(&linkNotes{Restored: string(make([]byte, maxNote)), Discard: 1 << 32})
-	return s, withNotes.Check()
+	withState := s
+	withState.Options = leaderStateCodec.Marshal(&leaderState{Restored: string(make([]byte, maxReasonBytes)), Discard: 1 << 32})
+	return s, withState.Check()
 }
 
 func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info, error) {
@@ -162,21 +162,21 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 	}
 	if l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
-		if reason := notesOf(l).Restored; reason != "" {
+		if reason := leaderStateOf(l).Restored; reason != "" {
 			notes = append(notes, reason+"; to give up this copy, delete the keyspace and follow again")
 		}
 		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
 	}
-	made, err := m.awaitCopy(ctx, name, id)
+	imported, err := m.awaitCopy(ctx, name, id)
 	if err != nil {
 		return none, unfinishedCopy(name, err)
 	}
-	return made, nil
+	return imported, nil
 }
 
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
 	r.setProblem(copyingSnapshot, nil) // the caller waits for the outcome of the next try
-	err := r.configure(ctx, func(s *linkwire.Source, n *linkNotes) {
+	err := r.configure(ctx, func(s *linkwire.Source, n *leaderState) {
 		if *s = wanted; r.link().State == linkwire.Diverged {
 			n.Discard, n.Restored = r.id, ""
 		}
@@ -200,8 +200,8 @@ func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.Group
 		case errors.Is(err, ErrNoLink):
 			return none, err
 		case len(report.Problems) > 0:
-			t := report.Problems[0]
-			return none, &Problem{t.Kind, fmt.Sprintf("at node %d: %s", report.Node, t.Detail)}
+			problem := report.Problems[0]
+			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}
 		}
 	}
 	return none, ctx.Err()

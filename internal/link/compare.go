@@ -82,7 +82,7 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 
 // compareProgress lets one comparison of a link run at a time, and counts its keys.
 type compareProgress struct {
-	turn *fair.Gate
+	gate *fair.Gate
 	keys atomic.Int64
 }
 
@@ -94,7 +94,7 @@ type compareProgress struct {
 //   - A read that overlaps a compaction can miss keys. The same read is then refused, so each difference must show twice.
 //   - A source that was just restored has another history, but the copy is good. So both reads must fall into one verified session.
 //   - Leases and users have no revision to read at, and reach the copy by polling. They are brought up to date first, and differ only
-//     if the source has provably stood still.
+//     if the source has provably not changed.
 //
 // Whatever stays uncertain is an error. That blocks a switch too, but changes nothing.
 type comparer struct {
@@ -108,10 +108,10 @@ type comparer struct {
 var errRaced = errors.New("the source kept changing")
 
 func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, error) {
-	if err := r.comparing.turn.Acquire(ctx, 1); err != nil {
+	if err := r.comparing.gate.Acquire(ctx, 1); err != nil {
 		return Comparison{}, fmt.Errorf("wait for another comparison: %w", err)
 	}
-	defer r.comparing.turn.Release(1)
+	defer r.comparing.gate.Release(1)
 	defer r.comparing.keys.Store(0)
 	began, l := time.Now(), r.link()
 	c := &comparer{r: r, live: l.State == linkwire.Following}
@@ -207,8 +207,8 @@ func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference
 	return second, nil
 }
 
-// settled is confirmed, repeated after a race.
-func (c *comparer) settled(ctx context.Context, what string, step compareStep) (*Difference, error) {
+// confirmedWithRetry is confirmed, repeated after a race.
+func (c *comparer) confirmedWithRetry(ctx context.Context, what string, step compareStep) (*Difference, error) {
 	for range compareTries {
 		if d, err := c.confirmed(ctx, step); !c.raced(err) {
 			return d, err
@@ -243,8 +243,8 @@ func (c *comparer) withSource(ctx context.Context, do func(context.Context, *sou
 	return do(ctx, c.r.source)
 }
 
-// askCopy has the replica here answer one of etcd's requests, in any state of the link.
-func (r *runner) askCopy(ctx context.Context, op mvccwire.Op, request, into proto.Message) error {
+// callCopy has the replica here answer one of etcd's requests, in any state of the link.
+func (r *runner) callCopy(ctx context.Context, op mvccwire.Op, request, into proto.Message) error {
 	message, err := proto.Marshal(request)
 	if err != nil {
 		return err

@@ -16,15 +16,15 @@ import (
 	"flotilla/internal/link/source"
 )
 
-func (w *world) comparison(o link.CompareOptions) link.Comparison {
+func (w *testCluster) comparison(o link.CompareOptions) link.Comparison {
 	w.t.Helper()
 	c, err := w.links().Compare(w.t.Context(), w.id(), o)
 	w.ok(c, err)
 	return c
 }
 
-// putNumbered writes the keys from k0000 up to n, in revisions of each keys. The key numbered odd is called k0499+ instead.
-func (w *world) putNumbered(to etcdClient, n, each, odd int) {
+// putNumbered writes the keys from k0000 up to n, with each keys in one revision. The key numbered odd is called k0499+ instead.
+func (w *testCluster) putNumbered(to etcdClient, n, each, odd int) {
 	txn := &pb.TxnRequest{}
 	for i := range n {
 		put := &pb.PutRequest{Key: fmt.Appendf(nil, "k%04d", i)}
@@ -40,7 +40,7 @@ func (w *world) putNumbered(to etcdClient, n, each, odd int) {
 
 // followFromTwin makes a copy of another keyspace, which fill has written, follow the source. The last revisions of both are equal,
 // so that the stream notices nothing.
-func (w *world) followFromTwin(fill func(twin etcdClient)) {
+func (w *testCluster) followFromTwin(fill func(twin etcdClient)) {
 	ctx := w.t.Context()
 	w.Create("twin")
 	twin := w.client(1, "twin")
@@ -61,7 +61,7 @@ func (w *world) followFromTwin(fill func(twin etcdClient)) {
 }
 
 func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.putNumbered(w.source, 600, 100, 599)
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 600, 100, -1) })
 		for range 2 { // the second time, the link has diverged
@@ -77,7 +77,7 @@ func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
 }
 
 func TestCompareFindsAnotherHistoryByItsHash(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.put("k0000", "overwritten later")
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 1, 1, -1) })
 		for i, want := range []string{"", "hash", "diverged"} {
@@ -88,8 +88,8 @@ func TestCompareFindsAnotherHistoryByItsHash(t *testing.T) {
 	})
 }
 
-func TestCompareTakesNoRaceForADifference(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+func TestCompareDoesNotMistakeARaceForADifference(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx := t.Context()
 		w.putNumbered(w.source, 4000, 100, -1)
 		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 100}))

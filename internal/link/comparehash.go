@@ -12,7 +12,7 @@ import (
 // compareHashes compares the checksums of both histories, from the compact revision on.
 func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 	revision := c.result.Revision
-	return c.settled(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
+	return c.confirmedWithRetry(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
 		if c.live {
 			if err := c.r.reconcileCompaction(ctx); err != nil {
 				return nil, err
@@ -31,13 +31,13 @@ func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
 func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
 	c.result.Hashed = false
 	var ours pb.HashKVResponse
-	if err := c.r.askCopy(ctx, mvccwire.OpHashKV, &pb.HashKVRequest{Revision: revision}, &ours); err != nil {
+	if err := c.r.callCopy(ctx, mvccwire.OpHashKV, &pb.HashKVRequest{Revision: revision}, &ours); err != nil {
 		return nil, err
 	}
-	if obstacle, err := c.hashObstacle(ctx, revision, max(ours.CompactRevision, 0)); err != nil {
+	if reason, err := c.whyNotComparable(ctx, revision, max(ours.CompactRevision, 0)); err != nil {
 		return nil, err
-	} else if obstacle != "" {
-		c.notef("the history was not hashed, because %s", obstacle)
+	} else if reason != "" {
+		c.notef("the history was not hashed, because %s", reason)
 		return nil, nil
 	}
 	theirs, err := c.r.source.HashKV(ctx, revision)
@@ -59,11 +59,11 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 	return nil, nil
 }
 
-// hashObstacle returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.
-func (c *comparer) hashObstacle(ctx context.Context, revision, compacted int64) (string, error) {
+// whyNotComparable returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.
+func (c *comparer) whyNotComparable(ctx context.Context, revision, compacted int64) (string, error) {
 	var first pb.RangeResponse
 	request := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Revision: revision}
-	if err := c.r.askCopy(ctx, mvccwire.OpRangeChunk, request, &first); err != nil {
+	if err := c.r.callCopy(ctx, mvccwire.OpRangeChunk, request, &first); err != nil {
 		return "", err
 	}
 	switch theirs, err := c.r.source.CompactRevision(ctx); {

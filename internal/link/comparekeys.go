@@ -64,7 +64,7 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 	defer reservation.Close()
 	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
 	var ours pb.RangeResponse
-	if err := c.r.askCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours); err != nil {
+	if err := c.r.callCopy(budget.WithCopy(ctx, reservation), mvccwire.OpRangeChunk, request, &ours); err != nil {
 		return nil, err
 	}
 	if p.next = nil; ours.More {

@@ -16,7 +16,7 @@ import (
 // compareLeases checks every lease against the source. Leases come and go between two polls, and an id can return with another TTL,
 // so what can be corrected is corrected. The difference that remains is a lease that only the copy has, and that has keys.
 func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
-	return c.settled(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
+	return c.confirmedWithRetry(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
 		if err := c.r.reconcileLeases(ctx); err != nil {
 			return nil, err
 		}
@@ -38,7 +38,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 	reservation.Count(8 * int64(cap(ids)))
 	c.result.Leases = 0
 	for from, more := int64(math.MinInt64), true; more; {
-		page, err := c.r.machine.LeasesFrom(from, leasesAtOnce)
+		page, err := c.r.machine.LeasesFrom(from, leaseBatch)
 		if err != nil {
 			return nil, err
 		}
@@ -59,16 +59,16 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 			return nil, err
 		}
 		c.result.Leases += len(common)
-		more = len(page) == leasesAtOnce && from != math.MinInt64
+		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 	return nil, nil
 }
 
 func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
-	if err := c.r.leases.turn.Acquire(ctx, 1); err != nil {
+	if err := c.r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer c.r.leases.turn.Release(1)
+	defer c.r.leases.gate.Release(1)
 	return c.r.copyTTLs(ctx, member, ours)
 }
 
@@ -76,7 +76,7 @@ func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours 
 // keys are gone there. If it was granted later, they are newer. An older key that still exists has lost its lease at the source.
 func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
 	var ours pb.LeaseTimeToLiveResponse
-	if err := c.r.askCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours); err != nil || len(ours.Keys) == 0 {
+	if err := c.r.callCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours); err != nil || len(ours.Keys) == 0 {
 		return nil, err
 	}
 	theirs, err := member.Range(ctx, &pb.RangeRequest{Key: ours.Keys[0]})

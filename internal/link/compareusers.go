@@ -17,11 +17,11 @@ import (
 
 // compareUsers compares users, roles and whether Auth is on. No API shows passwords, so the Auth revision stands in for them.
 func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
-	return c.settled(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
-		if err := c.r.users.turn.Acquire(ctx, 1); err != nil {
+	return c.confirmedWithRetry(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
+		if err := c.r.users.gate.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
-		defer c.r.users.turn.Release(1)
+		defer c.r.users.gate.Release(1)
 		err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
 			d, err = c.compareAccess(ctx, member)
 			return err

@@ -40,7 +40,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
-	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbe) == nil; {
+	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbeInterval) == nil; {
 		// An administrator who asks for another try clears the problem.
 		if f.machine.Summary().Quota != quota || err != nil && f.problemSet.all()[copyingSnapshot].Kind == "" {
 			break
@@ -51,7 +51,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 }
 
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
-	if reason := notesOf(r.link()).Restored; reason != "" {
+	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
 	r.copying.active.Store(true)
@@ -60,7 +60,7 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 		return err
 	}
 	defer r.m.snapshots.Release(1)
-	member, revision, err := r.pin(ctx)
+	member, revision, err := r.pinMember(ctx)
 	if err == nil && cause != nil {
 		err = r.checkLineage(ctx, member, revision)
 	}
@@ -77,11 +77,11 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if cause != nil {
 		r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)
 	}
-	made, err := r.m.node.CopyAgain(ctx, r.id, progressReader{snapshot, r}, r.link().ClusterID)
+	imported, err := r.m.node.CopyAgain(ctx, r.id, progressReader{snapshot, r}, r.link().ClusterID)
 	if err != nil {
 		return fmt.Errorf("copy the source's snapshot: %w", err)
 	}
-	r.log.Info("a keyspace has copied its source", "new_group", made.Group, "revision", made.Revision, "bytes", r.copying.bytes.Load(), "notes", made.Notes)
+	r.log.Info("a keyspace has copied its source", "new_group", imported.Group, "revision", imported.Revision, "bytes", r.copying.bytes.Load(), "notes", imported.Notes)
 	return nil
 }
 
@@ -92,8 +92,9 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	}
 }
 
-// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until they expire,
-// because lineage can miss a restore of the source. It keeps a keyspace that a restore has replaced, which may have writes of its own.
+// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until
+// they expire, because the check of the keys (lineage.go) can miss a restore of the source. It keeps a keyspace that a restore has
+// replaced, which may have writes of its own.
 func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()
@@ -103,7 +104,7 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 		if name == "" || g.FormerName != name || !g.Access.Suspended {
 			continue
 		}
-		reading, cancel := context.WithTimeout(ctx, askTimeout)
+		reading, cancel := context.WithTimeout(ctx, tryTimeout)
 		l, _, err := r.m.node.ReadLink(reading, g.ID)
 		cancel()
 		switch {
@@ -128,14 +129,14 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	return failed
 }
 
-// pin chooses a member that has a quorum, and returns its revision.
-func (r *runner) pin(ctx context.Context) (*source.Client, int64, error) {
+// pinMember chooses a member that has a quorum, and returns its revision.
+func (r *runner) pinMember(ctx context.Context) (*source.Client, int64, error) {
 	applied := r.revision()
 	member, revision, err := r.source.Pin(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
-	r.lag.hear(time.Now())
+	r.lag.recordContact(time.Now())
 	return member, revision, checkNotBehind(revision, applied)
 }
 
@@ -150,7 +151,7 @@ func (p progressReader) Read(b []byte) (int, error) {
 	n, err := p.from.Read(b)
 	if n > 0 {
 		p.runner.copying.bytes.Add(int64(n))
-		p.runner.lag.hear(time.Now())
+		p.runner.lag.recordContact(time.Now())
 	}
 	return n, err
 }

@@ -11,14 +11,14 @@
 //
 // The core:
 //
-//	manager.go  Manager: starting and finding runners
-//	leader.go   calls from any node to the runner of a keyspace
-//	runner.go   one link at its leader, and its tasks
-//	notes.go    what a runner leaves in the link for its successors
-//	report.go   what status shows of a link
-//	problem.go  the reasons why a link makes no progress
-//	lag.go      measuring the lag
-//	limits.go   intervals and bounds
+//	manager.go      Manager: starting and finding runners
+//	leader.go       calls from any node to the runner of a keyspace
+//	runner.go       one link at its leader, and its tasks
+//	leaderstate.go  what a runner leaves in the link for its successors
+//	report.go       what status shows of a link
+//	problem.go      the reasons why a link makes no progress
+//	lag.go          measuring the lag
+//	limits.go       intervals and bounds
 //
 // Following:
 //
@@ -29,7 +29,7 @@
 //	stream.go   receiving revisions, and replaying them in batches
 //	queue.go    the revisions between those two steps
 //	history.go  whether the source continues the history of the copy
-//	lineage.go  judging that by the keys alone
+//	lineage.go  checking that by the keys alone
 //	mirror.go   polling for what no watch shows; compactions
 //	leases.go   leases
 //	users.go    users and roles

@@ -10,10 +10,10 @@ import (
 func (m *Manager) DelayLeases(id flotilla.GroupID, d time.Duration) error {
 	r := m.enter(id)
 	defer r.calls.Done()
-	if err := r.leases.turn.Acquire(r.ctx, 1); err != nil {
+	if err := r.leases.gate.Acquire(r.ctx, 1); err != nil {
 		return err
 	}
-	defer r.leases.turn.Release(1)
+	defer r.leases.gate.Release(1)
 	time.Sleep(d)
 	return nil
 }

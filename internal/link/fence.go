@@ -18,7 +18,7 @@ var (
 	Disarmed = Kind(findings.SourceDisarmed.Code)
 	// Written means that the source has changes that the switched keyspace lacks.
 	Written = Kind(findings.SourceWritten.Code)
-	// Unfenced means that the source has not returned since the keyspace was promoted.
+	// Unfenced means that the source has not come back since the keyspace was promoted.
 	Unfenced = Kind(findings.SourceUnfenced.Code)
 	// StillFenced means that the alarm of an aborted attempt may stand, and cannot be lifted.
 	StillFenced = Kind(findings.SourceStillFenced.Code)
@@ -27,7 +27,7 @@ var (
 const (
 	// fenceInterval is how often the source's alarms are listed while one matters. Each list costs etcd a write to its WAL.
 	fenceInterval = 2 * time.Second
-	// sourceTimeout bounds a few small calls to the source. It allows for passing over two hung members.
+	// sourceTimeout bounds a few small calls to the source. It allows for skipping two hung members.
 	sourceTimeout = 6 * time.Second
 )
 

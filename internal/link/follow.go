@@ -18,12 +18,12 @@ const (
 	copyingSnapshot = "copying a snapshot"
 )
 
-// errOvertaken says that only a snapshot can bring the copy up to date.
-var errOvertaken = errors.New("the source has compacted revisions that the copy lacks")
+// errNeedsSnapshot says that only a snapshot can bring the copy up to date.
+var errNeedsSnapshot = errors.New("the source has compacted revisions that the copy lacks")
 
 // wantsCopy reports whether the keyspace has nothing that a snapshot must not replace.
 func (r *runner) wantsCopy(l linkwire.Link) bool {
-	return l.State == linkwire.Copying || l.State == linkwire.Diverged && notesOf(l).Discard == r.id
+	return l.State == linkwire.Copying || l.State == linkwire.Diverged && leaderStateOf(l).Discard == r.id
 }
 
 // follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of runner.follow.
@@ -39,7 +39,7 @@ type follower struct {
 func (r *runner) follow(ctx context.Context) {
 	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
 	for r.awaitLink(ctx, active) {
-		f := follower{runner: r, timeout: silentWatch}
+		f := follower{runner: r, timeout: watchIdleTimeout}
 		r.while(ctx, active, f.step)
 		for _, work := range []string{connecting, replaying, copyingSnapshot} {
 			r.setProblem(work, nil)
@@ -71,7 +71,7 @@ func (f *follower) step(ctx context.Context) {
 		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
-	if err == nil || errors.Is(err, errOvertaken) || source.KindOf(err) == source.TooLarge {
+	if err == nil || errors.Is(err, errNeedsSnapshot) || source.KindOf(err) == source.TooLarge {
 		err = f.copyOrWait(ctx, err)
 	}
 	if err == nil || ctx.Err() != nil {
@@ -81,20 +81,20 @@ func (f *follower) step(ctx context.Context) {
 		f.reconnect = 0
 	}
 	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
-	switch t := problemFromError(err); {
-	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy was overtaken
+	switch problem := problemFromError(err); {
+	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy needs a snapshot
 	case errors.Is(err, errSilentWatch):
 		f.setProblem(replaying, err)
-		f.timeout = min(2*f.timeout, maxSilentWatch)
-	case t.Kind == Restored:
+		f.timeout = min(2*f.timeout, maxWatchIdleTimeout)
+	case problem.Kind == Restored:
 		f.setProblem(connecting, err)
-		if f.noteRestored(ctx, t.Detail) == nil {
+		if f.recordRestored(ctx, problem.Detail) == nil {
 			f.reconnect = recheckRestored
 		}
-	case t.Kind == QuotaFull:
+	case problem.Kind == QuotaFull:
 		f.setProblem(replaying, err)
 		f.awaitSpace(ctx, maxRecopy)
-	case t.Kind == Stalled && source.KindOf(err) == "":
+	case problem.Kind == Stalled && source.KindOf(err) == "":
 		f.setProblem(replaying, err)
 	default:
 		f.setProblem(connecting, err)
@@ -106,7 +106,7 @@ func (f *follower) step(ctx context.Context) {
 // because one that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
-	for end := time.Now().Add(limit); time.Now().Before(end) && syncutil.Sleep(ctx, untilNext(idleProbe)) == nil; {
+	for end := time.Now().Add(limit); time.Now().Before(end) && syncutil.Sleep(ctx, untilNext(idleProbeInterval)) == nil; {
 		if now := r.machine.Summary(); now.Quota != before.Quota || now.Size < before.Size || !now.NoSpace {
 			return
 		}

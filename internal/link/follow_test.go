@@ -18,17 +18,17 @@ import (
 	"flotilla/mvcc"
 )
 
-func (w *world) machineOf(keyspace string) *mvcc.Machine {
+func (w *testCluster) machineOf(keyspace string) *mvcc.Machine {
 	id, _ := w.running().Host.View().Keyspace(keyspace)
 	return w.running().Keyspaces.Store().Lookup(id)
 }
 
-func (w *world) compactSource(revision int64) {
+func (w *testCluster) compactSource(revision int64) {
 	w.t.Helper()
 	w.ok(w.source.Compact(w.t.Context(), &pb.CompactionRequest{Revision: revision}))
 }
 
-func (w *world) awaitHealthy() {
+func (w *testCluster) awaitHealthy() {
 	w.t.Helper()
 	w.awaitEqual()
 	w.within(10*time.Second, "no problem and no lag", func() bool {
@@ -38,7 +38,7 @@ func (w *world) awaitHealthy() {
 }
 
 func TestFollowCopiesEverythingAndThenWritesNothing(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx := t.Context()
 		w.put("before", "1")
 		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 100}))
@@ -72,7 +72,7 @@ func TestFollowCopiesEverythingAndThenWritesNothing(t *testing.T) {
 }
 
 func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, w *world) {
+	simulate(t, 3, func(t *testing.T, w *testCluster) {
 		w.follow(link.Options{})
 		for i := range 2 { // whichever member it uses hangs once
 			w.setProxies(hang)
@@ -103,8 +103,8 @@ func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
 	})
 }
 
-func TestOvertakenCopyIsReplaced(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+func TestCopyBehindACompactionIsReplaced(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.put("stays", "1")
 		w.follow(link.Options{Quota: 5 << 20})
 		var names []string
@@ -134,7 +134,7 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 }
 
 func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.follow(link.Options{})
 		n, old := w.running(), w.id()
 		var state bytes.Buffer
@@ -151,8 +151,8 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 }
 
 // Locks come and go without a trace, which must not look like a restore that has lost the last of them.
-func TestCompactedLocksAreNoRestore(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+func TestCompactedLocksAreNotMistakenForARestore(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		lock := &pb.PutRequest{Key: []byte("lock"), Lease: 1}
 		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 100}))
 		w.ok(w.source.Put(t.Context(), lock))
@@ -169,7 +169,7 @@ func TestCompactedLocksAreNoRestore(t *testing.T) {
 }
 
 // whileStopped calls do with the data directory of node 1, while that is down.
-func (w *world) whileStopped(do func(dir string) error) {
+func (w *testCluster) whileStopped(do func(dir string) error) {
 	dir := w.Node(1).Dir
 	w.Kill(1)
 	w.ok(nil, do(dir))
@@ -180,19 +180,19 @@ func (w *world) whileStopped(do func(dir string) error) {
 }
 
 func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
-	for name, afterwards := range map[string]func(*world){
-		"behind":    func(*world) {},
-		"ahead":     func(s *world) { s.put("k", "other"); s.put("k", "3"); s.put("k", "4") },
-		"compacted": func(s *world) { s.put("x", "1"); s.put("x", "2"); s.compactSource(s.put("x", "3")) },
+	for name, afterwards := range map[string]func(*testCluster){
+		"behind":    func(*testCluster) {},
+		"ahead":     func(s *testCluster) { s.put("k", "other"); s.put("k", "3"); s.put("k", "4") },
+		"compacted": func(s *testCluster) { s.put("x", "1"); s.put("x", "2"); s.compactSource(s.put("x", "3")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, 1, func(t *testing.T, w *world) {
-				s, backup := newWorld(t, 1), t.TempDir()
+			simulate(t, 1, func(t *testing.T, w *testCluster) {
+				s, backup := newTestCluster(t, 1), t.TempDir()
 				s.put("k", "1")
 				s.whileStopped(func(dir string) error { return os.CopyFS(backup, os.DirFS(dir)) })
 				s.put("k", "2")
 				last := s.put("k", "3")
-				w.proxies[0].leadTo(s, 1)
+				w.proxies[0].routeTo(s, 1)
 				w.follow(link.Options{})
 				id := w.id()
 				w.setProxies(refuse)
@@ -218,7 +218,7 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 }
 
 func TestFullQuotaAndReplacedSourceAreNamed(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		admin := w.running().Host.Admin()
 		w.follow(link.Options{Quota: 1000})
 		w.put("k", strings.Repeat("v", 2000))
@@ -232,7 +232,7 @@ func TestFullQuotaAndReplacedSourceAreNamed(t *testing.T) {
 }
 
 func TestFollowRefusals(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.put("k", strings.Repeat("v", 2000))
 		other := w.Create("other")
 		refused := func(name string, o link.Options, want string) {
@@ -260,7 +260,7 @@ func TestFollowRefusals(t *testing.T) {
 }
 
 func TestLeasesArePolledSoonAfterAPollHadToWait(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 1000}))
 		w.follow(link.Options{})
 		w.awaitHealthy()

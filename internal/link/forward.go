@@ -54,7 +54,7 @@ type forwardReply struct {
 	Code uint32
 	Text string
 	// It has had no effect, and may be sent again.
-	Held heldError
+	Blocked blockedError
 }
 
 func (m *Manager) serveForwarding() {
@@ -83,14 +83,14 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 			return forwardReply{}, withoutEffect(err)
 		}
 	}
-	switch held := r.whyNotForward(); {
-	case held != "":
-		return forwardReply{Held: held}, nil
+	switch blocked := r.whyNotForward(); {
+	case blocked != "":
+		return forwardReply{Blocked: blocked}, nil
 	case op.repeatable:
-		return r.askAboutLeases(ctx, q)
+		return r.forwardLeaseRequest(ctx, q)
 	}
-	if held := r.awaitStream(ctx); held != "" {
-		return forwardReply{Held: held}, nil
+	if blocked := r.awaitStream(ctx); blocked != "" {
+		return forwardReply{Blocked: blocked}, nil
 	}
 	reply, err := r.sendWrite(ctx, q)
 	if q.Op == mvccwire.OpLeaseGrant && len(reply.Response) > 0 {
@@ -98,7 +98,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	}
 	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
 		// The wait only saves the calling node from polling, so the reply stands whatever becomes of it.
-		limited, cancel := context.WithTimeout(ctx, askTimeout)
+		limited, cancel := context.WithTimeout(ctx, tryTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
 			syncutil.StoreMax(&r.overdue, reply.Revision)
@@ -110,32 +110,32 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 // copyGrant gives the copy a lease that the source has just granted. If the source were lost before the next poll, the lease would be
 // missing, or have the TTL of a placeholder and expire between two keep-alives. After a failure here, that poll copies it.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
 	granted := linkwire.Lease{ID: numberIn(response, etcdfield.LeaseGrantResponseID), TTL: numberIn(response, etcdfield.LeaseGrantResponseTTL)}
 	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
 }
 
 // whyNotForward returns why this leader asks nothing of the source for clients, or "".
-func (r *runner) whyNotForward() heldError {
+func (r *runner) whyNotForward() blockedError {
 	switch {
 	case Refusal(r.link()) != nil:
-		return errHeldBySwitch // the calling node reads the link again
-	case r.trusted() != nil:
-		return errHeldByUncertainty
+		return errBlockedBySwitch // the calling node reads the link again
+	case r.checkSourceUnchanged() != nil:
+		return errBlockedByRestore
 	}
 	return ""
 }
 
 // awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and could not be acknowledged.
-func (r *runner) awaitStream(ctx context.Context) heldError {
-	ctx, cancel := context.WithTimeout(ctx, maxHold)
+func (r *runner) awaitStream(ctx context.Context) blockedError {
+	ctx, cancel := context.WithTimeout(ctx, maxRetryDelay)
 	defer cancel()
 	if _, err := r.awaitSession(ctx); err != nil {
-		return r.heldBy(err)
+		return r.blockedBy(err)
 	}
 	if r.revision() < r.overdue.Load() {
-		return errHeldByLag
+		return errBlockedByLag
 	}
 	return ""
 }
@@ -151,22 +151,22 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
 	switch {
 	case result.Outcome == source.Unknown, made && result.Revision <= before: // the latter: the source has just been restored
-		r.writers.noteUnknown(time.Now())
+		r.writers.recordUnknown(time.Now())
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome, Group: r.id, Detail: "the source has not answered"}
 	case result.Outcome != source.Done:
 	case q.Op == mvccwire.OpLeaseGrant:
-		r.writers.noteRenewal(numberIn(result.Response, etcdfield.LeaseGrantResponseID), numberIn(result.Response, etcdfield.LeaseGrantResponseTTL), time.Now())
+		r.writers.recordRenewal(numberIn(result.Response, etcdfield.LeaseGrantResponseID), numberIn(result.Response, etcdfield.LeaseGrantResponseTTL), time.Now())
 	case q.Op == mvccwire.OpLeaseRevoke:
-		r.writers.noteRenewal(numberIn(q.Message, etcdfield.LeaseRevokeRequestID), 0, time.Now())
+		r.writers.recordRenewal(numberIn(q.Message, etcdfield.LeaseRevokeRequestID), 0, time.Now())
 	case made:
-		r.writers.noteForwarded(result.Revision)
+		r.writers.recordForwarded(result.Revision)
 	}
 	return r.replyOf(result), nil
 }
 
-// askAboutLeases forwards a keep-alive, or a question for a lease's time or for all leases.
-func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// forwardLeaseRequest forwards a keep-alive, or a request for a lease's TTL or for all leases.
+func (r *runner) forwardLeaseRequest(ctx context.Context, q forwardRequest) (forwardReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
 	defer cancel()
 	var response proto.Message
 	switch q.Op {
@@ -174,13 +174,13 @@ func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardR
 		id := numberIn(q.Message, etcdfield.LeaseKeepAliveRequestID)
 		ttls, err := r.renewOwn(ctx, id)
 		if err != nil {
-			return forwardReply{Held: r.heldBy(err)}, nil
+			return forwardReply{Blocked: r.blockedBy(err)}, nil
 		}
 		response = &pb.LeaseKeepAliveResponse{ID: id, TTL: ttls[0]}
 	case mvccwire.OpLeases:
 		ids, _, err := r.source.Leases(ctx)
 		if err != nil {
-			return forwardReply{Held: r.heldBy(err)}, nil
+			return forwardReply{Blocked: r.blockedBy(err)}, nil
 		}
 		list := new(pb.LeaseLeasesResponse)
 		for _, id := range ids {
@@ -203,21 +203,21 @@ func (r *runner) replyOf(result source.Result) forwardReply {
 		s := status.Convert(result.Err)
 		return forwardReply{Code: uint32(s.Code()), Text: s.Message()}
 	case source.Fenced:
-		return forwardReply{Held: errHeldByFence}
+		return forwardReply{Blocked: errBlockedByFence}
 	}
-	return forwardReply{Held: r.heldBy(result.Err)}
+	return forwardReply{Blocked: r.blockedBy(result.Err)}
 }
 
-// heldBy returns what a client gets for an error of the source or of the stream.
-func (r *runner) heldBy(err error) heldError {
+// blockedBy returns what a client gets for an error of the source or of the stream.
+func (r *runner) blockedBy(err error) blockedError {
 	s := r.verified.Load()
 	switch kind := problemFromError(err).Kind; {
 	case source.KindOf(err) == source.Corrupt:
-		return errHeldByFence
+		return errBlockedByFence
 	case kind == Restored, kind == Replaced:
-		return errHeldByUncertainty
+		return errBlockedByRestore
 	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
-		return errHeldBySource
+		return errBlockedBySource
 	}
-	return errHeldByLag
+	return errBlockedByLag
 }

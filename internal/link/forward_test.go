@@ -30,8 +30,8 @@ var (
 )
 
 // forwarding runs a test with a keyspace that forwards. The key "k" has version 1.
-func forwarding(t *testing.T, nodes int, test func(*testing.T, *world)) {
-	simulate(t, nodes, func(t *testing.T, w *world) {
+func forwarding(t *testing.T, nodes int, test func(*testing.T, *testCluster)) {
+	simulate(t, nodes, func(t *testing.T, w *testCluster) {
 		w.put("k", "")
 		w.follow(link.Options{Forward: true})
 		w.awaitEqual()
@@ -41,7 +41,7 @@ func forwarding(t *testing.T, nodes int, test func(*testing.T, *world)) {
 
 func errorOf(_ any, err error) error { return err }
 
-func (w *world) readK(c etcdClient, request *pb.RangeRequest) *mvccpb.KeyValue {
+func (w *testCluster) readK(c etcdClient, request *pb.RangeRequest) *mvccpb.KeyValue {
 	w.t.Helper()
 	r, err := c.Range(w.t.Context(), request)
 	w.ok(r, err)
@@ -60,8 +60,8 @@ func (c etcdClient) keepAliveOnce(ctx context.Context, lease int64) (ttl int64, 
 	return r.GetTTL(), err
 }
 
-// wantHTTP demands a text in the answer of the keyspace "copy" at node 1. A request with a body is a POST.
-func (w *world) wantHTTP(path, body, want string) {
+// wantHTTP requires a text in the answer of the keyspace "copy" at node 1. A request with a body is a POST.
+func (w *testCluster) wantHTTP(path, body, want string) {
 	w.t.Helper()
 	request, _ := http.NewRequestWithContext(w.t.Context(), http.MethodGet, w.URL(1)+path, strings.NewReader(body))
 	if request.Host = "copy.localhost"; body != "" {
@@ -76,7 +76,7 @@ func (w *world) wantHTTP(path, body, want string) {
 }
 
 func TestEveryNodeForwards(t *testing.T) {
-	forwarding(t, 4, func(t *testing.T, w *world) { // one node has no replica
+	forwarding(t, 4, func(t *testing.T, w *testCluster) { // one node has no replica
 		ctx := t.Context()
 		for node := flotilla.NodeID(1); node <= 4; node++ {
 			c, lease := w.client(node, "copy"), int64(node)
@@ -118,7 +118,7 @@ func TestEveryNodeForwards(t *testing.T) {
 }
 
 func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
-	forwarding(t, 3, func(t *testing.T, w *world) {
+	forwarding(t, 3, func(t *testing.T, w *testCluster) {
 		w.ok(w.copy.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 10}))
 		var written atomic.Int64
 		var done atomic.Bool
@@ -153,8 +153,8 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 	})
 }
 
-func TestWriteIsHeldByAFenceAndNotRepeatedAfterALostAnswer(t *testing.T) {
-	forwarding(t, 1, func(t *testing.T, w *world) {
+func TestWriteIsBlockedByAFenceAndNotRepeatedAfterALostAnswer(t *testing.T) {
+	forwarding(t, 1, func(t *testing.T, w *testCluster) {
 		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 7)
 		w.wantErrorWith("fenced", errorOf(w.copy.Put(t.Context(), putK)))
 		outcome := make(chan error)
@@ -181,11 +181,11 @@ func TestWriteIsHeldByAFenceAndNotRepeatedAfterALostAnswer(t *testing.T) {
 }
 
 func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
-	forwarding(t, 3, func(t *testing.T, w *world) {
+	forwarding(t, 3, func(t *testing.T, w *testCluster) {
 		old := w.Leader("copy")
 		c, other := w.client(old, "copy"), old%3+1
 		for _, p := range w.proxies {
-			p.leadTo(w, other)
+			p.routeTo(w, other)
 		}
 		w.setProxies(refuse)
 		w.setProxies(pass)
@@ -217,7 +217,7 @@ func TestCutOffLeaderServesNothingFromTheSource(t *testing.T) {
 }
 
 func TestLockIsHeldOverTheSwitch(t *testing.T) {
-	forwarding(t, 1, func(t *testing.T, w *world) {
+	forwarding(t, 1, func(t *testing.T, w *testCluster) {
 		for lease := range int64(2) {
 			w.ok(w.copy.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: lease + 1, TTL: 60}))
 		}
@@ -234,7 +234,7 @@ func TestLockIsHeldOverTheSwitch(t *testing.T) {
 }
 
 func TestHealthSaysWhetherReadsWork(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		w.wantErrorWith("--forward", errorOf(w.copy.Put(t.Context(), putK)))
 		w.wantErrorWith("--forward", errorOf(w.copy.Range(t.Context(), getK)))
 		w.wantErrorWith("--forward", errorOf(w.copy.keepAliveOnce(t.Context(), 1)))
@@ -251,7 +251,7 @@ func TestHealthSaysWhetherReadsWork(t *testing.T) {
 }
 
 func TestOnlyTheSourcesOwnWritersBlockTheSwitch(t *testing.T) {
-	forwarding(t, 1, func(t *testing.T, w *world) {
+	forwarding(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, o := t.Context(), link.SwitchOptions{DryRun: true, Quiet: 4 * time.Second}
 		want := func(evidence string) {
 			t.Helper()
@@ -280,7 +280,7 @@ func TestOnlyTheSourcesOwnWritersBlockTheSwitch(t *testing.T) {
 }
 
 func TestForwardedWritesNeedTheCallersRights(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, dir := t.Context(), t.TempDir()
 		for _, name := range []string{"root", "app"} {
 			w.ok(w.source.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: "root"}))
@@ -308,7 +308,7 @@ func TestForwardedWritesNeedTheCallersRights(t *testing.T) {
 }
 
 func TestWatchesEndWhenTheCopyDiverges(t *testing.T) {
-	forwarding(t, 1, func(t *testing.T, w *world) {
+	forwarding(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		open, err := w.copy.Watch(ctx)

@@ -25,36 +25,36 @@ const (
 	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
 	renewalBytes = 128 << 10
-	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies go in pieces.
+	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies are sent in chunks.
 	maxInline = 64 << 10
-	// askTimeout bounds one try of something that can be repeated. It lets the client of the source pass over one hung member.
-	askTimeout = 3 * time.Second
-	// A request that is held tries again after an eighth of the time that it has waited, within these bounds.
-	minHold = 2 * time.Millisecond
-	maxHold = 250 * time.Millisecond
+	// tryTimeout bounds one try of something that can be repeated. It lets the client of the source skip one hung member.
+	tryTimeout = 3 * time.Second
+	// A request that is blocked tries again after an eighth of the time that it has waited, within these bounds.
+	minRetryDelay = 2 * time.Millisecond
+	maxRetryDelay = 250 * time.Millisecond
 )
 
 // ErrSwitched says that the keyspace no longer follows its source, and that the request is to run at the keyspace itself.
 var ErrSwitched = errors.New("the keyspace no longer follows a source")
 
-// heldError is why a request cannot be served at the moment. It has had no effect. Tenants read the text, so it names neither the
+// blockedError is why a request cannot be served at the moment. It has had no effect. Tenants read the text, so it names neither the
 // source's addresses nor files.
-type heldError string
+type blockedError string
 
 const (
-	errHeldBySwitch      = heldError("the switch from its source is taking long")
-	errHeldByFence       = heldError("its source is fenced by the alarm CORRUPT")
-	errHeldByLag         = heldError("it has fallen behind its source")
-	errHeldByUncertainty = heldError("its source was restored or replaced")
-	errHeldBySource      = heldError("it has no working connection to its source")
+	errBlockedBySwitch  = blockedError("the switch from its source is taking long")
+	errBlockedByFence   = blockedError("its source is fenced by the alarm CORRUPT")
+	errBlockedByLag     = blockedError("it has fallen behind its source")
+	errBlockedByRestore = blockedError("its source was restored or replaced")
+	errBlockedBySource  = blockedError("it has no working connection to its source")
 )
 
-func (e heldError) Error() string {
+func (e blockedError) Error() string {
 	return "flotilla: the keyspace follows another cluster, and " + string(e) + ": the request had no effect; see `flotilla keyspace show`"
 }
 
 // GRPCStatus makes the error a gRPC status.
-func (e heldError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
+func (e blockedError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
 
 // Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe for concurrent use.
 //
@@ -81,7 +81,7 @@ func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
 }
 
 // Send has the source carry out a command or query whose op Forwards accepts, and returns the answer in the machine's form.
-// During a switch it holds the request, until shortly before the deadline that ctx must have.
+// During a switch it blocks the request, until shortly before the deadline that ctx must have.
 // Errors are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a gRPC status.
 func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	q, err := readClientRequest(command)
@@ -89,7 +89,7 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 		return nil, err
 	}
 	var reply forwardReply
-	if err := whileHeld(ctx, func() (err error) {
+	if err := retryWhileBlocked(ctx, func() (err error) {
 		if err = f.check(ctx, q); err == nil {
 			reply, err = f.askLeader(ctx, q)
 		}
@@ -99,14 +99,14 @@ func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
 	}
 	rejection := status.Error(codes.Code(reply.Code), reply.Text)
 	if q.op == mvccwire.OpCompact && (rejection == nil || errors.Is(rejection, rpctypes.ErrGRPCCompacted)) {
-		if untilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
+		if retryUntilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
 			return nil, rpctypes.ErrGRPCTimeout
 		}
 	}
 	if rejection != nil {
 		return nil, rejection
 	}
-	switch err := untilDone(ctx, func() error { return f.confirm(ctx, q, &reply) }); {
+	switch err := retryUntilDone(ctx, func() error { return f.confirm(ctx, q, &reply) }); {
 	case err == nil:
 		return machineAnswer(reply.Revision, reply.Response), nil
 	case q.repeatable:
@@ -128,7 +128,7 @@ func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
 	case err != nil:
 		return err
 	case l.State == linkwire.Switching && l.Forward && !q.repeatable:
-		return errHeldBySwitch
+		return errBlockedBySwitch
 	}
 	return Refusal(l)
 }
@@ -181,9 +181,9 @@ func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardRepl
 	reply, err := forwardService.call(ctx, f.m, f.group.ID(), request)
 	switch {
 	case errors.Is(err, ErrNoLink):
-		return reply, errHeldBySwitch // the next check finds out
-	case reply.Held != "":
-		return reply, reply.Held
+		return reply, errBlockedBySwitch // the next check finds out
+	case reply.Blocked != "":
+		return reply, reply.Blocked
 	case q.repeatable:
 		return reply, withoutEffect(err)
 	}
@@ -196,14 +196,14 @@ func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
 	if errors.Is(err, mvccwire.ErrLinkChanged) { // switched meanwhile; if the machine refuses, it has compacted that far
 		_, err = f.m.node.Propose(ctx, f.group, q.command)
 	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
-		return errHeldByLag
+		return errBlockedByLag
 	}
 	return withoutEffect(err)
 }
 
 // confirm returns nil if the client may have the source's reply to q.
 func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forwardReply) error {
-	l, revision, err := f.readLink(ctx, linkwire.Ask())
+	l, revision, err := f.readLink(ctx, linkwire.InfoQuery())
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forward
 	}
 	switch {
 	case l.Follows() && revision < reply.Revision:
-		return errHeldByLag
+		return errBlockedByLag
 	case l.Follows(): // a later switch gives every lease its full time
 		return nil
 	case q.repeatable:
@@ -233,31 +233,34 @@ func withoutEffect(err error) error {
 	return err
 }
 
-// whileHeld repeats try while it returns a heldError. Waiting for a leader of the keyspace is left to the caller.
-func whileHeld(ctx context.Context, try func() error) error { return repeatWhile(ctx, isHeld, try) }
+// retryWhileBlocked repeats try while it returns a blockedError. Waiting for a leader of the keyspace is left to the caller.
+func retryWhileBlocked(ctx context.Context, try func() error) error {
+	return repeatWhile(ctx, isBlocked, try)
+}
 
-// untilDone is whileHeld that also waits for a leader. It is for the steps after the source's answer, which the caller cannot repeat.
-func untilDone(ctx context.Context, try func() error) error {
+// retryUntilDone is retryWhileBlocked that also waits for a leader. It is for the steps after the source's answer, which the caller
+// cannot repeat.
+func retryUntilDone(ctx context.Context, try func() error) error {
 	return repeatWhile(ctx, func(err error) bool {
 		e, ok := errors.AsType[*flotilla.Error](err)
-		return ok && e.Retryable() || isHeld(err)
+		return ok && e.Retryable() || isBlocked(err)
 	}, try)
 }
 
-func isHeld(err error) bool {
-	_, held := errors.AsType[heldError](err)
-	return held
+func isBlocked(err error) bool {
+	_, blocked := errors.AsType[blockedError](err)
+	return blocked
 }
 
 // repeatWhile gives up shortly before the deadline of ctx, because a refusal after that is an unknown outcome to the client.
-func repeatWhile(ctx context.Context, passing func(error) bool, try func() error) error {
+func repeatWhile(ctx context.Context, retryable func(error) bool, try func() error) error {
 	began := time.Now()
 	deadline, _ := ctx.Deadline()
 	for {
 		err := try()
 		waited := time.Since(began)
-		delay := min(max(waited/8, minHold), maxHold)
-		if !passing(err) || waited+delay > deadline.Sub(began)/10*9 || syncutil.Sleep(ctx, delay) != nil {
+		delay := min(max(waited/8, minRetryDelay), maxRetryDelay)
+		if !retryable(err) || waited+delay > deadline.Sub(began)/10*9 || syncutil.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-func TestSourceGetsWhatWasCheckedAndNoMarks(t *testing.T) {
+func TestSourceGetsWhatWasCheckedAndNoInternalFields(t *testing.T) {
 	caller := mvccwire.Caller{User: "app", Login: 3}
 	message := mvccwire.AppendBytes(mvccwire.ClaimMark{Request: 1}.Append(nil), etcdfield.PutRequestKey, []byte("first"))
 	want := mvccwire.AppendBytes(nil, etcdfield.PutRequestKey, []byte("second"))

@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// world is a simulated cluster whose keyspace "copy" can follow its keyspace "default", through one proxy for each node.
-type world struct {
+// testCluster is a simulated cluster whose keyspace "copy" can follow its keyspace "default", through one proxy for each node.
+type testCluster struct {
 	*etcdtest.Cluster
 	t            *testing.T
 	source, copy etcdClient
@@ -37,16 +37,16 @@ type etcdClient struct {
 	pb.AuthClient
 }
 
-func simulate(t *testing.T, nodes int, test func(*testing.T, *world)) {
-	testenv.Bubble(t, func(t *testing.T) { test(t, newWorld(t, nodes)) })
+func simulate(t *testing.T, nodes int, test func(*testing.T, *testCluster)) {
+	testenv.Bubble(t, func(t *testing.T) { test(t, newTestCluster(t, nodes)) })
 }
 
-func newWorld(t *testing.T, nodes int) *world {
-	w := &world{Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes}), t: t}
+func newTestCluster(t *testing.T, nodes int) *testCluster {
+	w := &testCluster{Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes}), t: t}
 	w.source, w.copy = w.client(1, "default"), w.client(1, "copy")
 	for i := range nodes {
 		p := &proxy{listener: w.Listen()}
-		p.leadTo(w, flotilla.NodeID(i+1))
+		p.routeTo(w, flotilla.NodeID(i+1))
 		go p.serve()
 		t.Cleanup(func() { _ = p.listener.Close(); p.set(refuse) })
 		w.proxies = append(w.proxies, p)
@@ -54,20 +54,20 @@ func newWorld(t *testing.T, nodes int) *world {
 	return w
 }
 
-func (w *world) client(node flotilla.NodeID, keyspace string) etcdClient {
+func (w *testCluster) client(node flotilla.NodeID, keyspace string) etcdClient {
 	c := w.Dial(node, keyspace)
 	return etcdClient{pb.NewKVClient(c), pb.NewLeaseClient(c), pb.NewWatchClient(c), pb.NewMaintenanceClient(c), pb.NewAuthClient(c)}
 }
 
 // ok fails the test if a call has failed.
-func (w *world) ok(_ any, err error) {
+func (w *testCluster) ok(_ any, err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) running() *etcdtest.Node {
+func (w *testCluster) running() *etcdtest.Node {
 	id := flotilla.NodeID(1)
 	for w.Node(id) == nil {
 		id++
@@ -75,21 +75,21 @@ func (w *world) running() *etcdtest.Node {
 	return w.Node(id)
 }
 
-func (w *world) links() *link.Manager { return w.running().Links }
+func (w *testCluster) links() *link.Manager { return w.running().Links }
 
-func (w *world) id() flotilla.GroupID {
+func (w *testCluster) id() flotilla.GroupID {
 	id, _ := w.running().Host.View().Keyspace("copy")
 	return id
 }
 
-func (w *world) endpoints() (urls []string) {
+func (w *testCluster) endpoints() (urls []string) {
 	for _, p := range w.proxies {
 		urls = append(urls, "http://"+p.listener.Addr().String())
 	}
 	return urls
 }
 
-func (w *world) follow(o link.Options) {
+func (w *testCluster) follow(o link.Options) {
 	w.t.Helper()
 	if o.Endpoints == nil {
 		o.Endpoints = w.endpoints()
@@ -100,21 +100,21 @@ func (w *world) follow(o link.Options) {
 }
 
 // put writes at the source, and returns the revision.
-func (w *world) put(key, value string) int64 {
+func (w *testCluster) put(key, value string) int64 {
 	w.t.Helper()
 	r, err := w.source.Put(w.t.Context(), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 	w.ok(r, err)
 	return r.Header.Revision
 }
 
-func (w *world) report() link.Report {
+func (w *testCluster) report() link.Report {
 	w.t.Helper()
 	r, err := w.links().Report(w.t.Context(), w.id())
 	w.ok(r, err)
 	return r
 }
 
-func (w *world) within(limit time.Duration, what string, done func() bool) {
+func (w *testCluster) within(limit time.Duration, what string, done func() bool) {
 	w.t.Helper()
 	for end := time.Now().Add(limit); !done(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
@@ -125,7 +125,7 @@ func (w *world) within(limit time.Duration, what string, done func() bool) {
 }
 
 // awaitEqual waits until both sides have the same revision, compact revision and hash.
-func (w *world) awaitEqual() {
+func (w *testCluster) awaitEqual() {
 	w.t.Helper()
 	w.within(20*time.Second, "equal hashes", func() bool {
 		theirs, _ := w.source.HashKV(w.t.Context(), &pb.HashKVRequest{})
@@ -135,14 +135,14 @@ func (w *world) awaitEqual() {
 	})
 }
 
-func (w *world) awaitProblem(kind link.Kind) {
+func (w *testCluster) awaitProblem(kind link.Kind) {
 	w.t.Helper()
 	w.within(10*time.Second, string(kind), func() bool {
 		return slices.ContainsFunc(w.report().Problems, func(t link.Problem) bool { return t.Kind == kind })
 	})
 }
 
-func (w *world) setProxies(mode proxyMode) {
+func (w *testCluster) setProxies(mode proxyMode) {
 	for _, p := range w.proxies {
 		p.set(mode)
 	}
@@ -166,8 +166,8 @@ type proxy struct {
 	conns []net.Conn
 }
 
-// leadTo chooses the node that new connections reach.
-func (p *proxy) leadTo(w *world, node flotilla.NodeID) {
+// routeTo chooses the node that new connections reach.
+func (p *proxy) routeTo(w *testCluster, node flotilla.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	addr := w.Node(node).Addr

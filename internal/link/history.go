@@ -15,7 +15,7 @@ import (
 
 // An etcd that was restored from a snapshot can have its old cluster id, and may have passed the copy's revision by the time that it
 // is reached again. Then only its contents show it. If both sides still have the copy's last revisions, those must be equal
-// (checkOverlap). Otherwise the source's keys must be able to stem from those of the copy (checkLineage).
+// (checkOverlap). Otherwise the source's keys must be able to descend from those of the copy (checkLineage).
 //
 // The reasons name revisions and no keys, because status is shown to people who may not read the keyspace.
 
@@ -68,13 +68,13 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 		return ours.Deleted && ours.Revision == theirs.Kv.ModRevision && bytes.Equal(ours.Key, theirs.Kv.Key)
 	}
 	kv, err := mvccwire.ReadKeyValue(ours.KV)
-	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), pairOf(theirs.Kv).Append(nil))
+	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
 // checkLineage reads the keys of both sides without their values. revision is the source's. This is weaker evidence than an
 // overlap, so it never clears a source that was found restored.
 func (r *runner) checkLineage(ctx context.Context, member *source.Client, revision int64) error {
-	if reason := notesOf(r.link()).Restored; reason != "" {
+	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
 	compacted, err := member.CompactRevision(ctx)
@@ -118,7 +118,7 @@ func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineag
 		if err != nil {
 			return err
 		}
-		r.lag.hear(time.Now())
+		r.lag.recordContact(time.Now())
 		for _, kv := range theirs.Kvs {
 			if err := l.present(unmatched[string(kv.Key)], kv); err != nil {
 				return err
@@ -165,5 +165,5 @@ func keyAfter(page []*mvccpb.KeyValue) []byte { return append(bytes.Clone(page[l
 
 func (r *runner) rangeOfCopy(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
 	response := new(pb.RangeResponse)
-	return response, r.askCopy(ctx, mvccwire.OpRange, request, response)
+	return response, r.callCopy(ctx, mvccwire.OpRange, request, response)
 }

@@ -17,8 +17,8 @@ type lagMeter struct {
 	pending []observation
 	// latest is the last probe that was answered, or the runner's start.
 	latest observation
-	// heard is when the source last answered anything.
-	heard time.Time
+	// lastContact is when the source last answered anything.
+	lastContact time.Time
 	// connected says that no connection has failed since latest. confirmed says that the copy has reached some probe's revision.
 	connected, confirmed bool
 }
@@ -28,17 +28,17 @@ type observation struct {
 	at       time.Time
 }
 
-func (m *lagMeter) start(now time.Time) { m.latest.at, m.heard = now, now }
+func (m *lagMeter) start(now time.Time) { m.latest.at, m.lastContact = now, now }
 
-// observe notes the answer to a probe that was sent at asked. applied is the revision of the copy.
-func (m *lagMeter) observe(asked time.Time, revision, applied int64) {
+// observe records the answer to a probe that was sent at sentAt. applied is the revision of the copy.
+func (m *lagMeter) observe(sentAt time.Time, revision, applied int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if asked.Before(m.latest.at) {
+	if sentAt.Before(m.latest.at) {
 		return
 	}
-	seen := observation{revision, asked}
-	if m.blind(asked) {
+	seen := observation{revision, sentAt}
+	if m.probesMissing(sentAt) {
 		seen.at = m.latest.at
 	}
 	if n := len(m.pending); n == maxObservations {
@@ -46,16 +46,16 @@ func (m *lagMeter) observe(asked time.Time, revision, applied int64) {
 	} else if n == 0 || revision > m.pending[n-1].revision {
 		m.pending = append(m.pending, seen)
 	}
-	m.latest, m.connected = observation{revision, asked}, true
-	m.settle(applied)
+	m.latest, m.connected = observation{revision, sentAt}, true
+	m.dropApplied(applied)
 }
 
-// blind reports whether the source may have taken writes that the probes should have shown by now.
-func (m *lagMeter) blind(now time.Time) bool {
-	return !m.connected || now.Sub(m.latest.at) > idleProbe+time.Second
+// probesMissing reports whether the source may have taken writes that the probes should have shown by now.
+func (m *lagMeter) probesMissing(now time.Time) bool {
+	return !m.connected || now.Sub(m.latest.at) > idleProbeInterval+time.Second
 }
 
-func (m *lagMeter) settle(applied int64) {
+func (m *lagMeter) dropApplied(applied int64) {
 	before := len(m.pending)
 	m.pending = slices.DeleteFunc(m.pending, func(o observation) bool { return o.revision <= applied })
 	m.confirmed = m.confirmed || len(m.pending) < before
@@ -67,25 +67,25 @@ func (m *lagMeter) disconnect() {
 	m.connected = false
 }
 
-func (m *lagMeter) hear(now time.Time) {
+func (m *lagMeter) recordContact(now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.heard = now
+	m.lastContact = now
 }
 
-func (m *lagMeter) silence(now time.Time) time.Duration {
+func (m *lagMeter) sinceContact(now time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return max(now.Sub(m.heard), 0)
+	return max(now.Sub(m.lastContact), 0)
 }
 
 // read returns the lag of a copy at revision applied, and the highest revision that the source is known to have had.
 func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revision int64, confirmed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.settle(applied); len(m.pending) > 0 {
+	if m.dropApplied(applied); len(m.pending) > 0 {
 		lag = now.Sub(m.pending[0].at)
-	} else if m.blind(now) {
+	} else if m.probesMissing(now) {
 		lag = now.Sub(m.latest.at)
 	}
 	return max(lag, 0), max(m.latest.revision, applied), m.confirmed

@@ -52,7 +52,7 @@ func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Cont
 			return leaderReply[R]{}, nil
 		}
 		defer r.calls.Done()
-		ctx, cancel := during(ctx, r.ctx)
+		ctx, cancel := mergeContexts(ctx, r.ctx)
 		defer cancel()
 		reply, err := handle(r, ctx, q.Request)
 		if errors.Is(err, errInterrupted) {
@@ -110,8 +110,8 @@ func conflictf(format string, args ...any) error {
 	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(format, args...)}
 }
 
-// during returns a context that ends with ctx or with other.
-func during(ctx, other context.Context) (context.Context, context.CancelFunc) {
+// mergeContexts returns a context that ends with ctx or with other.
+func mergeContexts(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, cancel)
 	return ctx, func() { stop(); cancel() }

@@ -16,21 +16,21 @@ import (
 // leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a grant. The machine grants a
 // placeholder when a put names an unknown lease, and the next list brings its TTL, and the leases without keys.
 type leaseMirror struct {
-	// turn is held from a list until its changes are committed, so that an older list never undoes a newer one.
-	turn *fair.Gate
-	// genuine has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs to the holder of turn.
-	genuine []int64
+	// gate is held from a list until its changes are committed, so that an older list never undoes a newer one.
+	gate *fair.Gate
+	// realTTLs has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs to the holder of gate.
+	realTTLs []int64
 
 	mu sync.Mutex
-	// used has up to leasesAtOnce leases that have got a new key. Their ids may have been granted again, with another TTL.
+	// used has up to leaseBatch leases that have got a new key. Their ids may have been granted again, with another TTL.
 	used map[int64]bool
 }
 
-func (m *leaseMirror) noteUses(events []*mvccpb.Event) {
+func (m *leaseMirror) recordUses(events []*mvccpb.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range events {
-		if e.Kv.Lease != 0 && e.Kv.Version == 1 && len(m.used) < leasesAtOnce {
+		if e.Kv.Lease != 0 && e.Kv.Version == 1 && len(m.used) < leaseBatch {
 			if m.used == nil {
 				m.used = map[int64]bool{}
 			}
@@ -50,17 +50,17 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 func (r *runner) reconcileLeases(ctx context.Context) error { return r.withMember(ctx, r.mirrorLeases) }
 
 func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error {
-	if err := r.leases.turn.Acquire(ctx, 1); err != nil {
+	if err := r.leases.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer r.leases.turn.Release(1)
+	defer r.leases.gate.Release(1)
 	ids, revision, err := member.Leases(ctx)
 	if err != nil {
 		return err
 	}
 	reservation := r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	reservation.Count(24 * int64(len(ids)))                // each id, and its place among the uncertain
+	reservation.Count(24 * int64(len(ids)))                // each id, and its entry in the list of uncertain leases
 	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then
 		return err
 	}
@@ -71,7 +71,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	if err != nil {
 		return err
 	}
-	for some := range slices.Chunk(uncertain, leasesAtOnce) {
+	for some := range slices.Chunk(uncertain, leaseBatch) {
 		if err := r.copyTTLs(ctx, member, some); err != nil {
 			return err
 		}
@@ -82,9 +82,9 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 // diffLeases compares the sorted ids of the source with the copy. The uncertain leases have their TTL here, or 0 if they are missing.
 func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int64, _ error) {
 	used := r.leases.takeUsed()
-	var genuine []int64
+	var realTTLs []int64
 	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
-		page, err := r.machine.LeasesFrom(from, leasesAtOnce)
+		page, err := r.machine.LeasesFrom(from, leaseBatch)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -97,18 +97,18 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 				continue
 			}
 			ids = ids[1:]
-			if _, known := slices.BinarySearch(r.leases.genuine, ours.ID); used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
+			if _, known := slices.BinarySearch(r.leases.realTTLs, ours.ID); used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
 				uncertain = append(uncertain, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
 			} else if known {
-				genuine = append(genuine, ours.ID)
+				realTTLs = append(realTTLs, ours.ID)
 			}
 		}
-		more = len(page) == leasesAtOnce && from != math.MinInt64
+		more = len(page) == leaseBatch && from != math.MinInt64
 	}
 	for _, id := range ids {
 		uncertain = append(uncertain, linkwire.Lease{ID: id})
 	}
-	r.leases.genuine = genuine
+	r.leases.realTTLs = realTTLs
 	return uncertain, gone, nil
 }
 
@@ -125,13 +125,13 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 	var grants []linkwire.Lease
 	for i, l := range theirs {
 		if l.Granted == linkwire.PlaceholderTTL {
-			r.leases.genuine = append(r.leases.genuine, ids[i])
+			r.leases.realTTLs = append(r.leases.realTTLs, ids[i])
 		}
 		if l.Granted > 0 && l.Granted != ours[i].TTL {
 			grants = append(grants, linkwire.Lease{ID: ids[i], TTL: l.Granted})
 		}
 	}
-	if slices.Sort(r.leases.genuine); len(grants) == 0 {
+	if slices.Sort(r.leases.realTTLs); len(grants) == 0 {
 		return nil
 	}
 	return r.replayCommands(ctx, linkwire.Leases(grants, nil)...)

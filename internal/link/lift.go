@@ -11,8 +11,8 @@ import (
 	"flotilla/internal/link/linkwire"
 )
 
-// liftAlone is how long a leader waits for the source before it has the other nodes lift a fence.
-const liftAlone = time.Second
+// localLiftTimeout is how long a leader waits for the source before it has the other nodes lift a fence.
+const localLiftTimeout = time.Second
 
 // liftService has a node lift the alarms of all aborted attempts of a keyspace.
 var liftService = peerrpc.NewService("link.lift", peerrpc.GroupID, peerrpc.Empty)
@@ -41,14 +41,14 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 		if !hasFence(alarms, id) {
 			continue
 		}
-		if err := r.liftAndForget(ctx, id); err != nil {
+		if err := r.liftAndRecord(ctx, id); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *runner) liftAndForget(ctx context.Context, aborted uint64) error {
+func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	if err := r.source.Lift(ctx, aborted); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (r *runner) liftAndForget(ctx context.Context, aborted uint64) error {
 // orLiftElsewhere makes a call to the source. If that fails, it has the keyspace's nodes lift the alarms of aborted attempts, and
 // returns nil once one has. A leader that is cut off only from the source stays the leader, so no successor would do that.
 func (r *runner) orLiftElsewhere(ctx context.Context, call func(context.Context) error) error {
-	alone, cancel := context.WithTimeout(ctx, liftAlone)
+	alone, cancel := context.WithTimeout(ctx, localLiftTimeout)
 	defer cancel()
 	err := call(alone)
 	if err == nil {

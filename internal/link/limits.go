@@ -3,18 +3,18 @@ package link
 import "time"
 
 const (
-	// A runner asks for the source's revision every busyProbe while that changes, which bounds the error of the lag. Otherwise it
-	// asks every idleProbe, which is most of what an idle standby costs.
-	busyProbe = 250 * time.Millisecond
-	idleProbe = 2 * time.Second
+	// A runner asks for the source's revision every busyProbeInterval while that changes, which bounds the error of the lag. Otherwise it
+	// asks every idleProbeInterval, which is most of what an idle standby costs.
+	busyProbeInterval = 250 * time.Millisecond
+	idleProbeInterval = 2 * time.Second
 	// probeTimeout is how long a member may take to answer before the runner tries the others.
 	probeTimeout = 2500 * time.Millisecond
 	// unreachableAfter is the silence after which a source is reported. It outlasts an election there, or leaving a hung member.
 	unreachableAfter = 7 * time.Second
-	// silentWatch is how long a watch may deliver nothing although the source is ahead. It doubles each time, up to maxSilentWatch,
+	// watchIdleTimeout is how long a watch may deliver nothing although the source is ahead. It doubles each time, up to maxWatchIdleTimeout,
 	// because a large response on a slow network looks the same.
-	silentWatch    = 5 * time.Second
-	maxSilentWatch = 10 * time.Minute
+	watchIdleTimeout    = 5 * time.Second
+	maxWatchIdleTimeout = 10 * time.Minute
 
 	// The backoff before another connection doubles from minReconnect to maxReconnect.
 	minReconnect = 50 * time.Millisecond
@@ -29,9 +29,10 @@ const (
 	// maxSnapshots bounds the snapshots that a node fetches at once.
 	maxSnapshots = 2
 
-	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
-	mirrorInterval = 3 * idleProbe
-	// mirrorBackoffFactor is how many times its own duration a poll then sleeps, up to maxMirrorBackoff. So a million leases are listed less often.
+	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbeInterval, so both share a wake-up.
+	mirrorInterval = 3 * idleProbeInterval
+	// mirrorBackoffFactor is how many times its own duration a poll then sleeps, up to maxMirrorBackoff. So a million leases are listed
+	// less often.
 	mirrorBackoffFactor = 10
 	maxMirrorBackoff    = 5 * time.Minute
 	// backoffPerLease bounds the sleep after a list of leases by its length.
@@ -39,8 +40,8 @@ const (
 	// etcd 3.4 has no Auth revision. Its users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
 	listUsersInterval = 30 * time.Second
 	copyUsersInterval = time.Hour
-	// leasesAtOnce is the number of leases that are read from the copy, or granted, in one step.
-	leasesAtOnce = 1024
+	// leaseBatch is the number of leases that are read from the copy, or granted, in one step.
+	leaseBatch = 1024
 
 	// maxQueuedBytes and maxQueuedResponses bound what waits to be replayed. A larger response waits alone.
 	maxQueuedBytes     = 4 << 20
@@ -81,6 +82,6 @@ const (
 	identifyTimeout = 9 * time.Second
 	// maxObservations bounds the times that are kept for the lag.
 	maxObservations = 1024
-	// maxNote bounds a sentence that is stored in the link.
-	maxNote = 300
+	// maxReasonBytes bounds a sentence that is stored in the link.
+	maxReasonBytes = 300
 )

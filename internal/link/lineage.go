@@ -2,7 +2,7 @@ package link
 
 import "go.etcd.io/etcd/api/v3/mvccpb"
 
-// lineage judges whether the keys of a source can stem from those of the copy, when the revisions between them are compacted.
+// lineage checks whether the keys of a source can descend from those of the copy, when the revisions between them are compacted.
 //
 // What a key says of the time up to the copy's revision must agree with the copy, or the histories differ for certain. But a key that a
 // restore has lost looks like one that was deleted. A restore that bumps the revision skips those in between, so lineage also
@@ -20,8 +20,8 @@ type lineage struct {
 	shared int64
 	// lost is the last revision that created a key which is gone, and which no lease can have taken.
 	lost int64
-	// traced says that a key was written in the compacted revisions that the copy lacks.
-	traced bool
+	// hasGapWrite says that a key was written in the compacted revisions that the copy lacks.
+	hasGapWrite bool
 	// puts counts the writes since the copy's revision that the versions show.
 	puts int64
 }
@@ -29,7 +29,7 @@ type lineage struct {
 // present takes a key of the source. ours is nil if the copy lacks it.
 func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
-		l.traced = l.traced || l.copied < revision && revision <= l.compacted
+		l.hasGapWrite = l.hasGapWrite || l.copied < revision && revision <= l.compacted
 	}
 	switch {
 	case theirs.CreateRevision > l.copied:
@@ -53,13 +53,13 @@ func (l *lineage) missing(ours *mvccpb.KeyValue) {
 	}
 }
 
-// result returns the result, after the last key.
+// result returns an error if the source counts as restored. Call it after the last key.
 func (l *lineage) result() error {
 	unexplained := l.compacted - l.copied - l.puts
 	switch {
 	case l.exact && l.lost > 0:
 		return restoredf("it lacks a key that was created at revision %d", l.lost)
-	case !l.traced && (unexplained >= minBump || unexplained >= minLossyBump && l.lost > l.shared):
+	case !l.hasGapWrite && (unexplained >= minBump || unexplained >= minLossyBump && l.lost > l.shared):
 		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them", l.copied+1, l.compacted)
 	}
 	return nil

@@ -12,9 +12,9 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
-// keepMirroring polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
+// mirrorLoop polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
 // snapshot. A poll that finds no change writes nothing.
-func (s *session) keepMirroring(ctx context.Context) error {
+func (s *session) mirrorLoop(ctx context.Context) error {
 	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not back off for that.
 	none := func() time.Duration { return 0 }
 	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * backoffPerLease }

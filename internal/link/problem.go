@@ -37,7 +37,7 @@ type Problem struct {
 }
 
 // Error implements error.
-func (t *Problem) Error() string { return t.Detail }
+func (p *Problem) Error() string { return p.Detail }
 
 func restoredf(format string, args ...any) error {
 	return &Problem{Restored, "the source was restored or has lost data: " + fmt.Sprintf(format, args...)}
@@ -45,8 +45,8 @@ func restoredf(format string, args ...any) error {
 
 // problemFromError classifies an error, which must not be nil.
 func problemFromError(err error) Problem {
-	if t, ok := errors.AsType[*Problem](err); ok {
-		return *t
+	if p, ok := errors.AsType[*Problem](err); ok {
+		return *p
 	}
 	if errors.Is(err, mvccwire.ErrNoSpace) {
 		return Problem{QuotaFull, "the keyspace's quota is full, so it takes no more changes from the source"}
@@ -69,32 +69,32 @@ type problemSet struct {
 }
 
 // swap replaces the problem of an activity. The zero Problem stands for none.
-func (ts *problemSet) swap(work string, t Problem) (old Problem) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	if ts.of == nil {
-		ts.of = map[string]Problem{}
+func (ps *problemSet) swap(work string, p Problem) (old Problem) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.of == nil {
+		ps.of = map[string]Problem{}
 	}
-	old, ts.of[work] = ts.of[work], t
+	old, ps.of[work] = ps.of[work], p
 	return old
 }
 
-func (ts *problemSet) all() map[string]Problem {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	return maps.Clone(ts.of)
+func (ps *problemSet) all() map[string]Problem {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return maps.Clone(ps.of)
 }
 
-// setProblem notes the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
+// setProblem records the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
 func (r *runner) setProblem(work string, err error) {
-	var t Problem
+	var p Problem
 	if err != nil {
-		t = problemFromError(err)
+		p = problemFromError(err)
 	}
-	switch old := r.problemSet.swap(work, t); {
-	case old.Kind == t.Kind || r.ctx.Err() != nil:
+	switch old := r.problemSet.swap(work, p); {
+	case old.Kind == p.Kind || r.ctx.Err() != nil:
 	case err != nil:
-		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", t.Kind, "detail", t.Detail)
+		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", p.Kind, "detail", p.Detail)
 	default:
 		r.log.Info("a problem of a keyspace's link has ended", "work", work, "problem", old.Kind)
 	}
@@ -103,19 +103,19 @@ func (r *runner) setProblem(work string, err error) {
 // currentProblems returns one problem of each kind, the most severe first.
 func (r *runner) currentProblems() (list []Problem) {
 	l, all := r.link(), r.problemSet.all()
-	if reason := notesOf(l).Restored; reason != "" && l.Follows() {
+	if reason := leaderStateOf(l).Restored; reason != "" && l.Follows() {
 		list = append(list, Problem{Restored, reason})
 	}
 	// Whether the source is unreachable depends on time alone. One failed call is too little, and hung calls fail too late.
-	switch silence := r.lag.silence(time.Now()); {
+	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)
 	case silence >= unreachableAfter && all[connecting].Kind == "" && l.Replays() && !r.copying.active.Load():
 		list = append(list, Problem{Unreachable, fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second))})
 	}
 	for _, work := range slices.Sorted(maps.Keys(all)) {
-		if t := all[work]; t.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == t.Kind }) {
-			list = append(list, t)
+		if p := all[work]; p.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == p.Kind }) {
+			list = append(list, p)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b Problem) int {
@@ -124,18 +124,18 @@ func (r *runner) currentProblems() (list []Problem) {
 	return list
 }
 
-// trusted returns a *Problem while the source is known to be restored or replaced.
-func (r *runner) trusted() error {
-	for _, t := range r.currentProblems() {
-		if t.Kind == Restored || t.Kind == Replaced {
-			return &t
+// checkSourceUnchanged returns a *Problem while the source is known to be restored or replaced.
+func (r *runner) checkSourceUnchanged() error {
+	for _, p := range r.currentProblems() {
+		if p.Kind == Restored || p.Kind == Replaced {
+			return &p
 		}
 	}
 	return nil
 }
 
-// explained adds the most severe problem to the error of a wait.
-func (r *runner) explained(err error) error {
+// withProblem adds the most severe problem to the error of a wait.
+func (r *runner) withProblem(err error) error {
 	if list := r.currentProblems(); len(list) > 0 {
 		return fmt.Errorf("%w (%w)", &list[0], err)
 	}

@@ -21,7 +21,7 @@ const (
 	lostRetry = 500 * time.Millisecond
 )
 
-// promote makes the keyspace writable without its source. watchFence fences the source if it returns.
+// promote makes the keyspace writable without its source. watchFence fences the source if it comes back.
 func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	own := r.checkOwnAlarms(ctx)
 	if own.Verdict == Failed { // there is no working source to stay with
@@ -73,7 +73,7 @@ func (r *runner) checkPromotable() Check {
 // checkLost passes if the source's history is gone, or if no member serves it for as long as sourceTimeout. So an election at the
 // source is not taken for its loss. Members are asked side by side, so that hung ones cannot hide one that works.
 func (r *runner) checkLost(ctx context.Context) Check {
-	if err := r.trusted(); err != nil {
+	if err := r.checkSourceUnchanged(); err != nil {
 		return warned("%v", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)

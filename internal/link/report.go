@@ -64,7 +64,7 @@ func (r *runner) report() Report {
 	report.ComparedKeys = r.comparing.keys.Load()
 	if now := time.Now(); report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
-		report.Contact = r.lag.silence(now)
+		report.Contact = r.lag.sinceContact(now)
 	} else {
 		report.SourceRevision, report.Confirmed = report.Link.Final, true
 	}

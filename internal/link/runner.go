@@ -73,8 +73,8 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 		return nil, err
 	}
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
-	r.leases.turn, r.users.turn = fair.NewGate(1), fair.NewGate(1)
-	r.comparing.turn = fair.NewGate(1)
+	r.leases.gate, r.users.gate = fair.NewGate(1), fair.NewGate(1)
+	r.comparing.gate = fair.NewGate(1)
 	r.fencing = fair.NewGate(1)
 	r.lag.start(time.Now())
 	r.ctx, r.cancel = context.WithCancel(ctx)
@@ -157,7 +157,7 @@ func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
 // awaitRevision waits until the replica here has a revision.
 func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 	if err := r.m.node.AwaitRevision(ctx, r.id, revision); err != nil {
-		return r.explained(fmt.Errorf("the copy is at revision %d, and the source at %d: %w", r.revision(), revision, err))
+		return r.withProblem(fmt.Errorf("the copy is at revision %d, and the source at %d: %w", r.revision(), revision, err))
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ type session struct {
 
 // runSession follows the source through one member until that fails. It never returns nil.
 func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
-	member, revision, err := r.pin(ctx)
+	member, revision, err := r.pinMember(ctx)
 	if err != nil {
 		return err
 	}
@@ -53,23 +53,23 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	}
 	start("receiving revisions", s.receive)
 	start(replaying, s.replay)
-	start("probing the source", func(ctx context.Context) error { return s.keepProbing(ctx, timeout) })
-	start("polling the source", s.offer)
+	start("probing the source", func(ctx context.Context) error { return s.probeLoop(ctx, timeout) })
+	start("polling the source", s.publish)
 	return work.Wait()
 }
 
-// offer lets others use the session once it is checked, and then polls for what the watch does not show.
-func (s *session) offer(ctx context.Context) error {
+// publish lets others use the session once it is checked, and then polls for what the watch does not show.
+func (s *session) publish(ctx context.Context) error {
 	select {
 	case <-s.checked:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if notesOf(s.r.link()).Restored != "" { // the right source is back only if its later revisions fit too
+	if leaderStateOf(s.r.link()).Restored != "" { // the right source is back only if its later revisions fit too
 		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
 			return err
 		}
-		if err := s.r.noteRestored(ctx, ""); err != nil {
+		if err := s.r.recordRestored(ctx, ""); err != nil {
 			return err
 		}
 	}
@@ -82,19 +82,19 @@ func (s *session) offer(ctx context.Context) error {
 	if _, err := s.r.probe(ctx, s.member); err != nil {
 		return err
 	}
-	return s.keepMirroring(ctx)
+	return s.mirrorLoop(ctx)
 }
 
-// keepProbing returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than timeout.
-func (s *session) keepProbing(ctx context.Context, timeout time.Duration) error {
-	idle := time.NewTimer(idleProbe)
+// probeLoop returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than timeout.
+func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
+	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
 	for responses, progressed := int64(0), time.Now(); ; {
-		idle.Reset(untilNext(idleProbe))
+		idle.Reset(untilNext(idleProbeInterval))
 		select {
 		case <-idle.C:
 		case <-s.activity:
-			_ = syncutil.Sleep(ctx, untilNext(busyProbe))
+			_ = syncutil.Sleep(ctx, untilNext(busyProbeInterval))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -114,14 +114,14 @@ func (s *session) keepProbing(ctx context.Context, timeout time.Duration) error 
 	}
 }
 
-// probe reads the source's revision linearizably, and notes it for the lag.
+// probe reads the source's revision linearizably, and records it for the lag.
 func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
 	asked, applied := time.Now(), r.revision()
 	revision, err := at.Revision(ctx)
 	if err != nil {
 		return 0, err
 	}
-	r.lag.hear(time.Now())
+	r.lag.recordContact(time.Now())
 	if err := checkNotBehind(revision, applied); err != nil {
 		return 0, err
 	}
@@ -138,14 +138,14 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 		if l := r.link(); !l.Replays() {
 			return nil, fmt.Errorf("the link's state is %v: %w", l.State, mvccwire.ErrLinkChanged)
 		}
-		for _, t := range r.currentProblems() {
-			switch t.Kind {
+		for _, problem := range r.currentProblems() {
+			switch problem.Kind {
 			case Restored, Replaced, Credentials, QuotaFull, Unreachable:
-				return nil, &t
+				return nil, &problem
 			}
 		}
 		if err := syncutil.Sleep(ctx, delay); err != nil {
-			return nil, r.explained(fmt.Errorf("wait for a connection to the source: %w", err))
+			return nil, r.withProblem(fmt.Errorf("wait for a connection to the source: %w", err))
 		}
 	}
 }
@@ -157,14 +157,14 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 		if s, err = r.awaitSession(ctx); err != nil {
 			return err
 		}
-		bound, cancel := during(ctx, s.ctx)
+		bound, cancel := mergeContexts(ctx, s.ctx)
 		if err = do(bound, s.member); err != nil && problemFromError(err).Kind == Unreachable {
-			_ = syncutil.Sleep(bound, busyProbe) // the session may be about to notice
+			_ = syncutil.Sleep(bound, busyProbeInterval) // the session may be about to notice
 		}
 		cancel()
 		if err == nil || ctx.Err() != nil || s.ctx.Err() == nil && problemFromError(err).Kind != Unreachable {
 			return err
 		}
 	}
-	return r.explained(err)
+	return r.withProblem(err)
 }

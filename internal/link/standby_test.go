@@ -16,7 +16,7 @@ import (
 )
 
 func TestKeyspaceThatForwardsIsNoSourceUntilItsSwitch(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.put("k", "")
 		w.follow(link.Options{Forward: true})
 		client, err := source.New(source.Config{
@@ -33,7 +33,7 @@ func TestKeyspaceThatForwardsIsNoSourceUntilItsSwitch(t *testing.T) {
 }
 
 func TestForwardedLeaseKeepsItsTTLWhenTheSourceIsLost(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.follow(link.Options{Forward: true})
 		time.Sleep(time.Second) // the first poll of the leases is over
 		w.ok(w.copy.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
@@ -47,7 +47,7 @@ func TestForwardedLeaseKeepsItsTTLWhenTheSourceIsLost(t *testing.T) {
 }
 
 func TestStandbyAsksForANewLoginAfterAChangeOfPassword(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, dir := t.Context(), t.TempDir()
 		w.ok(w.source.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"}))
 		w.ok(w.source.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))

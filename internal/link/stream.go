@@ -22,7 +22,7 @@ func (s *session) receive(ctx context.Context) error {
 	}
 	last := s.r.revision()
 	if compacted > last {
-		return errOvertaken
+		return errNeedsSnapshot
 	}
 	known, err := s.r.lastEvents(last, compacted)
 	if err != nil {
@@ -64,7 +64,7 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		// leaves out the deletes at the compact revision silently.
 		through, gap := consecutive(last, events)
 		behind := through > last+1
-		if gap != 0 || (behind || wasBehind) && !notesOf(s.r.link()).Flotilla {
+		if gap != 0 || (behind || wasBehind) && !leaderStateOf(s.r.link()).Flotilla {
 			if err := s.checkUncompacted(ctx, last+1); err != nil {
 				return err
 			}
@@ -91,7 +91,7 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	}
 	s.responses.Add(1)
 	s.through.Store(events[len(events)-1].Kv.ModRevision)
-	s.r.lag.hear(time.Now())
+	s.r.lag.recordContact(time.Now())
 	syncutil.Notify(s.activity)
 	return events, nil
 }
@@ -119,8 +119,8 @@ func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 
 // received sees the events of each response before they are replayed.
 func (r *runner) received(events []*mvccpb.Event) {
-	r.leases.noteUses(events)
-	r.writers.noteEvents(events, time.Now())
+	r.leases.recordUses(events)
+	r.writers.recordEvents(events, time.Now())
 }
 
 // replay proposes what is queued. All that arrives during one proposal goes into the next.
@@ -146,7 +146,7 @@ func (s *session) replayBatch(ctx context.Context, batch []queuedEvents) error {
 	var encoder linkwire.Encoder
 	for _, response := range batch {
 		for _, e := range response.events {
-			encoder.Event(pairOf(e.Kv), e.Type == mvccpb.DELETE)
+			encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
 			if err := s.r.replayCommands(ctx, encoder.Take()...); err != nil {
 				return err
 			}
@@ -155,7 +155,7 @@ func (s *session) replayBatch(ctx context.Context, batch []queuedEvents) error {
 	return s.r.replayCommands(ctx, encoder.Flush()...)
 }
 
-func pairOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
+func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
 	return mvccwire.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
 }
 

@@ -18,8 +18,8 @@ import (
 var despiteWriters = link.SwitchOptions{Quiet: -1}
 
 // switchable runs a test with a keyspace that has caught up with its source.
-func switchable(t *testing.T, test func(*testing.T, *world)) {
-	simulate(t, 1, func(t *testing.T, w *world) {
+func switchable(t *testing.T, test func(*testing.T, *testCluster)) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.put("a", "1")
 		w.follow(link.Options{})
 		w.awaitEqual()
@@ -27,8 +27,8 @@ func switchable(t *testing.T, test func(*testing.T, *world)) {
 	})
 }
 
-// wantSwitch runs a switch, and demands that exactly these checks fail.
-func (w *world) wantSwitch(o link.SwitchOptions, failing ...string) link.SwitchResult {
+// wantSwitch runs a switch, and requires that exactly these checks fail.
+func (w *testCluster) wantSwitch(o link.SwitchOptions, failing ...string) link.SwitchResult {
 	w.t.Helper()
 	result, err := w.links().Switch(w.t.Context(), w.id(), o)
 	var failed []string
@@ -43,8 +43,8 @@ func (w *world) wantSwitch(o link.SwitchOptions, failing ...string) link.SwitchR
 	return result
 }
 
-// wantWriter demands that only "source" or only "copy" takes writes. Its writes make no revision.
-func (w *world) wantWriter(side string) {
+// wantWriter requires that only "source" or only "copy" takes writes. Its writes make no revision.
+func (w *testCluster) wantWriter(side string) {
 	w.t.Helper()
 	for name, c := range map[string]etcdClient{"source": w.source, "copy": w.copy} {
 		if _, err := c.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{Key: []byte("absent")}); (err == nil) != (name == side) {
@@ -53,20 +53,20 @@ func (w *world) wantWriter(side string) {
 	}
 }
 
-func (w *world) sourceAlarm(action pb.AlarmRequest_AlarmAction, member uint64) []*pb.AlarmMember {
+func (w *testCluster) sourceAlarm(action pb.AlarmRequest_AlarmAction, member uint64) []*pb.AlarmMember {
 	w.t.Helper()
 	r, err := w.source.Alarm(w.t.Context(), &pb.AlarmRequest{Action: action, MemberID: member, Alarm: pb.AlarmType_CORRUPT})
 	w.ok(r, err)
 	return r.Alarms
 }
 
-func (w *world) awaitUnfenced() {
+func (w *testCluster) awaitUnfenced() {
 	w.t.Helper()
 	w.within(10*time.Second, "no alarm at the source", func() bool { return len(w.sourceAlarm(pb.AlarmRequest_GET, 0)) == 0 })
 }
 
 // interrupt runs a switch, in which the leader calls fault after a step.
-func (w *world) interrupt(ctx context.Context, step crashpoint.Point, fault func()) error {
+func (w *testCluster) interrupt(ctx context.Context, step crashpoint.Point, fault func()) error {
 	w.t.Helper()
 	leader := w.Node(w.Leader("copy")).Links
 	leader.AfterStep(func(p crashpoint.Point) {
@@ -80,20 +80,20 @@ func (w *world) interrupt(ctx context.Context, step crashpoint.Point, fault func
 	return err
 }
 
-func (w *world) wantErrorWith(text string, err error) {
+func (w *testCluster) wantErrorWith(text string, err error) {
 	w.t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		w.t.Fatalf("got %v, want an error with %q", err, text)
 	}
 }
 
-func (w *world) finish(o link.FinishOptions) error {
+func (w *testCluster) finish(o link.FinishOptions) error {
 	_, err := w.links().Finish(w.t.Context(), w.id(), o)
 	return err
 }
 
 func TestSwitchIsRefusedUntilItsChecksPass(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		o := link.SwitchOptions{Quiet: 3 * time.Second}
 		w.wantErrorWith("has not switched", w.finish(link.FinishOptions{Force: true}))
 		last := w.put("direct", "1")
@@ -112,7 +112,7 @@ func TestSwitchIsRefusedUntilItsChecksPass(t *testing.T) {
 }
 
 func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		w.ok(nil, w.interrupt(t.Context(), crashpoint.SwitchBegun, func() {
 			w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 30}))
 			w.put("late", "1")
@@ -127,7 +127,7 @@ func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
 }
 
 func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		abort := func(why string, fault func()) {
 			t.Helper()
 			w.wantErrorWith(why, w.interrupt(t.Context(), crashpoint.SwitchDrained, fault))
@@ -158,7 +158,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 }
 
 func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		for id := range uint64(linkwire.MaxUnlifted) {
 			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), linkwire.Change{Step: linkwire.Begin, Attempt: id + 1}.Command()))
 			w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
@@ -172,7 +172,7 @@ func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
 }
 
 func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
 			_, err := w.running().Host.Admin().RestoreKeyspace(t.Context(), "copy", strings.NewReader(""), flotilla.RestoreOptions{Replace: true})
 			w.wantErrorWith("follow", err)
@@ -184,7 +184,7 @@ func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
 }
 
 func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		fence := w.wantSwitch(despiteWriters).Fence
 		time.Sleep(time.Second)
 		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
@@ -200,7 +200,7 @@ func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
 }
 
 func TestSwitchWithoutTheSourceFencesItWhenItReturns(t *testing.T) {
-	switchable(t, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *testCluster) {
 		lost := link.SwitchOptions{SourceLost: true}
 		w.wantSwitch(lost, "source")
 		w.setProxies(hang)

@@ -62,7 +62,7 @@ type preflight struct {
 	leases int
 }
 
-// run returns a result for every check, so that an operator sees all obstacles at once.
+// run returns a result for every check, so that an operator sees all failures at once.
 func (p *preflight) run(ctx context.Context) (checks []Check) {
 	blocker := ""
 	for _, step := range []struct {
@@ -139,7 +139,7 @@ func (p *preflight) checkState(context.Context) Check {
 func (p *preflight) checkSource(ctx context.Context) Check {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	if err := p.trusted(); err != nil {
+	if err := p.checkSourceUnchanged(); err != nil {
 		return failed("%v", err)
 	}
 	revision, err := p.catchUp(ctx)

@@ -10,9 +10,9 @@ import (
 )
 
 // userMirror decides when users and roles are copied. Password hashes are only in snapshots, so each copy costs the source one.
-// The Auth revision tells when one is due. The other fields stand in for it with etcd 3.4, and belong to the holder of turn.
+// The Auth revision tells when one is due. The other fields stand in for it with etcd 3.4, and belong to the holder of gate.
 type userMirror struct {
-	turn *fair.Gate
+	gate *fair.Gate
 	// access is what the source listed before the last copy.
 	access         source.Access
 	listed, copied time.Time
@@ -30,10 +30,10 @@ func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 // refreshUsers copies the users if they have changed. With etcd 3.4 it relies on a list and a copy of up to the given ages.
 func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAge, copyAge time.Duration) error {
 	u := &r.users
-	if err := u.turn.Acquire(ctx, 1); err != nil {
+	if err := u.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer u.turn.Release(1)
+	defer u.gate.Release(1)
 	if time.Since(u.listed) < listAge {
 		return nil
 	}

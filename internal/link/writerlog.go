@@ -52,7 +52,7 @@ type writerLog struct {
 	// renewals loses its expired leases whenever it has grown to sweepAt.
 	renewals map[int64]ownRenewal
 	sweepAt  int
-	// underWay has a channel for each request at the source. It is closed once the outcome is noted.
+	// underWay has a channel for each request at the source. It is closed once the outcome is recorded.
 	underWay map[chan struct{}]struct{}
 }
 
@@ -62,7 +62,7 @@ func (w *writerLog) begin(baseline int64, now time.Time) {
 	w.since, w.baseline = now, baseline
 }
 
-// sending notes that a request goes to the source. The caller calls done when it has noted the outcome.
+// sending records that a request goes to the source. The caller calls done when it has recorded the outcome.
 func (w *writerLog) sending() (done func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -94,8 +94,8 @@ func (w *writerLog) awaitSent(ctx context.Context) error {
 	return nil
 }
 
-// noteEvents takes whole revisions from the stream. After a reconnection it may get some again.
-func (w *writerLog) noteEvents(events []*mvccpb.Event, now time.Time) {
+// recordEvents takes whole revisions from the stream. After a reconnection it may get some again.
+func (w *writerLog) recordEvents(events []*mvccpb.Event, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(events) > 0 {
@@ -124,8 +124,8 @@ func (w *writerLog) addLocked(e *mvccpb.Event, now time.Time) {
 	}
 }
 
-// noteForwarded notes that a forwarded write has made revision.
-func (w *writerLog) noteForwarded(revision int64) {
+// recordForwarded records that a forwarded write has made revision.
+func (w *writerLog) recordForwarded(revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if revision > w.latest {
@@ -139,14 +139,14 @@ func (w *writerLog) noteForwarded(revision int64) {
 	w.puts, w.deletes = slices.DeleteFunc(w.puts, same), slices.DeleteFunc(w.deletes, same)
 }
 
-func (w *writerLog) noteUnknown(now time.Time) {
+func (w *writerLog) recordUnknown(now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unknownAt = now
 }
 
-// noteRenewal notes that the source has given a lease ttl seconds at our request. 0 says that the lease is gone.
-func (w *writerLog) noteRenewal(lease, ttl int64, now time.Time) {
+// recordRenewal records that the source has given a lease ttl seconds at our request. 0 says that the lease is gone.
+func (w *writerLog) recordRenewal(lease, ttl int64, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if ttl <= 0 {

@@ -13,7 +13,7 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 	now := time.Now()
 	put := func(revision int64) {
 		kv := &mvccpb.KeyValue{ModRevision: revision}
-		w.noteEvents([]*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: kv}, {Kv: kv}}, now)
+		w.recordEvents([]*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: kv}, {Kv: kv}}, now)
 	}
 	want := func(revisions ...int64) {
 		t.Helper()
@@ -24,10 +24,10 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 	}
 	w.begin(1, now)
 	put(1) // of an earlier leader
-	w.noteForwarded(2)
+	w.recordForwarded(2)
 	put(2)
 	put(3)
-	w.noteForwarded(3)
+	w.recordForwarded(3)
 	put(3) // after a reconnection
 	want()
 	put(4)
@@ -36,7 +36,7 @@ func TestWriterLogMatchesAnswersAndEventsInAnyOrder(t *testing.T) {
 		put(5 + i)
 	}
 	for i := range int64(maxUnmatched) {
-		w.noteForwarded(5 + i)
+		w.recordForwarded(5 + i)
 	}
 	want(4)
 }

@@ -43,15 +43,15 @@ func (r *runner) observeWriters(ctx context.Context) {
 	r.writers.begin(baseline, time.Now())
 }
 
-// renewOwn renews leases at the source, and notes that no direct writer did.
+// renewOwn renews leases at the source, and records that no direct writer did.
 func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
 	defer r.writers.sending()()
 	if ttls, err = r.source.Renew(ctx, ids...); err != nil {
-		r.writers.noteUnknown(time.Now())
+		r.writers.recordUnknown(time.Now())
 		return nil, err
 	}
 	for i, id := range ids {
-		r.writers.noteRenewal(id, ttls[i], time.Now())
+		r.writers.recordRenewal(id, ttls[i], time.Now())
 	}
 	return ttls, nil
 }

@@ -146,7 +146,7 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.In
 // to make one revision at most.
 func (s *State) mayReach(revision int64) bool {
 	n := len(s.batch)
-	return s.Revision+int64(n) >= revision || n > 0 && linkwire.Leaps(s.batch[n-1].Data)
+	return s.Revision+int64(n) >= revision || n > 0 && linkwire.MayJumpRevision(s.batch[n-1].Data)
 }
 
 // loadBase returns the state of a base.
@@ -217,7 +217,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 // flush applies the batch.
 func (s *State) flush() error {
 	if last := len(s.batch) - 1; last >= 0 && s.through > 0 {
-		s.batch[last].Data, s.shortened = linkwire.Through(s.batch[last].Data, s.through)
+		s.batch[last].Data, s.shortened = linkwire.TruncateAfter(s.batch[last].Data, s.through)
 	}
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0

@@ -149,7 +149,7 @@ func (caller *httpCaller) diagnosis() (_ any, err error) {
 		c.auditRefusal("Diagnosis", statusOf(err))
 		return nil, err
 	}
-	return caller.server.node.Diagnose(caller.ctx, diagnose.Question{Group: c.keyspace.id, Keys: true}), nil
+	return caller.server.node.Diagnose(caller.ctx, diagnose.Query{Group: c.keyspace.id, Keys: true}), nil
 }
 
 // keys returns a page of the keys with a prefix, without their values.

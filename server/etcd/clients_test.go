@@ -26,7 +26,7 @@ func reportOn(t *testing.T, c *etcdtest.Cluster, nodes ...flotilla.NodeID) diagn
 	synctest.Wait()
 	host := c.Node(1).Host
 	id, _ := host.View().Keyspace("default")
-	return diagnose.Gather(t.Context(), host, nodes, diagnose.Question{Group: id, Keys: true})
+	return diagnose.Gather(t.Context(), host, nodes, diagnose.Query{Group: id, Keys: true})
 }
 
 func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
@@ -61,7 +61,7 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		if slow := reportOn(t, c, bare).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)
 		}
-		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Question{Group: c.Create("default")})
+		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Query{Group: c.Create("default")})
 		if len(hidden.Slow) == 0 || strings.Contains(fmt.Sprint(hidden), "app/") {
 			t.Errorf("without keys: %+v", hidden)
 		}

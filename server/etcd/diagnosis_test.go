@@ -36,7 +36,7 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 				t.Errorf("the replica at node %d is awake", voter)
 			}
 		}
-		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Question{Group: id}).Space; s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
+		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id}).Space; s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
 			t.Errorf("without the right to keys: %+v", s)
 		}
 		c.Kill(voters[0])
@@ -44,7 +44,7 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		check("without a quorum")
 		c.Kill(voters[2])
-		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Question{Group: id, Keys: true}).Space; s.Problem == "" {
+		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id, Keys: true}).Space; s.Problem == "" {
 			t.Errorf("without any replica: %+v", s)
 		}
 	})

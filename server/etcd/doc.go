@@ -56,7 +56,7 @@
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
 //   - A query waits for the memory of its answer at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
 //     for five seconds at a time. If that replica is at another node, a large answer waits again at the client's node before it is
-//     fetched, in Exchange.Fetch (internal/cluster/peerrpc/pieces.go).
+//     fetched, in Exchange.Fetch (internal/cluster/peerrpc/chunks.go).
 //   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and
 //     may go a little beyond its keyspace's share.
 //   - A committed command never waits for the budget. If its answer finds no memory, it takes effect and the answer is dropped.

@@ -138,7 +138,7 @@ func (c *call) knownLink() linkwire.Link {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
 	defer cancel()
-	answer, err := answerOf(c.server.host.Group(k.id).QuerySerializable(ctx, linkwire.Ask()))
+	answer, err := answerOf(c.server.host.Group(k.id).QuerySerializable(ctx, linkwire.InfoQuery()))
 	if err == nil {
 		l, err = linkwire.Read(answer.Message)
 	}

@@ -37,7 +37,7 @@ type permitRequest struct {
 
 // Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is not set, the result names no key
 // and no file is read. It is exported for packages server and server/etcd, which check the caller's rights.
-func (n *Node) Diagnose(ctx context.Context, q diagnose.Question) (d ops.Diagnosis) {
+func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis) {
 	if !n.hasHost.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
 	}
@@ -51,7 +51,7 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Question) (d ops.Diagnos
 	return d
 }
 
-func (n *Node) space(ctx context.Context, q diagnose.Question) ops.Space {
+func (n *Node) space(ctx context.Context, q diagnose.Query) ops.Space {
 	totals, err := n.bestReplica(ctx, q.Group)
 	if err == nil && q.Keys {
 		ctx, cancel := context.WithTimeout(ctx, countWaitTimeout+replicaTimeout)

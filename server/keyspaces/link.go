@@ -34,7 +34,7 @@ func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.
 
 // ReadLink is a linearizable read of a keyspace's link and revision, at any node.
 func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
-	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.Ask()))
+	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.InfoQuery()))
 	if errors.Is(err, mvccwire.ErrMalformed) { // a replica of version 0.3 has answered, so the cluster has no links
 		err = nil
 	}

@@ -7,8 +7,8 @@ type Callers struct {
 	waiting map[*int]func() string
 }
 
-// Asked records a request and returns its key.
-func (c *Callers) Asked(what func() string) *int {
+// Requested records a request and returns its key.
+func (c *Callers) Requested(what func() string) *int {
 	key := new(int)
 	set(&c.waiting, key, what)
 	return key

@@ -159,7 +159,7 @@ func epochs(t *testing.T) {
 func nodes(t *testing.T) {
 	type r = []step[Readiness]
 	flipped := func(incarnation int, term, applied wire.Term) step[Readiness] {
-		return func(c *Readiness) error { return c.Flipped(2, incarnation, term, applied) }
+		return func(c *Readiness) error { return c.BecameReady(2, incarnation, term, applied) }
 	}
 	expectViolation(t, "ready before its time", r{flipped(1, 4, 4)}, r{flipped(1, 4, 3)}, "applied an entry of term 3")
 	expectViolation(t, "ready twice", r{flipped(1, 4, 4), flipped(2, 5, 5)}, r{flipped(1, 4, 4), flipped(1, 5, 5)}, "twice in incarnation 1")
@@ -175,7 +175,7 @@ func nodes(t *testing.T) {
 func callers(t *testing.T) {
 	type s = []step[Callers]
 	var key *int
-	asked := func(c *Callers) error { key = c.Asked(func() string { return "a put" }); return nil }
+	asked := func(c *Callers) error { key = c.Requested(func() string { return "a put" }); return nil }
 	answered := func(c *Callers) error { return c.Answered(key) }
 	died := func(c *Callers) error { c.Died(key); return nil }
 	over := (*Callers).CheckAllAnswered
@@ -220,7 +220,9 @@ func registers(t *testing.T) {
 	found := func(floor, at kv.Revision, value string) step[Registers] {
 		return func(c *Registers) error { return c.Found(k, floor, at, []byte(value)) }
 	}
-	missed := func(floor kv.Revision) step[Registers] { return func(c *Registers) error { return c.Missed(k, floor) } }
+	missed := func(floor kv.Revision) step[Registers] {
+		return func(c *Registers) error { return c.NotFound(k, floor) }
+	}
 	stale := func(at kv.Revision, value string) step[Registers] {
 		return func(c *Registers) error { return c.Stale(k, at, []byte(value)) }
 	}
@@ -236,15 +238,18 @@ func registers(t *testing.T) {
 
 func members(t *testing.T) {
 	type i = []step[Identities]
-	reached := func(came, known wire.Generation, removed bool) step[Identities] {
-		return func(c *Identities) error { return c.Reached(1, 2, came, known, removed) }
+	reached := func(sent, known wire.Generation, removed bool) step[Identities] {
+		return func(c *Identities) error { return c.Reached(1, 2, sent, known, removed) }
 	}
 	expectViolation(t, "accepted under a lost identity", i{reached(7, 0, false), reached(7, 7, false)}, i{reached(7, 8, false)}, "knows generation 8")
 	expectViolation(t, "accepted after its removal", i{reached(7, 7, false)}, i{reached(7, 7, true)}, "was removed")
 
 	type r = []step[Recreations]
 	effect := func(index wire.Index, voters ...wire.NodeID) step[Recreations] {
-		return func(c *Recreations) error { c.Effect(1, &wire.Membership{Index: index, Voters: voters}); return nil }
+		return func(c *Recreations) error {
+			c.MembershipApplied(1, &wire.Membership{Index: index, Voters: voters})
+			return nil
+		}
 	}
 	lost := func(c *Recreations) error { c.Lost(2, 1); return nil }
 	made := func(c *Recreations) error { return c.Made(2, 1) }
@@ -260,16 +265,16 @@ func members(t *testing.T) {
 }
 
 func placed(t *testing.T) {
-	type p = []step[Placed]
+	type p = []step[Placement]
 	nodes := func(a, b, c catalog.NodeState) catalog.Topology {
 		return catalog.Topology{Nodes: []catalog.Node{{ID: 1, State: a}, {ID: 2, State: b}, {ID: 3, State: c}}}
 	}
 	group := func(id wire.GroupID, voters ...wire.NodeID) catalog.Group {
 		return catalog.Group{ID: id, Voters: voters}.Founded()
 	}
-	healed := func(v catalog.View, two ...wire.GroupID) step[Placed] {
+	healed := func(v catalog.View, two ...wire.GroupID) step[Placement] {
 		v.Settings.Replication = 2
-		return func(c *Placed) error { return c.Healed(&v, map[wire.NodeID][]wire.GroupID{2: two}) }
+		return func(c *Placement) error { return c.Healed(&v, map[wire.NodeID][]wire.GroupID{2: two}) }
 	}
 	active, drained := catalog.NodeActive, catalog.NodeDraining
 	all := nodes(active, active, active)
@@ -277,7 +282,7 @@ func placed(t *testing.T) {
 	good := healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, group(1, 1, 2)}}, 0, 1)
 	for _, c := range []struct {
 		name string
-		bad  step[Placed]
+		bad  step[Placement]
 		says string
 	}{
 		{"a node that leaves for ever", healed(catalog.View{Topology: nodes(active, active, catalog.NodeLeaving), Groups: []catalog.Group{meta}}, 0), "leaving still"},
@@ -295,7 +300,10 @@ func placed(t *testing.T) {
 func snapshots(t *testing.T) {
 	type s = []step[Snapshots]
 	effect := func(index wire.Index, voters ...wire.NodeID) step[Snapshots] {
-		return func(c *Snapshots) error { c.Effect(1, &wire.Membership{Index: index, Voters: voters}); return nil }
+		return func(c *Snapshots) error {
+			c.MembershipApplied(1, &wire.Membership{Index: index, Voters: voters})
+			return nil
+		}
 	}
 	made := func(n wire.NodeID, index, members wire.Index, sum uint64, commands int, voters ...wire.NodeID) step[Snapshots] {
 		at := wire.Snapshot{Index: index, Term: 2, Membership: wire.Membership{Index: members, Voters: voters}}
@@ -311,7 +319,7 @@ func snapshots(t *testing.T) {
 		return func(c *Snapshots) error { return c.Bounded(3, 1, bytes, 10) }
 	}
 	held := func(change, first wire.Index) step[Snapshots] {
-		return func(c *Snapshots) error { return c.Held(3, 1, change, first) }
+		return func(c *Snapshots) error { return c.CheckStoredMembership(3, 1, change, first) }
 	}
 	begin, change, again := effect(0, 1, 2), effect(5, 1, 2, 3), effect(5, 1, 2, 3)
 	good := s{
@@ -344,7 +352,7 @@ func imports(t *testing.T) {
 	begun := func(taken bool) step[Imports] { return func(c *Imports) error { return c.Begun(4, 2, 10, 7, taken) } }
 	created := func(c *Imports) error { return c.Created(4) }
 	adopted := func(voters ...wire.NodeID) step[Imports] {
-		return func(c *Imports) error { return c.Adopted(2, 4, &wire.Membership{Voters: voters}) }
+		return func(c *Imports) error { return c.CheckMembers(2, 4, &wire.Membership{Voters: voters}) }
 	}
 	restored := func(n wire.NodeID, i wire.Index) step[Imports] {
 		return func(c *Imports) error { c.Restored(n, 4, i); return nil }
@@ -356,7 +364,7 @@ func imports(t *testing.T) {
 	}
 	acked := func(c *Imports) error { return c.Acknowledged(4) }
 	refused := func(c *Imports) error { return c.Refused(4) }
-	holds := func(sum uint64) step[Imports] { return func(c *Imports) error { return c.Holds(3, 4, sum) } }
+	holds := func(sum uint64) step[Imports] { return func(c *Imports) error { return c.CheckValue(3, 4, sum) } }
 	healed := func(v catalog.View, strays []wire.GroupID, staged ...string) step[Imports] {
 		return func(c *Imports) error { return c.Healed(&v, strays, staged) }
 	}
@@ -397,10 +405,10 @@ func TestBegin(t *testing.T) {
 	var r Registers
 	k := []byte("k")
 	r.Begin(k, []byte("a"), 3)
-	if err := r.Found(k, r.Asked(k), 3, []byte("a")); err != nil || r.Asked(k) != 3 {
-		t.Errorf("at %d: %v", r.Asked(k), err)
+	if err := r.Found(k, r.Floor(k), 3, []byte("a")); err != nil || r.Floor(k) != 3 {
+		t.Errorf("at %d: %v", r.Floor(k), err)
 	}
-	if r.Missed(k, 0) == nil {
+	if r.NotFound(k, 0) == nil {
 		t.Error("it was found absent")
 	}
 	var s Sessions
@@ -417,14 +425,14 @@ func TestFloor(t *testing.T) {
 	k := []byte("k")
 	c.Put(k, []byte("a"), 1)
 	c.Put(k, []byte("b"), 2)
-	if got := c.Asked(k); got != 0 {
+	if got := c.Floor(k); got != 0 {
 		t.Errorf("before any notification: %d", got)
 	}
-	if err := c.Found(k, 0, 2, []byte("b")); err != nil || c.Asked(k) != 2 {
-		t.Errorf("after a read of revision 2: %d, %v", c.Asked(k), err)
+	if err := c.Found(k, 0, 2, []byte("b")); err != nil || c.Floor(k) != 2 {
+		t.Errorf("after a read of revision 2: %d, %v", c.Floor(k), err)
 	}
 	c.Removed(k, 3)
-	if err := c.Missed(k, 2); err != nil || c.Asked(k) != 3 {
-		t.Errorf("after it was found absent: %d, %v", c.Asked(k), err)
+	if err := c.NotFound(k, 2); err != nil || c.Floor(k) != 3 {
+		t.Errorf("after it was found absent: %d, %v", c.Floor(k), err)
 	}
 }

@@ -46,19 +46,19 @@ func (c *Imports) Created(g wire.GroupID) error {
 	return nil
 }
 
-// Begun records that id g was reserved for node's import of a state at index. sum is what Holds must see later. taken says that a
+// Begun records that id g was reserved for node's import of a state at index. sum is what CheckValue must see later. idUsed says that a
 // group has or had that id.
-func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum uint64, taken bool) error {
+func (c *Imports) Begun(g wire.GroupID, node wire.NodeID, index wire.Index, sum uint64, idUsed bool) error {
 	i := at(&c.groups, g)
-	if i.stage != importNone || taken {
+	if i.stage != importNone || idUsed {
 		return fmt.Errorf("id %d is given out to node %d for an import, and was given out before", g, node)
 	}
 	*i = imported{stage: importBegun, node: node, index: index, sum: sum}
 	return nil
 }
 
-// Adopted checks that node is the only member in the snapshot that it imports.
-func (c *Imports) Adopted(node wire.NodeID, g wire.GroupID, members *wire.Membership) error {
+// CheckMembers checks that node is the only member in the snapshot that it imports.
+func (c *Imports) CheckMembers(node wire.NodeID, g wire.GroupID, members *wire.Membership) error {
 	if !members.Equal(&wire.Membership{Voters: []wire.NodeID{node}}) {
 		return fmt.Errorf("node %d imports group %d with members %+v", node, g, *members)
 	}
@@ -127,8 +127,8 @@ func (c *Imports) Acknowledged(g wire.GroupID) error {
 	return nil
 }
 
-// Holds checks the digest of the imported value that is never overwritten.
-func (c *Imports) Holds(node wire.NodeID, g wire.GroupID, sum uint64) error {
+// CheckValue checks the digest of the imported value that is never overwritten.
+func (c *Imports) CheckValue(node wire.NodeID, g wire.GroupID, sum uint64) error {
 	if i := at(&c.groups, g); i.stage == importMade && i.sum != sum {
 		return fmt.Errorf("node %d's machine of group %d has not got the state that was imported", node, g)
 	}

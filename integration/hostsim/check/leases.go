@@ -28,7 +28,7 @@ func (l *Leases) IsLive(id int64) bool {
 // Count returns how many leases are live.
 func (l *Leases) Count() int { return len(l.live) }
 
-// Granted notes a grant when the first node applies it.
+// Granted records a grant when the first node applies it.
 func (l *Leases) Granted(id int64, ttl, now time.Duration) {
 	set(&l.live, id, lease{ttl, now})
 }
@@ -55,7 +55,7 @@ func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 	return nil
 }
 
-// Revoked notes that a client has ended a lease.
+// Revoked records that a client has ended a lease.
 func (l *Leases) Revoked(id int64) { delete(l.live, id) }
 
 // Expired checks an expiry when the first node applies it. elected is when the term of its entry got its leader.
@@ -69,8 +69,8 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 	return nil
 }
 
-// Timely checks that no lease is overdue by more than slack, in a keyspace that has been free of faults and elections since steady.
-func (l *Leases) Timely(steady, slack, now time.Duration) error {
+// CheckNotOverdue checks that no lease is overdue by more than slack, in a keyspace that has been free of faults and elections since steady.
+func (l *Leases) CheckNotOverdue(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {
 			return fmt.Errorf("lease %d of %v is still live: renewed at %v, leader steady since %v", id, was.ttl, was.renewed, steady)

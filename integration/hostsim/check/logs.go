@@ -19,14 +19,14 @@ type storedEntry struct {
 
 // Stored checks entries written to a node's disk. before is the term of the preceding entry.
 func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entries []wire.Entry) error {
-	marks := at(&c.groups, g)
+	byIndex := at(&c.groups, g)
 	for i := range entries {
 		e := &entries[i]
 		m := storedEntry{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
 		if e.Term < before {
 			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d", node, g, e.Index, e.Term, before)
 		}
-		if err := m.add(at(marks, e.Index)); err != nil {
+		if err := m.add(at(byIndex, e.Index)); err != nil {
 			return fmt.Errorf("node %d, group %d, entry %d of term %d: %w", node, g, e.Index, e.Term, err)
 		}
 		before = e.Term

@@ -11,8 +11,8 @@ type Readiness struct {
 	incarnations []int
 }
 
-// Flipped records that node became ready in term. applied is the term of group 0's last applied entry there.
-func (c *Readiness) Flipped(node wire.NodeID, incarnation int, term, applied wire.Term) error {
+// BecameReady records that node became ready in term. applied is the term of group 0's last applied entry there.
+func (c *Readiness) BecameReady(node wire.NodeID, incarnation int, term, applied wire.Term) error {
 	if *at(&c.incarnations, node) == incarnation {
 		return fmt.Errorf("node %d is ready twice in incarnation %d", node, incarnation)
 	}

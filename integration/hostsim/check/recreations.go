@@ -20,8 +20,8 @@ type groupMembers struct {
 	lost []wire.NodeID
 }
 
-// Effect records a membership that took effect somewhere; that of index 0 is the group's origin.
-func (c *Recreations) Effect(g wire.GroupID, m *wire.Membership) {
+// MembershipApplied records a membership that took effect somewhere; that of index 0 is the group's origin.
+func (c *Recreations) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	if m.Index < k.latest.Index || len(k.latest.Voters) > 0 && m.Index == k.latest.Index {
 		return
@@ -32,19 +32,19 @@ func (c *Recreations) Effect(g wire.GroupID, m *wire.Membership) {
 
 // Lost records that node's replica of g, if it had one, is gone.
 func (c *Recreations) Lost(node wire.NodeID, g wire.GroupID) {
-	if k := at(&c.groups, g); k.latest.Contains(node) && !k.misses(node) {
+	if k := at(&c.groups, g); k.latest.Contains(node) && !k.hasLost(node) {
 		k.lost = append(k.lost, node)
 	}
 }
 
 // Made records that node makes a replica of g.
 func (c *Recreations) Made(node wire.NodeID, g wire.GroupID) error {
-	if at(&c.groups, g).misses(node) {
+	if at(&c.groups, g).hasLost(node) {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member", node, g)
 	}
 	return nil // a node may learn of its membership after it has been removed again
 }
 
-func (k *groupMembers) misses(node wire.NodeID) bool {
+func (k *groupMembers) hasLost(node wire.NodeID) bool {
 	return slices.Contains(k.lost, node)
 }

@@ -53,8 +53,8 @@ func (c *Registers) Removed(key []byte, at kv.Revision) {
 	r.versions = append(r.versions, version{revision: at, absent: true})
 }
 
-// Asked returns the latest revision of key that any client has seen. It is the floor for an operation that begins now.
-func (c *Registers) Asked(key []byte) kv.Revision { return c.key(key).floor }
+// Floor returns the latest revision of key that any client has seen. It is the floor for an operation that begins now.
+func (c *Registers) Floor(key []byte) kv.Revision { return c.key(key).floor }
 
 // Wrote records the answer to a write that began at floor and took effect at revision.
 func (c *Registers) Wrote(key []byte, floor, revision kv.Revision) error {
@@ -83,10 +83,10 @@ func (c *Registers) Found(key []byte, floor, revision kv.Revision, value []byte)
 	return nil
 }
 
-// Missed records that a key was found absent.
-func (c *Registers) Missed(key []byte, floor kv.Revision) error {
+// NotFound records that a key was found absent.
+func (c *Registers) NotFound(key []byte, floor kv.Revision) error {
 	r := c.key(key)
-	for i := r.since(floor); i < len(r.versions); i++ {
+	for i := r.indexFrom(floor); i < len(r.versions); i++ {
 		if v := r.versions[i]; v.absent {
 			r.floor = max(r.floor, v.revision)
 			return nil
@@ -104,14 +104,14 @@ func (c *Registers) Stale(key []byte, revision kv.Revision, value []byte) error 
 	return nil
 }
 
-// since returns the place of the first version at or after revision.
-func (r *register) since(revision kv.Revision) int {
+// indexFrom returns the position of the first version at or after revision.
+func (r *register) indexFrom(revision kv.Revision) int {
 	return sort.Search(len(r.versions), func(i int) bool { return r.versions[i].revision >= revision })
 }
 
-// find returns the place of the version at revision, -1 when there is none.
+// find returns the position of the version at revision, -1 when there is none.
 func (r *register) find(revision kv.Revision) int {
-	if i := r.since(revision); i < len(r.versions) && r.versions[i].revision == revision && revision > 0 {
+	if i := r.indexFrom(revision); i < len(r.versions) && r.versions[i].revision == revision && revision > 0 {
 		return i
 	}
 	return -1

@@ -86,7 +86,7 @@ func (w Write) applyTo(keys map[string]Write) {
 	}
 }
 
-// Compact notes that the history before revision may be gone.
+// Compact records that the history before revision may be gone.
 func (r *Revisions) Compact(revision int64) { r.compacted = max(r.compacted, revision) }
 
 // Answered checks the revision of the answer to the command that was applied last.
@@ -97,8 +97,8 @@ func (r *Revisions) Answered(revision int64) error {
 	return nil
 }
 
-// Gone checks the claim that a revision was compacted.
-func (r *Revisions) Gone(revision int64) error {
+// CheckCompacted checks the claim that a revision was compacted.
+func (r *Revisions) CheckCompacted(revision int64) error {
 	if revision >= r.compacted {
 		return fmt.Errorf("revision %d is refused, but the history is compacted to %d only", revision, r.compacted)
 	}

@@ -27,8 +27,8 @@ type made struct {
 	sum  uint64
 }
 
-// Effect records a membership that took effect somewhere; that of index 0 is the group's origin.
-func (c *Snapshots) Effect(g wire.GroupID, m *wire.Membership) {
+// MembershipApplied records a membership that took effect somewhere; that of index 0 is the group's origin.
+func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	i := len(k.memberships)
 	for i > 0 && k.memberships[i-1].Index > m.Index {
@@ -45,8 +45,8 @@ func (c *Snapshots) Forget(g wire.GroupID, index wire.Index) {
 	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, _ *made) bool { return i > index })
 }
 
-// Held checks that the stored membership, from index change, includes all changes before the log's first index.
-func (c *Snapshots) Held(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
+// CheckStoredMembership checks that the stored membership, from index change, includes all changes before the log's first index.
+func (c *Snapshots) CheckStoredMembership(node wire.NodeID, g wire.GroupID, change, first wire.Index) error {
 	k := at(&c.groups, g).memberships
 	for i := len(k) - 1; i >= 0 && k[i].Index > change; i-- {
 		if k[i].Index < first {

@@ -66,20 +66,20 @@ func (d *Disk) Image() *Disk {
 // CutAfter lets n more changes succeed, then cuts the power.
 func (d *Disk) CutAfter(n int) { d.disk.CutAfter(n) }
 
-// Cut reports whether the power is cut.
-func (d *Disk) Cut() bool { return d.disk.Cut() }
+// PowerIsCut reports whether the power is cut.
+func (d *Disk) PowerIsCut() bool { return d.disk.Cut() }
 
 // Store returns the open store.
 func (d *Disk) Store() *snapshotstream.Store { return d.store }
 
 // Recovered returns how many fully received snapshots Open has published.
-func (d *Disk) Recovered() (adopted int) {
+func (d *Disk) Recovered() (published int) {
 	for _, s := range d.store.Recovered() {
 		if s.Kind == snapshotstream.StepAdopt {
-			adopted++
+			published++
 		}
 	}
-	return adopted
+	return published
 }
 
 // Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or removes the file, as draw chooses.
@@ -100,15 +100,15 @@ func (d *Disk) Corrupt(g wire.GroupID, n int, draw func(n int) int) error {
 		default:
 			err = d.disk.Flip(file, draw(8*size))
 		}
-		if err != nil && !d.Cut() {
+		if err != nil && !d.PowerIsCut() {
 			return err
 		}
 	}
 	return nil
 }
 
-// Held are the indexes of the snapshots of g, the newest first.
-func (d *Disk) Held(g wire.GroupID) (list []wire.Index) {
+// Indexes returns the indexes of the snapshots of g, the newest first.
+func (d *Disk) Indexes(g wire.GroupID) (list []wire.Index) {
 	for _, h := range d.store.List(g) {
 		list = append(list, h.Index)
 	}

@@ -28,7 +28,7 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 		}
 		d.Crash(snapshottest.None)
 		opened(t, d)
-		for _, at := range d.Held(4) {
+		for _, at := range d.Indexes(4) {
 			err := d.Load(4, at, func(r io.Reader) error {
 				_, err := io.ReadAll(r)
 				return err
@@ -37,7 +37,7 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 				t.Errorf("seed %d: load %d: %v", seed, at, err)
 			}
 		}
-		if got := d.Held(4); got[0] != 20 { // snapshot 10 may have come back: its removal is not synced
+		if got := d.Indexes(4); got[0] != 20 { // snapshot 10 may have come back: its removal is not synced
 			t.Errorf("seed %d: held %v", seed, got)
 		}
 	}
@@ -58,16 +58,16 @@ func TestPowerCutDuringSave(t *testing.T) {
 		err := save(d, 20)
 		d.Crash(snapshottest.Torn(rand.New(rand.NewPCG(uint64(n), 2))))
 		opened(t, d)
-		held := d.Held(4)
+		indexes := d.Indexes(4)
 		switch {
-		case slices.Contains(held, 20):
+		case slices.Contains(indexes, 20):
 			kept++
 		case err == nil:
 			t.Errorf("cut after %d: a snapshot that was saved is gone", n)
 		default:
 			lost++
 		}
-		for _, at := range held {
+		for _, at := range indexes {
 			if !slices.Contains(written, at) {
 				t.Errorf("cut after %d: Written did not report %d", n, at)
 			}

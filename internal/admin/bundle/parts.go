@@ -12,60 +12,60 @@ import (
 const (
 	// partBytes is as much of a compressed file as fits one reply.
 	partBytes = ops.MaxReplyBytes - 4<<10
-	// MaxHeld bounds the compressed files that wait at a node to be fetched in parts, and so each of them.
-	MaxHeld = 32 << 20
-	// heldFileTTL is how long such a file waits for the next request. It also outlasts its last part, whose reply may be lost.
-	heldFileTTL = time.Minute
+	// MaxCachedBytes bounds the compressed files that wait at a node to be fetched in parts, and so each of them.
+	MaxCachedBytes = 32 << 20
+	// cachedFileTTL is how long such a file waits for the next request. It also outlasts its last part, whose reply may be lost.
+	cachedFileTTL = time.Minute
 )
 
-// largeFiles holds the files that need several replies, because a file that was made again would not match its earlier parts.
+// largeFiles caches the files that need several replies, because a file that was made again would not match its earlier parts.
 // The zero value is ready for concurrent use.
 type largeFiles struct {
 	mu       sync.Mutex
-	byHandle map[uint32]heldFile
+	byHandle map[uint32]cachedFile
 	bytes    int
 }
 
-type heldFile struct {
-	packed []byte
-	expiry *time.Timer
+type cachedFile struct {
+	compressed []byte
+	expiry     *time.Timer
 }
 
-// first puts the first part of packed into f, and holds the file if there are more.
-func (l *largeFiles) first(f *ops.BundleFile, packed []byte) {
-	if len(packed) <= partBytes {
-		f.Gzip = packed
+// first puts the first part of compressed into f, and caches the file if there are more.
+func (l *largeFiles) first(f *ops.BundleFile, compressed []byte) {
+	if len(compressed) <= partBytes {
+		f.Gzip = compressed
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bytes+len(packed) > MaxHeld {
-		f.Problem = fmt.Sprintf("it has %d bytes when compressed, and %d of the node's %d bytes for large files are free", len(packed), MaxHeld-l.bytes, MaxHeld)
+	if l.bytes+len(compressed) > MaxCachedBytes {
+		f.Problem = fmt.Sprintf("it has %d bytes when compressed, and %d of the node's %d bytes for large files are free", len(compressed), MaxCachedBytes-l.bytes, MaxCachedBytes)
 		return
 	}
 	if l.byHandle == nil {
-		l.byHandle = map[uint32]heldFile{}
+		l.byHandle = map[uint32]cachedFile{}
 	}
 	var handle uint32 // random, so that one from before a restart finds no other file
-	for handle == 0 || l.byHandle[handle].packed != nil {
+	for handle == 0 || l.byHandle[handle].compressed != nil {
 		handle = rand.Uint32()
 	}
-	l.byHandle[handle] = heldFile{packed, time.AfterFunc(heldFileTTL, func() { l.drop(handle) })}
-	l.bytes += len(packed)
-	f.Gzip, f.Handle = packed[:partBytes], handle
+	l.byHandle[handle] = cachedFile{compressed, time.AfterFunc(cachedFileTTL, func() { l.drop(handle) })}
+	l.bytes += len(compressed)
+	f.Gzip, f.Handle = compressed[:partBytes], handle
 }
 
 // next puts the part that q asks for into f.
 func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	held := l.byHandle[q.Handle]
-	if q.Offset >= uint32(len(held.packed)) {
+	cached := l.byHandle[q.Handle]
+	if q.Offset >= uint32(len(cached.compressed)) {
 		f.Problem = "the node no longer has the rest of it"
 		return
 	}
-	held.expiry.Reset(heldFileTTL)
-	if f.Gzip = held.packed[q.Offset:]; len(f.Gzip) > partBytes {
+	cached.expiry.Reset(cachedFileTTL)
+	if f.Gzip = cached.compressed[q.Offset:]; len(f.Gzip) > partBytes {
 		f.Gzip, f.Handle = f.Gzip[:partBytes], q.Handle
 	}
 }
@@ -73,6 +73,6 @@ func (l *largeFiles) next(f *ops.BundleFile, q ops.BundleRequest) {
 func (l *largeFiles) drop(handle uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.bytes -= len(l.byHandle[handle].packed)
+	l.bytes -= len(l.byHandle[handle].compressed)
 	delete(l.byHandle, handle)
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// keptBytes bounds the lines of each level, so that a flood of elections does not displace the error that has caused it.
-	keptBytes = 256 << 10
+	// maxLevelBytes bounds the lines of each level, so that a flood of elections does not displace the error that has caused it.
+	maxLevelBytes = 256 << 10
 	// maxText bounds a message or an attribute, and maxStack a stack trace.
 	maxText, maxStack = 1 << 10, 8 << 10
 )
@@ -71,7 +71,7 @@ func (r *Recorder) add(l Line) {
 	defer r.mu.Unlock()
 	kept := &r.levels[min(max(l.Level, slog.LevelInfo), slog.LevelError)/slog.LevelWarn]
 	kept.lines, kept.bytes = append(kept.lines, l), kept.bytes+l.bytes
-	for kept.bytes > keptBytes {
+	for kept.bytes > maxLevelBytes {
 		kept.bytes -= kept.lines[0].bytes
 		kept.lines[0], kept.lines = Line{}, kept.lines[1:]
 	}

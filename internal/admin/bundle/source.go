@@ -35,9 +35,9 @@ type Source struct {
 	ctx   context.Context
 	host  *flotilla.Host
 	files map[string]func() ([]byte, error)
-	// making keeps one goroutine for a file that hangs, however often it is asked for.
-	making singleflight.Group
-	large  largeFiles
+	// inFlight keeps one goroutine for a file that hangs, however often it is asked for.
+	inFlight singleflight.Group
+	large    largeFiles
 }
 
 // NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
@@ -61,7 +61,7 @@ func NewSource(ctx context.Context, host *flotilla.Host, metrics prometheus.Gath
 		s.files[name+".json"] = func() ([]byte, error) { return RedactedJSON(document()) }
 	}
 	fileService.Serve(host, func(ctx context.Context, _ wire.NodeID, q ops.BundleRequest) (ops.BundleFile, error) {
-		return s.own(ctx, q), nil
+		return s.answerLocally(ctx, q), nil
 	})
 	return s
 }
@@ -69,7 +69,7 @@ func NewSource(ctx context.Context, host *flotilla.Host, metrics prometheus.Gath
 // Answer carries out ops.DebugBundle. A failure is part of the answer, so that the client does not try again.
 func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	if q.Node == wire.NoNode || q.Node == s.host.NodeID() {
-		return s.own(ctx, q)
+		return s.answerLocally(ctx, q)
 	}
 	f, err := fileService.Call(ctx, s.host, q.Node, q)
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile
 	return f
 }
 
-func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
+func (s *Source) answerLocally(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	f := ops.BundleFile{Node: s.host.NodeID()}
 	if q.Handle != 0 {
 		s.large.next(&f, q)
@@ -93,7 +93,7 @@ func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 		}
 		return f
 	}
-	write, shared := s.files[q.File], &s.making
+	write, shared := s.files[q.File], &s.inFlight
 	if record := recorded[q.File]; record != nil {
 		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
 		write, shared = func() ([]byte, error) { return record(s.ctx, length) }, &recordings
@@ -103,9 +103,9 @@ func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 		return f
 	}
 	select {
-	case made := <-shared.DoChan(q.File, func() (any, error) { return pack(write) }):
-		if s.large.first(&f, made.Val.([]byte)); made.Err != nil {
-			f.Problem = Redact(made.Err.Error())
+	case result := <-shared.DoChan(q.File, func() (any, error) { return compress(write) }):
+		if s.large.first(&f, result.Val.([]byte)); result.Err != nil {
+			f.Problem = Redact(result.Err.Error())
 		}
 	case <-ctx.Done():
 		f.Problem = "the node has not finished it in time"
@@ -113,8 +113,8 @@ func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	return f
 }
 
-// pack compresses what write returns. It may return both a part of the file and an error.
-func pack(write func() ([]byte, error)) ([]byte, error) {
+// compress compresses what write returns. It may return both a part of the file and an error.
+func compress(write func() ([]byte, error)) ([]byte, error) {
 	var content []byte
 	err := guard.Catch(func() (err error) { content, err = write(); return err })
 	if len(content) == 0 {

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// keyspacesAtOnce bounds the keyspaces that are changed at a time. Concurrent changes share the commits of group 0.
-	keyspacesAtOnce = 32
+	// maxConcurrentKeyspaces bounds the keyspaces that are changed at a time. Concurrent changes share the commits of group 0.
+	maxConcurrentKeyspaces = 32
 	// maxFailures ends a run, because then the cluster is at fault, and each further step would wait for its timeout.
-	maxFailures = keyspacesAtOnce
+	maxFailures = maxConcurrentKeyspaces
 	// defaultTimeout outlasts several elections.
 	defaultTimeout = 30 * time.Second
 	// quotaPoll is the interval between two requests for a quota that no replica has reported.
@@ -38,9 +38,9 @@ const (
 	defaulting
 	// creating makes keyspaces with their quota and settings, and lets existing ones inherit again.
 	creating
-	// bindingCAs has the trusts that decide where a CA's clients land, one at a time.
+	// bindingCAs adds the trusted CAs that decide which keyspace a CA's clients reach, one at a time.
 	bindingCAs
-	// admitting changes the other trusts, and then opens and resumes.
+	// admitting changes the other trusted CAs, and then opens and resumes.
 	admitting
 	// resizing changes existing quotas. It comes last, because only it needs the quorum of a keyspace.
 	resizing
@@ -88,7 +88,7 @@ func (p *Plan) Apply(ctx context.Context, c *client.Client, o Options) error {
 // concurrently keeps the order within each keyspace, whose steps are next to each other.
 func (r *run) concurrently(ctx context.Context, steps []step) {
 	var running errgroup.Group
-	running.SetLimit(keyspacesAtOnce)
+	running.SetLimit(maxConcurrentKeyspaces)
 	for len(steps) > 0 {
 		n := 1
 		for n < len(steps) && steps[n].Keyspace == steps[0].Keyspace {
@@ -111,7 +111,7 @@ func (r *run) inOrder(ctx context.Context, steps []step) bool {
 		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
 		err := s.do(timed, r.client)
 		cancel()
-		if r.note(s, err); err != nil {
+		if r.recordResult(s, err); err != nil {
 			return false
 		}
 	}
@@ -124,7 +124,7 @@ func (r *run) skips(ctx context.Context, s step) bool {
 	return len(r.failed) >= maxFailures || len(r.failed) > 0 && ctx.Err() != nil || slices.Contains(r.failed, s.Keyspace)
 }
 
-func (r *run) note(s step, err error) {
+func (r *run) recordResult(s step, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
@@ -142,11 +142,11 @@ func create(ctx context.Context, c *client.Client, name string) error {
 		if !uncertain && !errors.Is(err, client.ErrPrecondition) {
 			return err
 		}
-		state, unread := Read(ctx, c, name)
+		state, readErr := Read(ctx, c, name)
 		switch {
-		case unread == nil && len(state.Keyspaces) > 0:
+		case readErr == nil && len(state.Keyspaces) > 0:
 			return nil
-		case unread != nil || !uncertain:
+		case readErr != nil || !uncertain:
 			return err
 		}
 	}
@@ -157,9 +157,9 @@ func setUnknownQuota(c *client.Client, ctx context.Context, name string, quota i
 	for {
 		state, err := Read(ctx, c, name)
 		if err == nil {
-			if has, exists := state.Keyspaces[name]; has.Quota == quota {
+			if current, exists := state.Keyspaces[name]; current.Quota == quota {
 				return nil
-			} else if has.Quota > 0 || !exists {
+			} else if current.Quota > 0 || !exists {
 				return c.SetKeyspaceQuota(ctx, name, quota)
 			}
 			err = syncutil.Sleep(ctx, quotaPoll)

@@ -8,15 +8,15 @@ import (
 	"flotilla/server/survey"
 )
 
-// notices collects warnings, so that one which holds for a thousand keyspaces is given once.
-type notices struct {
+// warningSet collects warnings, so that one which applies to a thousand keyspaces is given once.
+type warningSet struct {
 	texts     []string
 	keyspaces map[string][]string
 	cluster   []string
 }
 
 // add ignores an empty text.
-func (n *notices) add(keyspace, text string) {
+func (n *warningSet) add(keyspace, text string) {
 	if n.keyspaces == nil {
 		n.keyspaces = map[string][]string{}
 	}
@@ -32,7 +32,7 @@ func (n *notices) add(keyspace, text string) {
 	n.keyspaces[text] = append(n.keyspaces[text], keyspace)
 }
 
-func (n *notices) sentences() []string {
+func (n *warningSet) sentences() []string {
 	all := n.cluster
 	for _, text := range n.texts {
 		all = append(all, survey.Names("keyspace", n.keyspaces[text])+": "+text)

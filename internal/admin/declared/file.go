@@ -42,11 +42,11 @@ type File struct {
 
 	// name and lines say where Parse has found each field.
 	name  string
-	lines map[place]int
+	lines map[fieldRef]int
 }
 
-// place names a field of a keyspace, or of the cluster if keyspace is empty.
-type place struct{ keyspace, field string }
+// fieldRef names a field of a keyspace, or of the cluster if keyspace is empty.
+type fieldRef struct{ keyspace, field string }
 
 // Cluster has the settings of `flotilla cluster set`.
 type Cluster struct {
@@ -130,7 +130,7 @@ type checker struct {
 	mistakes mistakes
 }
 
-func (c *checker) refuse(at place, format string, args ...any) {
+func (c *checker) refuse(at fieldRef, format string, args ...any) {
 	text := subject(at.keyspace) + ": " + fmt.Sprintf(format, args...)
 	if line := c.file.lines[at]; line > 0 {
 		text = fmt.Sprintf("%s:%d: %s", c.file.name, line, text)
@@ -162,7 +162,7 @@ func (f *File) declaration() (ops.Declaration, error) {
 			c.mistakes = append(c.mistakes, err.Error())
 			continue
 		} else if seen[k.Name] {
-			c.refuse(place{k.Name, "name"}, "it is declared twice")
+			c.refuse(fieldRef{k.Name, "name"}, "it is declared twice")
 		}
 		seen[k.Name] = true
 		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{Name: k.Name, Settings: c.settings(k.Name, k.Settings), Trust: c.trust(k)})
@@ -172,12 +172,12 @@ func (f *File) declaration() (ops.Declaration, error) {
 
 func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {
 	if len(values) > maxSettings {
-		c.refuse(place{keyspace, "settings"}, "it has %d settings, which is more than there are", len(values))
+		c.refuse(fieldRef{keyspace, "settings"}, "it has %d settings, which is more than there are", len(values))
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if len(name)+len(values[name]) > maxSettingBytes {
-			c.refuse(place{keyspace, name}, "the setting %.40q has more than %d bytes", name, maxSettingBytes)
+			c.refuse(fieldRef{keyspace, name}, "the setting %.40q has more than %d bytes", name, maxSettingBytes)
 		}
 		list = append(list, ops.Setting{Name: name, Value: strings.TrimSpace(values[name])})
 	}
@@ -185,7 +185,7 @@ func (c *checker) settings(keyspace string, values map[string]string) (list []op
 }
 
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
-	at := place{k.Name, "trust"}
+	at := fieldRef{k.Name, "trust"}
 	for _, entry := range k.Trust {
 		if entry.File != "" {
 			c.refuse(at, "trust: a file cannot be read here: give its content as pem")

@@ -49,7 +49,7 @@ func Parse(name, text, dir string) (File, error) {
 	if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
 		return File{}, mistakes{name + " is empty: to declare nothing, write `keyspaces: []`"}
 	}
-	p := parser{file: File{name: name, lines: map[place]int{}}, dir: dir}
+	p := parser{file: File{name: name, lines: map[fieldRef]int{}}, dir: dir}
 	for _, d := range documents {
 		p.document(d)
 	}
@@ -104,13 +104,13 @@ func (p *parser) keyspace(n *yaml.Node) {
 	} else if k.Name = p.text(fields[i]); k.Name != "" {
 		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
 			p.refuse(fields[i].key, "%v", err)
-		} else if first := p.file.lines[place{k.Name, "name"}]; first > 0 {
+		} else if first := p.file.lines[fieldRef{k.Name, "name"}]; first > 0 {
 			p.refuse(n, "keyspace %s is already declared in line %d", k.Name, first)
 			return
 		}
 	}
 	for _, f := range fields {
-		switch p.file.lines[place{k.Name, f.key.Value}] = f.key.Line; f.key.Value {
+		switch p.file.lines[fieldRef{k.Name, f.key.Value}] = f.key.Line; f.key.Value {
 		case "name":
 		case "quota":
 			k.Quota = p.text(f)
@@ -132,7 +132,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 // settings adds to values. The names are left for the cluster to check, which may be newer than this program.
 func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
 	for _, f := range p.fields(n, "settings", 0) {
-		at := place{keyspace, f.key.Value}
+		at := fieldRef{keyspace, f.key.Value}
 		if _, twice := (*values)[at.field]; twice {
 			p.refuse(f.key, "%.40q is already set in line %d", at.field, p.file.lines[at])
 		}

@@ -55,7 +55,7 @@ func (c Change) String() string {
 	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
 }
 
-// Prepare checks all of f, and returns what it would change. It is as cheap and as quiet as Read.
+// Prepare checks all of f, and returns what it would change. It is as cheap as Read, and likewise proposes nothing.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	q, err := f.declaration()
 	if err != nil {
@@ -74,7 +74,7 @@ type planner struct {
 	plan Plan
 	// cluster has the settings of the cluster as they will be.
 	cluster       map[string]string
-	costs, rights notices
+	costs, rights warningSet
 	issuers       issuers
 	// created and trustBytes are what the plan adds to the catalog.
 	created, trustBytes int
@@ -93,10 +93,10 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*Plan, error) {
 		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
 	}
 	if p.created > int(d.FreeGroups) {
-		p.refuse(place{}, "%d keyspaces are to be created, but only %d more fit", p.created, d.FreeGroups)
+		p.refuse(fieldRef{}, "%d keyspaces are to be created, but only %d more fit", p.created, d.FreeGroups)
 	}
 	if p.trustBytes > int(d.FreeTrustBytes) {
-		p.refuse(place{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
+		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
 	}
 	if len(p.mistakes) > 0 {
 		return nil, p.mistakes
@@ -117,43 +117,43 @@ func (p *planner) add(when phase, c Change, do func(context.Context, *client.Cli
 	p.plan.Changes, p.plan.steps[when] = append(p.plan.Changes, c), append(p.plan.steps[when], step{c, do})
 }
 
-func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, has *ops.DescribedKeyspace) {
+func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.DescribedKeyspace) {
 	name := want.Name
-	if has.NameRefusal != "" {
-		p.refuse(place{name, "name"}, "%s", has.NameRefusal)
+	if current.NameRefusal != "" {
+		p.refuse(fieldRef{name, "name"}, "%s", current.NameRefusal)
 	}
 	if !p.exists(name) {
 		p.created++
 		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c *client.Client) error { return create(ctx, c, name) })
 		p.changeQuota(creating, want, DefaultQuota, 0)
 	}
-	p.changeSettings(name, byName(has.Settings), has.Trials)
-	p.passOn(has.Warnings)
+	p.changeSettings(name, byName(current.Settings), current.Trials)
+	p.addWarnings(current.Warnings)
 	if want.Trust != nil {
-		p.changeTrust(trust, has)
+		p.changeTrust(trust, current)
 	}
-	if want.Open != nil && *want.Open != has.Open {
+	if want.Open != nil && *want.Open != current.Open {
 		p.toggle(name, "open", *want.Open, (*client.Client).SetKeyspaceOpen)
 	}
-	if want.Suspended != nil && *want.Suspended != has.Suspended {
+	if want.Suspended != nil && *want.Suspended != current.Suspended {
 		p.toggle(name, "suspended", *want.Suspended, (*client.Client).SetKeyspaceSuspended)
 	}
 	if p.exists(name) {
-		p.changeQuota(resizing, want, has.Quota, has.Size)
+		p.changeQuota(resizing, want, current.Quota, current.Size)
 	}
 }
 
-func (p *planner) changeSettings(keyspace string, has map[string]string, trials []ops.Trial) {
+func (p *planner) changeSettings(keyspace string, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
-		change, when := Change{keyspace, t.Name, has[t.Name], t.Value}, creating
+		change, when := Change{keyspace, t.Name, current[t.Name], t.Value}, creating
 		if t.Early {
 			when = protecting
 		}
-		switch _, known := has[t.Name]; {
+		switch _, known := current[t.Name]; {
 		case !known:
-			p.refuse(place{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(has))))
+			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
 		case t.Refusal != "":
-			p.refuse(place{keyspace, t.Name}, "%s", t.Refusal)
+			p.refuse(fieldRef{keyspace, t.Name}, "%s", t.Refusal)
 		case keyspace == "":
 			p.cluster[t.Name] = t.Value
 			p.add(defaulting, change, func(ctx context.Context, c *client.Client) error { return c.Set(ctx, t.Name, t.Value) })
@@ -168,17 +168,17 @@ func (p *planner) changeSettings(keyspace string, has map[string]string, trials 
 	}
 }
 
-func (p *planner) changeQuota(when phase, want *Keyspace, has, size int64) {
-	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == has && has > 0 { // a library may have set one that ParseQuota refuses
+func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
+	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == current && current > 0 { // a library may have set one that ParseQuota refuses
 		return
 	}
 	name := want.Name
 	quota, err := ParseQuota(want.Quota)
 	if err != nil {
-		p.refuse(place{name, "quota"}, "quota %v", err)
+		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
 	}
-	change, set := Change{name, "quota", textutil.FormatSize(has), textutil.FormatSize(quota)}, (*client.Client).SetKeyspaceQuota
-	if has == 0 {
+	change, set := Change{name, "quota", textutil.FormatSize(current), textutil.FormatSize(quota)}, (*client.Client).SetKeyspaceQuota
+	if current == 0 {
 		change.From, set = "unknown", setUnknownQuota
 	}
 	if quota < size {

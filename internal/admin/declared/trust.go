@@ -44,7 +44,7 @@ func (p *planner) findIssuers(q *ops.Declaration) {
 			}
 			use := p.issuers[id]
 			if use.shared = use.shared || use.first != k.Name; ca.Home && use.declared && use.first != k.Name {
-				p.refuse(place{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one", use.first, nameOf(cert))
+				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one", use.first, nameOf(cert))
 			} else if ca.Home {
 				use.first, use.declared = k.Name, true
 			}
@@ -61,32 +61,32 @@ func nameOf(ca *x509.Certificate) string {
 	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
 }
 
-// passOn adds the cluster's warnings to the plan, with the file's word in place of the command's flag.
-func (p *planner) passOn(warnings []string) {
+// addWarnings adds the cluster's warnings to the plan, with the file's word in place of the command's flag.
+func (p *planner) addWarnings(warnings []string) {
 	for _, w := range warnings {
 		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
 	}
 }
 
 // changeTrust adds CAs before it removes any, so that a rotation locks nobody out. Only as many go first as the limit demands.
-func (p *planner) changeTrust(want []ops.TrustedCA, has *ops.DescribedKeyspace) {
-	if has.TrustRefusal != "" {
-		p.refuse(place{has.Name, "trust"}, "trust: %s", has.TrustRefusal)
+func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspace) {
+	if current.TrustRefusal != "" {
+		p.refuse(fieldRef{current.Name, "trust"}, "trust: %s", current.TrustRefusal)
 	}
 	for _, ca := range want {
-		i := indexOf(has.Trust, ca.DER)
+		i := indexOf(current.Trust, ca.DER)
 		if i < 0 {
-			p.addTrust(has.Name, parsed(ca))
+			p.addTrust(current.Name, parsed(ca))
 		}
-		if ca.Home && (i < 0 || !has.Trust[i].Home) {
-			p.add(bindingCAs, Change{Keyspace: has.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
-				_, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: has.Name, Authority: ca.DER})
+		if ca.Home && (i < 0 || !current.Trust[i].Home) {
+			p.add(bindingCAs, Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
+				_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: current.Name, Authority: ca.DER})
 				return err
 			})
 		}
 	}
 	kept := len(want)
-	for _, cert := range p.plan.State.Keyspaces[has.Name].Trust {
+	for _, cert := range p.plan.State.Keyspaces[current.Name].Trust {
 		if indexOf(want, cert.Raw) >= 0 {
 			continue
 		}
@@ -96,11 +96,11 @@ func (p *planner) changeTrust(want []ops.TrustedCA, has *ops.DescribedKeyspace) 
 		}
 		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool { return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert) })
 		if !renewed {
-			p.rights.add(has.Name, "the clients of "+nameOf(cert)+" are locked out")
+			p.rights.add(current.Name, "the clients of "+nameOf(cert)+" are locked out")
 		}
 		p.trustBytes -= len(cert.Raw)
-		p.add(when, Change{Keyspace: has.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
-			return c.DistrustAuthorities(ctx, has.Name, sha256.Sum256(cert.Raw))
+		p.add(when, Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
+			return c.DistrustAuthorities(ctx, current.Name, sha256.Sum256(cert.Raw))
 		})
 	}
 }

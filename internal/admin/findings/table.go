@@ -1,6 +1,6 @@
 package findings
 
-// Outages make the verdict "unavailable".
+// Outages make the overall health "unavailable".
 var (
 	FoundersAwaited        = outage("founders_awaited", "A new cluster waits for nodes of its initial list.")
 	CatalogWithoutMajority = outage("catalog_without_majority", "The metadata group (group 0) has lost its quorum.")
@@ -10,7 +10,7 @@ var (
 	MajorityOutOfService   = outage("majority_out_of_service", "Most replicas of a group are damaged or have failed, though their nodes run.")
 )
 
-// Faults make the verdict "degraded".
+// Faults make the overall health "degraded".
 var (
 	NodeDown      = fault("node_down", "A node cannot be reached.", "FlotillaNodeDown")
 	NodeForeign   = fault("node_foreign", "A node of another cluster answers at a member's address.")
@@ -43,7 +43,7 @@ var (
 	ReplicaLagging = faultOrWarning("replica_lagging", "A replica is far behind its leader.", "FlotillaReplicaBehind")
 )
 
-// Warnings leave the verdict "healthy".
+// Warnings leave the overall health "healthy".
 var (
 	KeyspaceFilling     = warning("keyspace_filling", "A keyspace uses 80% of its quota or more.", "FlotillaKeyspaceFilling")
 	KeyspaceFull        = warning("keyspace_full", "A keyspace has reached its quota, and raised the alarm `NOSPACE`.", "FlotillaKeyspaceFull")

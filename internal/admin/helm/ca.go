@@ -11,7 +11,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
+// caIssuer is the certificate issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node
+// mounts it.
 type caIssuer struct {
 	release *Release
 	signer  *pki.Authority
@@ -43,7 +44,7 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	if errors.Is(err, ErrNotFound) {
 		return nil, &RefusalError{
 			fmt.Sprintf("the Secret %s is gone, and the nodes would not trust a new authority", r.caSecretName()),
-			"put it back, with ca.crt and ca.key; to give up the cluster and its data, " + r.startOver(),
+			"put it back, with ca.crt and ca.key; to give up the cluster and its data, " + r.reinstallAdvice(),
 		}
 	}
 	if err != nil {
@@ -63,8 +64,8 @@ func (r *Release) openCA(ctx context.Context) (*caIssuer, error) {
 	return a, nil
 }
 
-// order keeps a certificate that fits and has more than half of the validity left.
-func (a *caIssuer) order(ctx context.Context, c certificate) error {
+// ensure keeps a certificate that fits and has more than half of the validity left.
+func (a *caIssuer) ensure(ctx context.Context, c certificate) error {
 	data, err := a.release.readSecret(ctx, c.secret)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return err
@@ -109,6 +110,6 @@ func (a *caIssuer) sign(c certificate) (bundle *pki.Bundle, certFile, keyFile st
 	return bundle, pki.ClientFile, pki.ClientKeyFile, err
 }
 
-func (a *caIssuer) withdraw(ctx context.Context, c certificate) error {
+func (a *caIssuer) remove(ctx context.Context, c certificate) error {
 	return a.release.API.Delete(ctx, secretKind, c.secret)
 }

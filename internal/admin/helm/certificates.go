@@ -34,10 +34,10 @@ type certificate struct {
 
 // issuer fills the Secrets of certificates. One goroutine calls it.
 type issuer interface {
-	// order ensures that the Secret has such a certificate, now or soon.
-	order(context.Context, certificate) error
-	// withdraw deletes the Secret, if it is there, and whatever would make it again.
-	withdraw(context.Context, certificate) error
+	// ensure sees to it that the Secret has such a certificate, now or soon.
+	ensure(context.Context, certificate) error
+	// remove deletes the Secret, if it is there, and whatever would make it again.
+	remove(context.Context, certificate) error
 }
 
 // openIssuer makes a CA only for a fresh release. The nodes of any other would not trust it.
@@ -99,10 +99,10 @@ func (r *Release) certificates(l *roster) []certificate {
 	return list
 }
 
-// provide orders the certificates, and waits until their Secrets have them.
-func (r *Release) provide(ctx context.Context, from issuer, list ...certificate) error {
+// ensureCertificates requests the certificates, and waits until their Secrets have them.
+func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, list ...certificate) error {
 	for _, c := range list {
-		if err := from.order(ctx, c); err != nil {
+		if err := certIssuer.ensure(ctx, c); err != nil {
 			return err
 		}
 	}

@@ -18,10 +18,10 @@ type Issuer struct {
 }
 
 // certManager has cert-manager issue and renew the certificates. The chart's templates cannot hold the Certificates, because a
-// node's has its id, which only the roster knows.
+// node's certificate has its id, which only the roster (roster.go) knows.
 type certManager struct{ release *Release }
 
-func (m certManager) order(ctx context.Context, c certificate) error {
+func (m certManager) ensure(ctx context.Context, c certificate) error {
 	r := m.release
 	var names, addresses []string
 	for _, host := range c.hosts {
@@ -51,7 +51,7 @@ func (m certManager) order(ctx context.Context, c certificate) error {
 	return err
 }
 
-func (m certManager) withdraw(ctx context.Context, c certificate) error {
+func (m certManager) remove(ctx context.Context, c certificate) error {
 	if err := m.release.API.Delete(ctx, certificateKind, c.secret); err != nil {
 		return err
 	}

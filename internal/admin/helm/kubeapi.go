@@ -22,8 +22,8 @@ import (
 // accountDir is where the kubelet puts the files of a pod's service account.
 const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
-// maxAnswerBytes is above the largest object that Kubernetes stores.
-const maxAnswerBytes = 4 << 20
+// maxResponseBytes is above the largest object that Kubernetes stores.
+const maxResponseBytes = 4 << 20
 
 // ErrNotFound says that there is no such object, or no such kind.
 var ErrNotFound = errors.New("not found")
@@ -59,12 +59,12 @@ func OpenKube(addr, dir string) (*KubeClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	caIssuer, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	caPEM, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
 	if err != nil {
 		return nil, err
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(caIssuer) {
+	if !pool.AppendCertsFromPEM(caPEM) {
 		return nil, fmt.Errorf("%s has no certificate", filepath.Join(dir, "ca.crt"))
 	}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true}
@@ -73,9 +73,9 @@ func OpenKube(addr, dir string) (*KubeClient, error) {
 
 // Get decodes an object's JSON into object.
 func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any) error {
-	answer, err := c.call(ctx, http.MethodGet, kind, name, nil)
+	content, err := c.call(ctx, http.MethodGet, kind, name, nil)
 	if err == nil {
-		err = json.Unmarshal(answer, object)
+		err = json.Unmarshal(content, object)
 	}
 	if err != nil {
 		return fmt.Errorf("get %s %s: %w", kind.Name, name, err)
@@ -130,16 +130,16 @@ func (c *KubeClient) call(ctx context.Context, method string, kind Kind, name st
 		return nil, err
 	}
 	defer response.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
+	content, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	switch {
 	case response.StatusCode == http.StatusNotFound:
 		return nil, ErrNotFound
 	case response.StatusCode >= http.StatusMultipleChoices:
 		var status struct{ Message string }
-		_ = json.Unmarshal(answer, &status) // a proxy may answer in plain text
+		_ = json.Unmarshal(content, &status) // a proxy may answer in plain text
 		return nil, &KubeRefusalError{cmp.Or(status.Message, response.Status)}
 	}
-	return answer, err
+	return content, err
 }
 
 // KubeRefusalError is an answer of the API server that is neither a success nor ErrNotFound.

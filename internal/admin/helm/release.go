@@ -90,14 +90,14 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 	}
 	_, err = r.readSecret(ctx, r.admin().secret)
 	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
-	from, err := r.openIssuer(ctx, fresh)
+	certIssuer, err := r.openIssuer(ctx, fresh)
 	if err != nil {
 		return err
 	}
 	if err := r.refuseRenaming(ctx, list); err != nil {
 		return err
 	}
-	if err := r.provide(ctx, from, r.admin()); err != nil {
+	if err := r.ensureCertificates(ctx, certIssuer, r.admin()); err != nil {
 		return err
 	}
 	if !fresh {
@@ -113,18 +113,18 @@ func (r *Release) Prepare(ctx context.Context, replicas int) error {
 			return err
 		}
 	}
-	if err := r.provide(ctx, from, r.certificates(list)...); err != nil {
+	if err := r.ensureCertificates(ctx, certIssuer, r.certificates(list)...); err != nil {
 		return err
 	}
 	for ordinal := replicas; ordinal < len(list.IDs); ordinal++ {
-		if err := from.withdraw(ctx, r.node(list, ordinal)); err != nil {
+		if err := certIssuer.remove(ctx, r.node(list, ordinal)); err != nil {
 			return err
 		}
 	}
 	return r.writeRoster(ctx, list)
 }
 
-// refuseRenaming fails if a founded cluster would get another name or other addresses, as after an upgrade without its values.
+// refuseRenaming fails if a bootstrapped cluster would get another name or other addresses, as after an upgrade without its values.
 func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
 	leaf, name, err := r.nodeCertificate(ctx, 0)
 	if leaf == nil || list.Founding || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
@@ -149,7 +149,7 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	case list.Founding:
 		return &RefusalError{
 			fmt.Sprintf("the cluster is being founded with %d pods, and waits for all of them: %v", list.Replicas, err),
-			"get them running and keep replicas as it was; or, if it has never served, " + r.startOver(),
+			"get them running and keep replicas as it was; or, if it has never served, " + r.reinstallAdvice(),
 		}
 	default:
 		return &RefusalError{
@@ -162,11 +162,11 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	}
 	list.updateFromStatus(st, r.address)
 	stay, leave := list.split(st, replicas)
-	if err := refuseShortage(ctx, nodes, st, stay, leave); err != nil {
+	if err := refuseTooFewNodes(ctx, nodes, st, stay, leave); err != nil {
 		return err
 	}
 	for _, n := range stay {
-		if n.State == "leaving" { // an earlier try to shrink has been given up
+		if n.State == "leaving" { // an earlier try to shrink was cancelled
 			if err := nodes.UndrainNode(ctx, n.ID); err != nil {
 				return err
 			}
@@ -189,9 +189,9 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 	})
 }
 
-// refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
+// refuseTooFewNodes fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
 // go on with fewer. A pod whose node is drained, removed or has never started takes none.
-func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
+func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
 	eligible := 0
 	for _, n := range stay {
 		if n.State != "draining" && n.State != "listed" {
@@ -213,7 +213,7 @@ func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, le
 	return nil
 }
 
-// Finish waits until the cluster serves, records that it is founded, makes the keyspaces that are missing, and raises the
+// Finish waits until the cluster serves, records that it is bootstrapped, makes the keyspaces that are missing, and raises the
 // upgrade level if the operator asks for that.
 func (r *Release) Finish(ctx context.Context) error {
 	list, err := r.existingRoster(ctx)
@@ -227,12 +227,12 @@ func (r *Release) Finish(ctx context.Context) error {
 		}
 		defer nodes.Close()
 		if list.Founding {
-			founded := *list
-			founded.Founding = false
-			if err := r.writeRoster(ctx, &founded); err != nil {
+			bootstrapped := *list
+			bootstrapped.Founding = false
+			if err := r.writeRoster(ctx, &bootstrapped); err != nil {
 				return err
 			}
-			list = &founded
+			list = &bootstrapped
 		}
 		return r.createKeyspaces(ctx, nodes, st)
 	})
@@ -240,7 +240,7 @@ func (r *Release) Finish(ctx context.Context) error {
 		return r.finalize(ctx, list.Replicas)
 	}
 	if !list.Founding && ctx.Err() != nil {
-		return &RefusalError{err.Error(), "look at the pods and their logs; if all their volumes were deleted on purpose, " + r.startOver()}
+		return &RefusalError{err.Error(), "look at the pods and their logs; if all their volumes were deleted on purpose, " + r.reinstallAdvice()}
 	}
 	return err
 }
@@ -303,8 +303,8 @@ func (r *Release) await(ctx context.Context, check func() error) error {
 	}
 }
 
-// startOver names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
-func (r *Release) startOver() string {
+// reinstallAdvice names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
+func (r *Release) reinstallAdvice() string {
 	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap -l %s', and install again",
 		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)
 }

@@ -18,11 +18,11 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-func TestOnlyANewClusterIsFounded(t *testing.T) {
-	w := newWorld(t)
-	const founds = "initial-cluster: 1=f-0.f-peers.ns.svc.test:7400,2=f-1.f-peers.ns.svc.test:7400\n"
+func TestOnlyANewClusterIsBootstrapped(t *testing.T) {
+	w := newTestEnv(t)
+	const bootstraps = "initial-cluster: 1=f-0.f-peers.ns.svc.test:7400,2=f-1.f-peers.ns.svc.test:7400\n"
 	for range 2 { // Helm has given up the first time
-		if w.must(w.Prepare(t.Context(), 2)); !strings.HasSuffix(w.file(1), founds) {
+		if w.must(w.Prepare(t.Context(), 2)); !strings.HasSuffix(w.file(1), bootstraps) {
 			t.Fatalf("a new pod has:\n%s", w.file(1))
 		}
 	}
@@ -42,8 +42,8 @@ join: f-0.f-peers.ns.svc.test:7400,f-1.f-peers.ns.svc.test:7400
 	}
 }
 
-func TestAPodThatReturnsHasANewID(t *testing.T) {
-	w := newWorld(t)
+func TestAReaddedPodHasANewID(t *testing.T) {
+	w := newTestEnv(t)
 	w.upgrade(3)
 	w.upgrade(5)
 	w.wantUp(1, 2, 3, 4, 5)
@@ -63,7 +63,7 @@ func TestAPodThatReturnsHasANewID(t *testing.T) {
 }
 
 func TestALostRosterIsMadeFromTheMembers(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for _, replicas := range []int{5, 3, 4} {
 		w.upgrade(replicas)
 	}
@@ -77,7 +77,7 @@ func TestALostRosterIsMadeFromTheMembers(t *testing.T) {
 }
 
 func TestShrinkingRemovesNothingUnlessItIsSafe(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.upgrade(5)
 	w.nodes.members = append(w.nodes.members, client.NodeStatus{ID: 9, Address: "elsewhere:7400", State: "up"})
 	w.nodes.voters = 5
@@ -96,8 +96,8 @@ type onWrite func(line string)
 
 func (f onWrite) Write(p []byte) (int, error) { f(string(p)); return len(p), nil }
 
-func TestARemovalThatIsGivenUpIsUndone(t *testing.T) {
-	w := newWorld(t)
+func TestACancelledRemovalIsUndone(t *testing.T) {
+	w := newTestEnv(t)
 	w.upgrade(4)
 	w.nodes.slow = true
 	ctx, cancel := context.WithCancel(t.Context())
@@ -115,7 +115,7 @@ func TestARemovalThatIsGivenUpIsUndone(t *testing.T) {
 }
 
 func TestKeyspacesGetTheirOwnCertificates(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.Keyspaces = []string{"team-a"}
 	w.upgrade(1)
 	w.upgrade(1)
@@ -129,9 +129,9 @@ func TestKeyspacesGetTheirOwnCertificates(t *testing.T) {
 }
 
 func TestCertificatesChangeOnlyForAReason(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.upgrade(1)
-	caIssuer := w.object("secrets/f-ca")
+	caData := w.object("secrets/f-ca")
 	changes := func(reason string, want bool, job func()) {
 		t.Helper()
 		before := w.secret("f-node-0")[certKey]
@@ -144,7 +144,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 	changes("the same hosts", false, func() { w.upgrade(1) })
 	changes("under half of the validity", true, func() { w.Validity = 49 * time.Hour; w.upgrade(1) })
 	changes("a renewal", true, func() { w.must(w.Renew(t.Context())) })
-	if !bytes.Equal(caIssuer, w.object("secrets/f-ca")) {
+	if !bytes.Equal(caData, w.object("secrets/f-ca")) {
 		t.Error("the CA has changed")
 	}
 	w.Cluster = "other"
@@ -155,7 +155,7 @@ func TestCertificatesChangeOnlyForAReason(t *testing.T) {
 
 // The stand-in for cert-manager signs what a Certificate asks for, so the jobs pass only if that is what the nodes need.
 func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.must(w.createCA(t.Context()))
 	signer, err := w.openCA(t.Context())
 	w.must(err)
@@ -188,8 +188,8 @@ func TestCertManagerIsAskedForTheRightNames(t *testing.T) {
 	}
 }
 
-func TestALostRosterFoundsNothingWhileTheClusterIsDown(t *testing.T) {
-	w := newWorld(t)
+func TestALostRosterBootstrapsNothingWhileTheClusterIsDown(t *testing.T) {
+	w := newTestEnv(t)
 	for _, replicas := range []int{4, 3, 4} {
 		w.upgrade(replicas)
 	}
@@ -202,10 +202,10 @@ func TestALostRosterFoundsNothingWhileTheClusterIsDown(t *testing.T) {
 	}
 }
 
-func TestAnInstallationThatIsCutShortStillFounds(t *testing.T) {
+func TestAnInterruptedInstallationStillBootstraps(t *testing.T) {
 	for _, last := range []string{"secrets/f-ca", "secrets/f-admin", "configmaps/f-roster", "secrets/f-node-0", "secrets/f-node-1"} {
 		t.Run(last, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestEnv(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			w.applied = func(key string, _ []byte) {
@@ -222,7 +222,7 @@ func TestAnInstallationThatIsCutShortStillFounds(t *testing.T) {
 }
 
 func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.upgrade(5)
 	w.nodes.voters = 3
 	for _, state := range []string{"draining", "removed"} {
@@ -234,8 +234,8 @@ func TestOnlyNodesThatTakeReplicasCountForAShrink(t *testing.T) {
 	w.wantUp(1, 3, 4, 102)
 }
 
-func TestTheDomainOfAFoundedClusterStays(t *testing.T) {
-	w := newWorld(t)
+func TestTheDomainOfABootstrappedClusterStays(t *testing.T) {
+	w := newTestEnv(t)
 	w.Domain = "mistyped"
 	w.must(w.Prepare(t.Context(), 2))
 	w.Domain = "test"
@@ -245,7 +245,7 @@ func TestTheDomainOfAFoundedClusterStays(t *testing.T) {
 }
 
 func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.upgrade(1)
 	w.Issuer, w.Cluster = Issuer{Name: "ours"}, "other"
 	ctx, cancel := context.WithCancel(t.Context())
@@ -255,15 +255,15 @@ func TestCertManagerIsNotAskedForAnotherCluster(t *testing.T) {
 }
 
 func TestStartingOverDeletesOnlyThisRelease(t *testing.T) {
-	w := newWorld(t)
-	got := w.startOver()
+	w := newTestEnv(t)
+	got := w.reinstallAdvice()
 	if !strings.Contains(got, "-n ns ") || !strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
 		t.Error(got)
 	}
 }
 
 func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.nodes.level = level.Top - 1
 	for _, value := range []level.Level{0, level.Top - 1, level.Top} {
 		w.UpgradeLevel = value

@@ -28,12 +28,12 @@ func (r *Release) eachCertificate(ctx context.Context, do func(*caIssuer, contex
 	if err != nil {
 		return err
 	}
-	from, err := r.openCA(ctx)
+	certIssuer, err := r.openCA(ctx)
 	if err != nil {
 		return err
 	}
 	for _, c := range append(r.certificates(list), r.admin()) {
-		err = errors.Join(err, do(from, ctx, c))
+		err = errors.Join(err, do(certIssuer, ctx, c))
 	}
 	return err
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.Keyspaces = []string{"a"}
 	w.upgrade(1)
 	all := []string{"f-admin", "f-keyspace-a", "f-metrics", "f-node-0"}

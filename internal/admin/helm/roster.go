@@ -23,10 +23,10 @@ const idStep = 100
 
 // roster says which node each pod is. It is the zero value before the first installation.
 type roster struct {
-	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty volume found it.
+	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty volume bootstrap it.
 	Founding bool `json:"founding"`
 	Replicas int  `json:"replicas"`
-	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they return.
+	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they are added again.
 	IDs []wire.NodeID `json:"ids"`
 }
 
@@ -68,7 +68,7 @@ func (l *roster) split(st client.Status, replicas int) (stay, leave []client.Nod
 }
 
 // settings returns the configuration file of a pod. Each id has its own directory, so a volume that is left from a removed node
-// is no obstacle.
+// does no harm.
 func (r *Release) settings(l *roster, ordinal int) string {
 	key, list := "join", []string{}
 	for other := range l.Replicas {

@@ -10,7 +10,8 @@ import (
 )
 
 // refuseOlderImage fails if the cluster's upgrade level is one that this program does not know. The jobs run the image that the pods
-// are about to get, so a rollback stops here, before the first pod is lost. Nodes that cannot tell are older than this program.
+// are about to get, so a rollback stops here, before the first pod is lost. Nodes that cannot report their level are older than this
+// program.
 func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
@@ -24,7 +25,7 @@ func refuseOlderImage(ctx context.Context, nodes Nodes) error {
 }
 
 // finalize raises the cluster to r.UpgradeLevel, once all pods run a version that knows it. It never goes further, so a value that
-// is left over from an earlier upgrade keeps the way back from the next one.
+// is left over from an earlier upgrade still allows a rollback of the next one.
 func (r *Release) finalize(ctx context.Context, pods int) error {
 	if r.UpgradeLevel == 0 {
 		return nil

@@ -39,8 +39,8 @@ type Command[Request, Reply any] struct{ *Op }
 // None is the record of a command without arguments, or without a result.
 type None struct{}
 
-// FailureReporter is a reply that can report a failure, because the caller needs its other fields then too. The audit log shows the error, so
-// that names no key.
+// FailureReporter is a reply that can report a failure, because the caller needs its other fields then too. The audit log shows the
+// error, so that names no key.
 type FailureReporter interface{ Failure() error }
 
 // NewCommand adds a row to the table. Call it only to initialize a package variable. It panics if a type cannot be a record, so

@@ -31,7 +31,7 @@ type DeclaredKeyspace struct {
 	Trust    []TrustedCA `max:"replicas"`
 }
 
-// TrustedCA is a certificate in DER. Home says that its clients land in this keyspace if they name none.
+// TrustedCA is a certificate in DER. Home says that its clients are routed to this keyspace if they name none.
 type TrustedCA struct {
 	DER  []byte
 	Home bool

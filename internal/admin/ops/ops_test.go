@@ -66,22 +66,22 @@ var (
 	}
 )
 
-// answering is a Sender with a fixed reply.
-type answering []byte
+// fixedReply is a Sender with a fixed reply.
+type fixedReply []byte
 
-func (a answering) Command(context.Context, string, []byte) ([]byte, error) { return a, nil }
+func (a fixedReply) Command(context.Context, string, []byte) ([]byte, error) { return a, nil }
 
 func TestAddedFieldsAreSkippedInRepliesButNotInRequests(t *testing.T) {
 	want := older{"a", []olderNode{{1}, {2}}}
 	if got, err := olderCommand.DecodeRequest(strict.Marshal(&plain)); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("a request that sets no new field: %+v, %v", got, err)
 	}
-	if got, err := (Command[None, newer]{&Op{}}).Call(t.Context(), answering(strict.Marshal(&want)), None{}); err != nil || !cmp.Equal(got, plain) {
+	if got, err := (Command[None, newer]{&Op{}}).Call(t.Context(), fixedReply(strict.Marshal(&want)), None{}); err != nil || !cmp.Equal(got, plain) {
 		t.Errorf("the reply of an older node: %+v, %v", got, err)
 	}
 	for _, v := range grown {
 		encoded := strict.Marshal(&v)
-		if got, err := olderCommand.Call(t.Context(), answering(encoded), older{}); err != nil || !cmp.Equal(got, want) {
+		if got, err := olderCommand.Call(t.Context(), fixedReply(encoded), older{}); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("reply %+v: %+v, %v", v, got, err)
 		}
 		if _, err := olderCommand.DecodeRequest(encoded); !errors.Is(err, ErrNewerRequest) {
@@ -120,7 +120,7 @@ func FuzzRecords(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, refused := olderCommand.DecodeRequest(b)
-		reply, err := olderCommand.Call(t.Context(), answering(b), older{})
+		reply, err := olderCommand.Call(t.Context(), fixedReply(b), older{})
 		if len(b) <= MaxRequestBytes && (err == nil) != (refused == nil || errors.Is(refused, ErrNewerRequest)) {
 			t.Fatalf("as a request: %v; as a reply: %v", refused, err)
 		}

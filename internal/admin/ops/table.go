@@ -8,9 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CatalogInReach stands for group 0 in a request for an export that accepts the newest catalog in reach, if that group has no leader.
+// NewestReachableCatalog stands for group 0 in a request for an export that accepts the newest reachable catalog, if that group has no
+// leader.
 // No group gets this number, so a node before 0.4 refuses the request.
-const CatalogInReach wire.GroupID = wire.MaxNumber
+const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 
 // The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
 // first version of the client protocol.
@@ -57,7 +58,7 @@ var (
 	ShowKeyspace         = keyspace(19, Op{"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
 	Restore              = keyspace(20, Op{"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5})
 	Copy                 = keyspace(21, Op{"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5})
-	ExportRemains        = keyspace(22, Op{"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5})
+	ExportStale          = keyspace(22, Op{"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5})
 	Hash                 = keyspace(23, Op{"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
 	BackupSettings       = keyspace(24, Op{"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0, 5})
 	ConfigureBackup      = keyspace(25, Op{"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue, 5})
@@ -127,16 +128,16 @@ type Entry struct {
 
 // The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients reaches its level by itself.
 var (
-	PlanTrust = NewCommand[Trusting, TrustPlan](Op{
+	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name: "keyspace trust --dry-run", Action: "plan the trust", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
 	})
-	MoveClients = NewCommand[Trusting, None](Op{
+	MoveClients = NewCommand[TrustRequest, None](Op{
 		Name: "keyspace trust --move-clients", Action: "move clients to keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 	})
 )
 
-// Trusting names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the effects of MoveClients.
-type Trusting struct {
+// TrustRequest names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the effects of MoveClients.
+type TrustRequest struct {
 	Keyspace  string `max:"text"`
 	Authority []byte
 	Move      bool
@@ -187,7 +188,7 @@ type Recovery struct {
 	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
 	// Finalizes says that the recovery raises the upgrade level.
 	Finalizes bool `json:"finalizes_upgrade"`
-	// Serving counts the data groups that have their majority. Stranded are the others, and MoreStranded counts those that did not fit.
+	// Serving counts the data groups that have their majority. Stranded are those without one, and MoreStranded counts those that did not fit.
 	Serving      uint64          `json:"groups_with_majority"`
 	Stranded     []StrandedGroup `json:"without_majority,omitzero" max:"groups"`
 	MoreStranded uint64          `json:"more_without_majority,omitzero"`
@@ -221,7 +222,7 @@ type GroupRecovery struct {
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewLife says that the backup has begun a new history, because it may have been ahead of Source.
+	// NewLife says that the backup has begun a new history of the group, because it may have been ahead of Source.
 	NewLife bool `json:"new_backup_life,omitzero"`
 }
 

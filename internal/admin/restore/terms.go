@@ -140,7 +140,7 @@ func (a *applier) finish(ctx context.Context) {
 // trustAgain restores the trust in a CA, unless that would bind a shared one. A cluster that does not know the CA does not know the
 // other keyspaces either, so their clients would land in whichever is restored first.
 func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
-	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.Trusting{Keyspace: a.name, Authority: ca.Raw})
+	plan, err := ops.PlanTrust.Call(ctx, a.cluster, ops.TrustRequest{Keyspace: a.name, Authority: ca.Raw})
 	switch {
 	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and have no bindings
 	case err != nil:

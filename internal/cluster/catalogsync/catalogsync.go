@@ -26,8 +26,8 @@ import (
 const (
 	// freshElections is for how long a peer's report counts, and how long a call may take.
 	freshElections = 3
-	// turnElections is for how long a node awaits the snapshot of one peer before it asks another.
-	turnElections = 3
+	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks another.
+	awaitSnapshotElections = 3
 	// sendElections bounds making and sending one snapshot. The next transfer resumes where it has ended.
 	sendElections = 60
 )
@@ -69,8 +69,8 @@ var (
 	reportService = peerrpc.NewService("flotilla.catalog", reportCodec, reportCodec)
 )
 
-// heard is a peer's last report.
-type heard struct {
+// lastReport is a peer's last report.
+type lastReport struct {
 	report
 	at time.Time
 }
@@ -79,17 +79,17 @@ type heard struct {
 type Syncer struct {
 	cfg Config
 
-	mu      sync.Mutex
-	heard   map[wire.NodeID]heard
-	sending map[wire.NodeID]bool
-	asked   time.Time // when a peer was last asked for a snapshot
-	failed  time.Time // when a snapshot could last not be made here
+	mu         sync.Mutex
+	lastReport map[wire.NodeID]lastReport
+	sending    map[wire.NodeID]bool
+	asked      time.Time // when a peer was last asked for a snapshot
+	failed     time.Time // when a snapshot could last not be made here
 }
 
 // New returns a Syncer that answers its peers at server.
 func New(cfg Config, server peerrpc.Server) *Syncer {
-	r := &Syncer{cfg: cfg, heard: map[wire.NodeID]heard{}, sending: map[wire.NodeID]bool{}}
-	reportService.Serve(server, r.answer)
+	r := &Syncer{cfg: cfg, lastReport: map[wire.NodeID]lastReport{}, sending: map[wire.NodeID]bool{}}
+	reportService.Serve(server, r.handleReport)
 	appliedService.Serve(server, r.awaitApplied)
 	return r
 }
@@ -119,31 +119,33 @@ func (r *Syncer) due() (due []wire.NodeID) {
 	peers, own := r.cfg.Peers(), r.replica()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	maps.DeleteFunc(r.heard, func(id wire.NodeID, _ heard) bool { _, connected := peers[id]; return !connected })
+	maps.DeleteFunc(r.lastReport, func(id wire.NodeID, _ lastReport) bool { _, connected := peers[id]; return !connected })
 	for id := range peers {
-		if own.Leader == wire.NoNode || r.heard[id].Applied < own.Applied {
+		if own.Leader == wire.NoNode || r.lastReport[id].Applied < own.Applied {
 			due = append(due, id)
 		}
 	}
 	return due
 }
 
-// writes reports whether the replica of group 0 can store a snapshot, its own or a peer's.
-func (r *Syncer) writes() bool { return r.replica().Err == nil && r.cfg.Engine.DiskErr() == nil }
+// canStoreSnapshot reports whether the replica of group 0 can store a snapshot, its own or a peer's.
+func (r *Syncer) canStoreSnapshot() bool {
+	return r.replica().Err == nil && r.cfg.Engine.DiskErr() == nil
+}
 
 func (r *Syncer) report() report {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return report{Applied: r.replica().Applied, CanSend: r.writes() && !r.within(sendElections, r.failed), Leads: r.cfg.Engine.Totals().Led > 0}
+	return report{Applied: r.replica().Applied, CanSend: r.canStoreSnapshot() && !r.within(sendElections, r.failed), Leads: r.cfg.Engine.Totals().Led > 0}
 }
 
-func (r *Syncer) answer(_ context.Context, from wire.NodeID, theirs report) (report, error) {
+func (r *Syncer) handleReport(_ context.Context, from wire.NodeID, theirs report) (report, error) {
 	own := r.report()
-	lacks := theirs.CanSend && theirs.Applied > own.Applied && r.replica().Leader == wire.NoNode && r.writes()
+	lacks := theirs.CanSend && theirs.Applied > own.Applied && r.replica().Leader == wire.NoNode && r.canStoreSnapshot()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.heard[from] = heard{theirs, time.Now()}
-	if lacks && !r.within(turnElections, r.asked) {
+	r.lastReport[from] = lastReport{theirs, time.Now()}
+	if lacks && !r.within(awaitSnapshotElections, r.asked) {
 		own.Wants, r.asked = true, time.Now()
 	}
 	return own, nil
@@ -151,10 +153,10 @@ func (r *Syncer) answer(_ context.Context, from wire.NodeID, theirs report) (rep
 
 // call exchanges reports with peer, and sends it a snapshot if it asks for one.
 func (r *Syncer) call(ctx context.Context, peer wire.NodeID) {
-	asking, cancel := context.WithTimeout(ctx, freshElections*r.cfg.ElectionTimeout)
+	callCtx, cancel := context.WithTimeout(ctx, freshElections*r.cfg.ElectionTimeout)
 	defer cancel()
-	theirs, err := reportService.Call(asking, r.cfg.Calls, peer, r.report())
-	if err != nil || !r.noteReply(peer, theirs) {
+	theirs, err := reportService.Call(callCtx, r.cfg.Calls, peer, r.report())
+	if err != nil || !r.recordReply(peer, theirs) {
 		return
 	}
 	// CodeNotApplied says that the peer has found all that it lacked in its own log.
@@ -166,11 +168,11 @@ func (r *Syncer) call(ctx context.Context, peer wire.NodeID) {
 	delete(r.sending, peer)
 }
 
-// noteReply records a reply, and reports whether the caller is to send a snapshot.
-func (r *Syncer) noteReply(peer wire.NodeID, theirs report) bool {
+// recordReply records a reply, and reports whether the caller is to send a snapshot.
+func (r *Syncer) recordReply(peer wire.NodeID, theirs report) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.heard[peer] = heard{theirs, time.Now()}
+	r.lastReport[peer] = lastReport{theirs, time.Now()}
 	if !theirs.Wants || r.sending[peer] {
 		return false
 	}

@@ -25,7 +25,7 @@ func (e engine) GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool) {
 func (e engine) Totals() multiraft.Totals { return multiraft.Totals{} }
 func (e engine) DiskErr() error           { return e.disk }
 
-func over(e engine) *Syncer {
+func newSyncer(e engine) *Syncer {
 	peers := func() map[wire.NodeID]wire.Generation { return map[wire.NodeID]wire.Generation{2: 1} }
 	return New(Config{Self: 1, ElectionTimeout: time.Second, Engine: e, Peers: peers}, peerrpc.New(1, nil))
 }
@@ -50,12 +50,12 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 		"the peer cannot send": {peer: report{Applied: 11}, tolerated: true},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			r, ctx := over(engine{disk: c.disk}), BestEffort(context.Background())
+			r, ctx := newSyncer(engine{disk: c.disk}), BestEffort(context.Background())
 			if c.strict {
 				ctx = Strict(ctx)
 			}
-			first, _ := r.answer(ctx, 2, c.peer)
-			second, _ := r.answer(ctx, 3, c.peer)
+			first, _ := r.handleReport(ctx, 2, c.peer)
+			second, _ := r.handleReport(ctx, 3, c.peer)
 			time.Sleep(c.age)
 			if err := r.TolerateNoLeader(ctx, &wire.Error{Code: wire.CodeNoLeader}); (err == nil) != c.tolerated || first.Wants != c.wants || second.Wants {
 				t.Errorf("%s: the replies are %+v and %+v, and a read gets %v", name, first, second, err)
@@ -64,10 +64,10 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 	}
 }
 
-func TestAHealthyClusterFallsSilent(t *testing.T) {
-	r := over(engine{leader: 2})
+func TestAHealthyClusterMakesNoCalls(t *testing.T) {
+	r := newSyncer(engine{leader: 2})
 	for applied, want := range map[wire.Index]int{9: 1, 10: 0} {
-		if r.noteReply(2, report{Applied: applied}); len(r.due()) != want {
+		if r.recordReply(2, report{Applied: applied}); len(r.due()) != want {
 			t.Errorf("with a peer at %d, %v are called", applied, r.due())
 		}
 	}

@@ -21,7 +21,7 @@ type peerSummary struct {
 func (r *Syncer) peerSummary() (s peerSummary) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, h := range r.heard {
+	for _, h := range r.lastReport {
 		if r.within(freshElections, h.at) {
 			s.hasPeers, s.peerLeads = true, s.peerLeads || h.Leads
 			if h.CanSend { // otherwise one full disk could cut all other nodes off
@@ -55,8 +55,8 @@ func (r *Syncer) AwaitLeaderless(ctx context.Context) error {
 
 type bestEffortKey struct{}
 
-// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work relies on the newest catalog in
-// reach, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
+// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work relies on the newest reachable
+// catalog, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
 func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }
@@ -68,7 +68,7 @@ func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) 
 func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
 
 // TolerateNoLeader takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
-// this node hears a peer, and its catalog has caught up with those that its peers offer now.
+// this node has a fresh report of a peer, and its catalog has caught up with those that its peers offer now.
 func (r *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
 		return err
@@ -77,10 +77,10 @@ func (r *Syncer) TolerateNoLeader(ctx context.Context, err error) error {
 	if !peers.hasPeers {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*turnElections*r.cfg.ElectionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*awaitSnapshotElections*r.cfg.ElectionTimeout)
 	defer cancel()
 	for r.replica().Applied < peers.furthest {
-		if !r.writes() || syncutil.Sleep(ctx, r.cfg.ElectionTimeout/10) != nil {
+		if !r.canStoreSnapshot() || syncutil.Sleep(ctx, r.cfg.ElectionTimeout/10) != nil {
 			return err
 		}
 	}

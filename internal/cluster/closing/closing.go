@@ -50,7 +50,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 	if errors.Is(err, multiraft.ErrNoState) {
 		return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the replica waits for the state of a peer"}
 	}
-	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined { // that code would say that the replica stays out of service
+	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined { // a transient fault, but the code would say a lasting one
 		return none, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "the replica is being reopened"}
 	}
 	return none, err
@@ -59,13 +59,13 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 // Close is steward.Config.Close.
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
-// is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority. A group is
+// is deleted unclosed once that leader has stayed the leader for an election timeout, which shows that it has a majority. A group is
 // also deleted unclosed if so many voters are out of service permanently that the others are no majority, or if no member
 // has a state left to serve.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	timeout := closeElections * c.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline)*4/5) // the caller is to hear the reason
+		timeout = min(timeout, time.Until(deadline)*4/5) // leaves time to return the reason to the caller
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -73,13 +73,13 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
 		uncertain, stateless = uncertain || round.uncertain, stateless || round.stateless
-		switch placed, _ := c.View().FindGroup(id); {
-		case round.closed || round.dead || placed.Deleted || c.View().Swept(id):
+		switch entry, _ := c.View().FindGroup(id); {
+		case round.closed || round.dead || entry.Deleted || c.View().Swept(id): // Swept: its tombstone is garbage-collected
 			return nil
 		case round.oldLeader == wire.NoNode:
 			leaderlessAt = time.Now()
-		case round.able != wire.NoNode:
-			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.able) // the next round shows the outcome
+		case round.capableVoter != wire.NoNode:
+			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter) // the next round shows the outcome
 		case time.Since(leaderlessAt) > c.ElectionTimeout:
 			return nil
 		}
@@ -110,17 +110,17 @@ type closeRound struct {
 	stateless bool
 	// uncertain says that a request has an unknown outcome.
 	uncertain bool
-	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
-	oldLeader, able wire.NodeID
+	// oldLeader leads the group but cannot close it. capableVoter is a voter that could if it led.
+	oldLeader, capableVoter wire.NodeID
 }
 
 // askToClose asks all members at once, so that a silent one delays nothing.
 func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRound) {
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
-	placed, _ := c.View().FindGroup(id)
-	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(placed.Members.Members(), placed.Voters))))
-	voting, out, stateless := placed.Members.Voters, map[wire.NodeID]bool{}, 0
+	entry, _ := c.View().FindGroup(id)
+	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(entry.Members.Members(), entry.Voters))))
+	voting, outOfService, stateless := entry.Members.Voters, map[wire.NodeID]bool{}, 0
 	var probes sync.WaitGroup
 	var oldLeader atomic.Uint64
 	for a := range service.Each(ctx, c.Peers, members, id) {
@@ -129,13 +129,13 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 			round.closed = true
 			cancel()
 		case code == wire.CodeQuarantined && slices.Contains(voting, a.Node):
-			out[a.Node] = true
+			outOfService[a.Node] = true
 		case code == wire.CodeConflict: // no proposal ends with that
 			stateless++
 		case code == wire.CodeUnknownOutcome:
 			round.uncertain = true
-		case code == wire.CodeNotLeader && placed.Members.IsVoter(a.Node):
-			round.able = max(round.able, a.Node)
+		case code == wire.CodeNotLeader && entry.Members.IsVoter(a.Node):
+			round.capableVoter = max(round.capableVoter, a.Node)
 		case code == wire.CodeUnreachable: // it is down, or its version lacks the service
 			probes.Go(func() {
 				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
@@ -147,11 +147,11 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	probes.Wait()
 	round.oldLeader, round.stateless = wire.NodeID(oldLeader.Load()), stateless > 0
 	// The catalog learns late of a change of the voters, so none may be under way.
-	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(placed.Voters)))
-	noneServes := len(members) > 0 && len(out)+stateless == len(members)
+	settled := !entry.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(entry.Voters)))
+	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)
 	// A silent voter is not assumed to be down: it may be serving behind a partition.
-	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: out[n]} })
-	noMajority := len(out) > 0 && settled && !tally.HasQuorum()
+	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: outOfService[n]} })
+	noMajority := len(outOfService) > 0 && settled && !tally.HasQuorum()
 	round.dead = noneServes || noMajority
 	return round
 }

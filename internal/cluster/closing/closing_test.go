@@ -48,19 +48,19 @@ func (m members) LeadsAt(ctx context.Context, at wire.NodeID, _ wire.GroupID) er
 }
 
 func TestAnswersMakeARound(t *testing.T) {
-	follower, out, stateless := member{code: wire.CodeNotLeader}, member{code: wire.CodeQuarantined}, member{code: wire.CodeConflict}
+	follower, outOfService, stateless := member{code: wire.CodeNotLeader}, member{code: wire.CodeQuarantined}, member{code: wire.CodeConflict}
 	silent, old := member{code: wire.CodeUnreachable, hangs: true}, member{code: wire.CodeUnreachable, leads: true}
 	view := &catalog.View{Groups: []catalog.Group{{}, catalog.Group{ID: 1, Voters: []wire.NodeID{1, 2, 3}}.Founded()}}
 	for name, row := range map[string]struct {
 		all  [3]member
 		want closeRound
 	}{
-		"closed":         {[3]member{silent, follower, {}}, closeRound{closed: true, able: 2}},
-		"an old leader":  {[3]member{silent, old, follower}, closeRound{oldLeader: 2, able: 3}},
-		"uncertain":      {[3]member{out, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
-		"no quorum":      {[3]member{out, out, silent}, closeRound{dead: true}},
+		"closed":         {[3]member{silent, follower, {}}, closeRound{closed: true, capableVoter: 2}},
+		"an old leader":  {[3]member{silent, old, follower}, closeRound{oldLeader: 2, capableVoter: 3}},
+		"uncertain":      {[3]member{outOfService, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
+		"no quorum":      {[3]member{outOfService, outOfService, silent}, closeRound{dead: true}},
 		"one may serve":  {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
-		"none can serve": {[3]member{stateless, stateless, out}, closeRound{stateless: true, dead: true}},
+		"none can serve": {[3]member{stateless, stateless, outOfService}, closeRound{stateless: true, dead: true}},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			m, began := members{all: row.all}, time.Now()

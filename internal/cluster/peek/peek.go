@@ -17,7 +17,7 @@ func Group(v *catalog.View, id wire.GroupID) (*catalog.Group, bool) {
 	if i := sort.Search(len(all), func(i int) bool { return all[i].ID >= id }); i < len(all) && all[i].ID == id {
 		return &all[i], true
 	}
-	if v.Swept(id) {
+	if v.Swept(id) { // deleted, and its tombstone is garbage-collected
 		return &catalog.Group{ID: id, Deleted: true}, true
 	}
 	return &catalog.Group{}, false

@@ -62,14 +62,14 @@ type Keeper struct {
 
 	path string
 	// own are the names that the node listens on.
-	own []string
-	met chan struct{}
+	own      []string
+	storeNow chan struct{}
 }
 
-// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from Pass, the
-// Keeper takes over those names. Load writes nothing. The caller closes the Keeper.
+// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from WithAddresses,
+// the Keeper takes over those names. Load writes nothing. The caller closes the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
-	k := &Keeper{Bucket: dnscache.NewBucketCache(), path: filepath.Join(dir, File), met: make(chan struct{}, 1)}
+	k := &Keeper{Bucket: dnscache.NewBucketCache(), path: filepath.Join(dir, File), storeNow: make(chan struct{}, 1)}
 	var stored entries
 	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
 		k.Cache.Add(stored.Of)
@@ -110,7 +110,7 @@ func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
 }
 
 // PeerConnected says that a peer has connected, so its address is stored at once. It does not block.
-func (k *Keeper) PeerConnected() { syncutil.Notify(k.met) }
+func (k *Keeper) PeerConnected() { syncutil.Notify(k.storeNow) }
 
 // Exchange carries the calls of a node.
 type Exchange interface {
@@ -126,9 +126,9 @@ func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictrans
 	})
 	var storing sync.WaitGroup
 	defer storing.Wait()
-	storing.Go(func() { k.keepStoring(ctx, peers) })
+	storing.Go(func() { k.storeLoop(ctx, peers) })
 	for ticks.Sleep(ctx, askInterval) == nil {
-		syncutil.Notify(k.met) // an answer may have changed, or the last write may have failed
+		syncutil.Notify(k.storeNow) // an answer may have changed, or the last write may have failed
 		k.askForMissing(ctx, via, peers())
 	}
 }
@@ -149,7 +149,7 @@ func sortedEntries(b *dnscache.Cache, names []string) []dnscache.Entry {
 	return known
 }
 
-func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.PeerStatus) {
+func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.PeerStatus) {
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written again
 	for {
 		known := entries{
@@ -162,7 +162,7 @@ func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.P
 			}
 		}
 		select {
-		case <-k.met:
+		case <-k.storeNow:
 		case <-ctx.Done():
 			return
 		}

@@ -21,8 +21,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fleet is three transports on a simulated network. The name of node N always leads to 127.0.1.N, unless the name servers are dead.
-type fleet struct {
+// testCluster is three transports on a simulated network. The name of node N always leads to 127.0.1.N, unless the name servers are dead.
+type testCluster struct {
 	t      *testing.T
 	net    *quictest.Network
 	ca     *pki.Authority
@@ -43,14 +43,14 @@ func (h handler) HandleForward(ctx context.Context, from wire.NodeID, request []
 	return h.Serve(ctx, from, request)
 }
 
-func (f *fleet) check(err error) {
+func (f *testCluster) check(err error) {
 	f.t.Helper()
 	if err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *fleet) start(id wire.NodeID, subnet int) {
+func (f *testCluster) start(id wire.NodeID, subnet int) {
 	bundle, err := f.ca.IssueNode("test", id, nil, time.Hour)
 	f.check(err)
 	credentials, err := bundle.Credentials()
@@ -80,7 +80,7 @@ func (f *fleet) start(id wire.NodeID, subnet int) {
 }
 
 // restart brings some nodes up in a subnet, and checks that all three find each other.
-func (f *fleet) restart(what string, subnet int, ids ...wire.NodeID) {
+func (f *testCluster) restart(what string, subnet int, ids ...wire.NodeID) {
 	f.kill(ids...)
 	for _, id := range ids {
 		f.start(id, subnet)
@@ -95,7 +95,7 @@ func (f *fleet) restart(what string, subnet int, ids ...wire.NodeID) {
 	}
 }
 
-func (f *fleet) kill(ids ...wire.NodeID) {
+func (f *testCluster) kill(ids ...wire.NodeID) {
 	for _, id := range ids {
 		f.nodes[id].kill()
 	}
@@ -104,7 +104,7 @@ func (f *fleet) kill(ids ...wire.NodeID) {
 func TestNodesFindEachOtherWithoutTheirNames(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ca, err := pki.CreateCA("test")
-		f := &fleet{t: t, ca: ca, net: quictest.NewNetwork(time.Millisecond)}
+		f := &testCluster{t: t, ca: ca, net: quictest.NewNetwork(time.Millisecond)}
 		f.check(err)
 		t.Cleanup(f.net.Close)
 		for id := range f.nodes {
@@ -139,7 +139,7 @@ func TestBucketsAddressOutlastsRestartsAndTheLossOfItsName(t *testing.T) {
 		if at, err := dnscache.Dial(t.Context(), k.Bucket, nil, "s3.test:443", dial, func(string) {}); err != nil || at != "127.0.0.9:443" {
 			t.Errorf("after the look-up's error %#v it dials %q: %v", failure, at, err)
 		}
-		k.keepStoring(ended, func() []quictransport.PeerStatus { return nil })
+		k.storeLoop(ended, func() []quictransport.PeerStatus { return nil })
 		k.Close()
 	}
 }

@@ -1,5 +1,5 @@
 // Package peerrpc carries named calls between nodes on the transport's forward lane. Calls have a budget of their own, and large
-// replies travel in pieces, so that neither takes the lane from forwarded writes. docs/internals/format.md has the bytes.
+// replies travel in chunks, so that neither takes the lane from forwarded writes. docs/internals/format.md has the bytes.
 //
 // Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives it types.
 package peerrpc
@@ -40,7 +40,7 @@ type Exchange struct {
 	self     wire.NodeID
 	forward  Func
 	services sync.Map // of Func by name
-	parked   parking
+	parked   parkedReplies
 
 	mu    sync.Mutex
 	peers map[wire.NodeID]*budget
@@ -49,7 +49,7 @@ type Exchange struct {
 // budget is what is under way to one peer.
 type budget struct {
 	calls, bytes int
-	pieces       *semaphore.Weighted // bounds the pieces that are being fetched
+	chunks       *semaphore.Weighted // bounds the chunks that are being fetched
 }
 
 // New returns the exchange of node self, which sends its requests through forward.
@@ -65,7 +65,7 @@ func (x *Exchange) Handle(service string, handler Func) { x.services.Store(servi
 // Call has a service of the node to answer request.
 func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error) {
 	switch {
-	case service == pieceService || len(service) > maxService:
+	case service == chunkService || len(service) > maxService:
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the name of a service has 1 to %d bytes", maxService)}
 	case len(request) > MaxRequest:
 		return nil, &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("a call of %d bytes, %d at most", len(request), MaxRequest)}
@@ -73,10 +73,10 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 		return x.run(ctx, to, service, request)
 	}
 	b := x.budgetOf(to)
-	if !x.spend(b, 1, len(request)) {
+	if !x.reserve(b, 1, len(request)) {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("too many calls to node %d are under way", to)}
 	}
-	defer x.spend(b, -1, -len(request))
+	defer x.reserve(b, -1, -len(request))
 	reply, err := x.forward(ctx, to, encode(service, request))
 	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
 		return nil, noService(to, service)
@@ -84,8 +84,8 @@ func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, req
 	if err != nil {
 		return nil, err
 	}
-	if whole, ok := bytes.CutPrefix(reply, []byte{wholeMark}); ok {
-		return whole, nil
+	if inline, ok := bytes.CutPrefix(reply, []byte{inlineTag}); ok {
+		return inline, nil
 	}
 	return x.Fetch(ctx, to, reply)
 }
@@ -94,13 +94,13 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.peers[peer] == nil {
-		x.peers[peer] = &budget{pieces: semaphore.NewWeighted(piecesPerPeer)}
+		x.peers[peer] = &budget{chunks: semaphore.NewWeighted(chunksPerPeer)}
 	}
 	return x.peers[peer]
 }
 
-// spend adds to b, unless that would exceed its limits.
-func (x *Exchange) spend(b *budget, calls, bytes int) bool {
+// reserve adds to b, unless that would exceed its limits.
+func (x *Exchange) reserve(b *budget, calls, bytes int) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if b.calls+calls > PerPeer || b.bytes+bytes > bytesPerPeer {
@@ -127,17 +127,17 @@ func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) 
 	if outer.Done() != nil || r.Done() != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the call cannot be read"}
 	}
-	if service == pieceService {
-		return x.parked.piece(from, request)
+	if service == chunkService {
+		return x.parked.chunk(from, request)
 	}
 	reply, err := x.run(ctx, from, service, request)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(reply) > MaxWhole:
+	case len(reply) > MaxInlineBytes:
 		return x.Park(from, reply)
 	}
-	return append([]byte{wholeMark}, reply...), nil
+	return append([]byte{inlineTag}, reply...), nil
 }
 
 // run calls a handler. Its panic fails only the call.

@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pair returns node 1 and node 2, which echoes. The fence refuses every other request for a piece.
+// pair returns node 1 and node 2, which echoes. The fence refuses every other request for a chunk.
 func pair(t testing.TB) (caller, server *Exchange) {
 	server = New(2, nil)
 	server.Handle("echo", func(_ context.Context, _ wire.NodeID, request []byte) ([]byte, error) { return request, nil })
@@ -23,7 +23,7 @@ func pair(t testing.TB) (caller, server *Exchange) {
 			return nil, &wire.Error{Code: wire.CodeStaleEpoch}
 		}
 		reply, err := server.Serve(ctx, 1, request)
-		if !IsCall(request) || len(reply) > pieceBytes {
+		if !IsCall(request) || len(reply) > chunkBytes {
 			t.Errorf("request %.16x, reply of %d bytes", request, len(reply))
 		}
 		return reply, err
@@ -35,8 +35,8 @@ func TestRepliesOfAnySize(t *testing.T) {
 		caller, server := pair(t)
 		data := make([]byte, MaxRequest)
 		rand.Read(data)
-		data[0] = ticketMark
-		for _, n := range []int{0, 1, MaxWhole, MaxWhole + 1, pieceBytes, pieceBytes + 1, MaxRequest} {
+		data[0] = ticketTag
+		for _, n := range []int{0, 1, MaxInlineBytes, MaxInlineBytes + 1, chunkBytes, chunkBytes + 1, MaxRequest} {
 			got, err := caller.Call(t.Context(), 2, "echo", data[:n])
 			if err != nil || !bytes.Equal(got, data[:n]) || server.parked.bytes != 0 {
 				t.Errorf("%d bytes: got %d, %d stay parked: %v", n, len(got), server.parked.bytes, err)
@@ -64,7 +64,7 @@ func TestParkedReplyExpires(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		caller, server := pair(t)
 		ticket, _ := server.Park(1, []byte("late"))
-		time.Sleep(parkedFor)
+		time.Sleep(parkedTTL)
 		synctest.Wait()
 		if _, err := caller.Fetch(t.Context(), 2, ticket); wire.CodeOf(err) != wire.CodeUnknownOutcome || server.parked.bytes != 0 {
 			t.Errorf("%d bytes stay parked: %v", server.parked.bytes, err)
@@ -83,8 +83,8 @@ func TestStoredCall(t *testing.T) {
 
 func FuzzServe(f *testing.F) {
 	f.Add([]byte(storedCall))
-	f.Add(encode(pieceService, appendPair(nil, 1, 1)))
-	f.Add(appendPair([]byte{ticketMark}, 1, 1<<30))
+	f.Add(encode(chunkService, appendPair(nil, 1, 1)))
+	f.Add(appendPair([]byte{ticketTag}, 1, 1<<30))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		caller, server := pair(t)
 		if reply, _ := caller.Fetch(t.Context(), 2, b); len(reply) > 0 {

@@ -42,9 +42,9 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func eventually(t *testing.T, what string, holds func() bool) {
+func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("not within a minute: %s", what)
 		}
@@ -67,7 +67,7 @@ func TestLostMajorityStaysOut(t *testing.T) {
 		c.Kill(1)
 		c.Kill(2)
 		c.Restart(3)
-		comeBack := func() {
+		restartLostNodes := func() {
 			before := c.Node(3).Epoch()
 			c.Restart(1)
 			c.Restart(2)
@@ -87,20 +87,20 @@ func TestLostMajorityStaysOut(t *testing.T) {
 		}
 		c.Kill(3)
 		c.Restart(3)
-		comeBack()
+		restartLostNodes()
 
 		sum, err := recovery.Run(ctx, c.Node(3), gone)
 		check(t, err)
 		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.Stranded) != 1 || !slices.Equal(sum.Stranded[0].Left, nodes{3}) {
 			t.Errorf("summary %+v; the lost nodes were at entry %d", sum, lost.Applied)
 		}
-		comeBack()
+		restartLostNodes()
 		c.Kill(3)
 		check(t, os.Remove(filepath.Join(c.Dir(3), "gone"))) // a disk that is newer than the recovery has only the catalog
 		c.Restart(3)
 		c.WaitReady(3)
 		time.Sleep(3 * time.Second) // the new term raises the epoch
-		comeBack()
+		restartLostNodes()
 		id, err := c.Node(3).Admin().CreateGroup(ctx, "", nil)
 		check(t, err)
 		if v := c.Node(3).View(); id <= lostGroup || v.Epoch <= lost.Epoch || v.EpochTerm <= lost.EpochTerm {

@@ -19,10 +19,10 @@ var (
 	barrierService   = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
 )
 
-// replicaReport is a Report that describes the node's replica of a data group, if it Holds one.
+// replicaReport is a Report that describes the node's replica of a data group, if it has one.
 type replicaReport struct {
-	Holds  bool
-	Report Report
+	HasReplica bool
+	Report     Report
 }
 
 // groupOrder tells a survivor to take the lead of a data group, and to begin its term with the command First.
@@ -70,6 +70,7 @@ func PlanGroup(ctx context.Context, at CatalogNode, id wire.GroupID) (ops.GroupR
 		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf("it is a keyspace: use `flotilla keyspace restore %s`", g.Name)}
 	}
 	// All nodes are asked, because the catalog may not have heard of the group's last move.
+	// With a test that no node passes, Doubtful returns every node that has joined and is not removed.
 	nodes := union(v.Doubtful(func(catalog.Node) bool { return false }), []wire.NodeID{at.NodeID()})
 	plan, err := planGroup(&g, nodes, gather(ctx, at, replicaService, nodes, id))
 	if e, ok := errors.AsType[*wire.Error](err); ok {
@@ -87,7 +88,7 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 		a, answered := answers[n]
 		if removed = union(removed, a.Report.Removed); !answered {
 			silent = append(silent, n)
-		} else if a.Holds && !slices.Contains(g.Lost, n) {
+		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
 			replicas, plan.Left = append(replicas, a.Report), append(plan.Left, n)
 			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
@@ -106,14 +107,14 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 	if plan.Done || len(replicas) == 0 {
 		return plan, nil
 	}
-	const giveItUp = "stop that node, keep its directory for `flotilla offline save`, and remove it"
+	const advice = "stop that node, keep its directory for `flotilla offline save`, and remove it"
 	for _, r := range replicas {
 		if r.Fault != "" {
-			return plan, refusal("the replica at node %d does not work (%.200s): mend that, or %s", r.Node, r.Fault, giveItUp)
+			return plan, refusal("the replica at node %d does not work (%.200s): mend that, or %s", r.Node, r.Fault, advice)
 		}
-		// The election is safe only if no survivor will ever hear the removed nodes again.
-		if heard := union(without(removed, r.Removed), common(removed, r.Connected)); len(heard) > 0 {
-			return plan, refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(heard))
+		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
+		if notRefused := union(without(removed, r.Removed), common(removed, r.Connected)); len(notRefused) > 0 {
+			return plan, refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(notRefused))
 		}
 	}
 	source := furthest(replicas)
@@ -122,7 +123,7 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 	}
 	// The catalog takes only memberships with a higher index than the one it has, so it would never follow a log that ends before that.
 	if source.Last < g.Members.Index || !source.Members.Contains(source.Node) {
-		return plan, refusal("the furthest replica, at node %d, has not followed the group's last change of members: %s", source.Node, giveItUp)
+		return plan, refusal("the furthest replica, at node %d, has not followed the group's last change of members: %s", source.Node, advice)
 	}
 	plan.Source, plan.KeptUpTo = source.Node, source.Last
 	return plan, nil
@@ -131,7 +132,7 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 // RunGroup carries out a plan that has a Source: the surviving replicas elect the furthest, which takes the votes away from the others.
 // first is a command that does no harm to the group's machine. After an error, plan and run again at any node.
 func RunGroup(ctx context.Context, at CatalogNode, plan ops.GroupRecovery, first []byte) (err error) {
-	for id := plan.Group; !plan.Done || !settle(ctx, at, id, plan.Left); {
+	for id := plan.Group; !plan.Done || !commitOneMore(ctx, at, id, plan.Left); {
 		if !plan.Done {
 			call, cancel := context.WithTimeout(ctx, callTimeout)
 			_, _ = leadGroupService.Call(call, at, plan.Source, groupOrder{id, plan.Left, first}) // the next plan shows what is left to do
@@ -147,8 +148,8 @@ func RunGroup(ctx context.Context, at CatalogNode, plan ops.GroupRecovery, first
 	return nil
 }
 
-// settle reports whether a recovered group has committed one more entry. A replica stores its commit index only along with a write.
+// commitOneMore reports whether a recovered group has committed one more entry. A replica stores its commit index only along with a write.
 // Without that entry, a crash could take the survivors back to the joint membership, which needs the votes of the removed nodes.
-func settle(ctx context.Context, at Node, id wire.GroupID, survivors []wire.NodeID) bool {
+func commitOneMore(ctx context.Context, at Node, id wire.GroupID, survivors []wire.NodeID) bool {
 	return len(gather(ctx, at, barrierService, survivors, id)) > 0
 }

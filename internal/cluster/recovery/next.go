@@ -42,11 +42,11 @@ func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 			step.ShutOutAt = append(step.ShutOutAt, r.Node)
 		}
 		// A leader reports the voters only when a majority of them has stored that they are in effect.
-		if all.Members.Contains(r.Node) && (!r.rescued(gone, survivors) || len(common(gone, r.Voters)) > 0) {
+		if all.Members.Contains(r.Node) && (!r.isRecovered(gone, survivors) || len(common(gone, r.Voters)) > 0) {
 			step.Done = false
 		}
 	}
-	if all.rescued(gone, survivors) {
+	if all.isRecovered(gone, survivors) {
 		return Step{Done: step.Done}, nil
 	}
 	if step.Done = false; len(step.ShutOutAt) == 0 {
@@ -85,8 +85,8 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		if r.Fault != "" {
 			return refusal("group 0 cannot work at node %d (%.200s): mend that, or stop the node for good and name it in --gone", r.Node, r.Fault)
 		}
-		if apart := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(apart) > 0 {
-			return refusal("node %d does not reach nodes %s: mend the network between the survivors", r.Node, ops.NodeList(apart))
+		if disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(disconnected) > 0 {
+			return refusal("node %d does not reach nodes %s: mend the network between the survivors", r.Node, ops.NodeList(disconnected))
 		}
 	}
 	return nil

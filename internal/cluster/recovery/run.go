@@ -70,7 +70,7 @@ func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error)
 		case step.Done:
 			return summarize(ctx, at, gone, reports, true)
 		case err == nil:
-			err = cmp.Or(take(ctx, at, gone, &step), syncutil.Sleep(ctx, stepInterval))
+			err = cmp.Or(runStep(ctx, at, gone, &step), syncutil.Sleep(ctx, stepInterval))
 		}
 		if err != nil {
 			return ops.Recovery{}, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err)}
@@ -78,8 +78,8 @@ func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error)
 	}
 }
 
-// take carries out a step. It returns only refusals: the next reports show what any other failure has left undone.
-func take(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
+// runStep carries out a step. It returns only refusals: the next reports show what any other failure has left undone.
+func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, ops.Gone{Nodes: gone}) {
@@ -102,7 +102,7 @@ func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, e
 	}
 	var refused error
 	for since := time.Now(); ; {
-		reports := survey(ctx, at, gone)
+		reports := collectReports(ctx, at, gone)
 		if all, _ := merge(reports); len(reports) > 0 && !all.Starting && ctx.Err() == nil {
 			var step Step
 			if step, refused = Next(gone, reports); refused == nil || time.Since(since) >= refusalTimeout {
@@ -115,8 +115,8 @@ func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, e
 	}
 }
 
-// survey returns the reports of this node and of every node that a report names, as far as they answer.
-func survey(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
+// collectReports returns the reports of this node and of every node that a report names, as far as they answer.
+func collectReports(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
 	var asked []wire.NodeID
 	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
 		for _, r := range gather(ctx, at, reportService, next, peerrpc.None{}) {

@@ -76,7 +76,7 @@ func (s *Survivor) reportOn(group wire.GroupID) Report {
 	r := Report{
 		Node: v.Identity.NodeID, Starting: s.Starting(), Leads: status.Role == raft.Leader, Members: status.Members, Last: log.Last,
 		Applied: v.Applied, Epoch: v.Epoch, Level: v.Level(), Recovery: v.Recovery(), Voters: meta.Members.Voters,
-		Expected: v.Doubtful(func(catalog.Node) bool { return false }),
+		Expected: v.Doubtful(func(catalog.Node) bool { return false }), // every node that has joined and is not removed
 		Observed: s.Fence.Observed(), Connected: union(s.Connected()), ShutOut: s.shutOut(),
 	}
 	var err error
@@ -141,7 +141,7 @@ func (s *Survivor) Lead(o Order) error {
 	if open := without(o.Command.Gone, r.ShutOut); len(open) > 0 {
 		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(open))
 	}
-	if r.rescued(o.Command.Gone, o.Survivors) {
+	if r.isRecovered(o.Command.Gone, o.Survivors) {
 		return nil
 	}
 	command, err := catalog.Encode(o.Command)
@@ -151,7 +151,7 @@ func (s *Survivor) Lead(o Order) error {
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
 }
 
-// rescued reports whether the lost nodes are removed, and the survivors can go on by the ordinary rules.
-func (r *Report) rescued(gone, survivors []wire.NodeID) bool {
+// isRecovered reports whether the lost nodes are removed, and the survivors can go on by the ordinary rules.
+func (r *Report) isRecovered(gone, survivors []wire.NodeID) bool {
 	return len(without(gone, r.Removed)) == 0 && isMajority(survivors, &r.Members)
 }

@@ -97,7 +97,7 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 func skip(r *wire.Reader, n int) {
 	// A Reader cannot peek, so each kind is tried on a copy.
 	var try wire.Reader
-	took := func(read func()) bool {
+	consumes := func(read func()) bool {
 		try = *r
 		if read(); try.Err() != nil {
 			return false
@@ -106,8 +106,8 @@ func skip(r *wire.Reader, n int) {
 		return true
 	}
 	for ; n > 0 && r.Err() == nil; n-- {
-		scalar := took(func() { try.Uint() }) || took(func() { try.Bool() }) || took(func() { try.Bytes() }) ||
-			took(func() { _ = try.String(try.Len()) })
+		scalar := consumes(func() { try.Uint() }) || consumes(func() { try.Bool() }) || consumes(func() { try.Bytes() }) ||
+			consumes(func() { _ = try.String(try.Len()) })
 		if !scalar {
 			n += r.ArrayLen(max(r.Len()-n, 0))
 		}

@@ -98,7 +98,7 @@ func (l Link) After(c Change, revision int64) (Link, error) {
 	case c.Step == Diverge:
 		allowed = next.diverge(c)
 	default:
-		allowed = next.note(c)
+		allowed = next.applyMinorStep(c)
 	}
 	if !allowed {
 		return l, mvccwire.ErrLinkChanged
@@ -128,7 +128,7 @@ func (l *Link) abort(attempt uint64) bool {
 	return slices.Contains(l.Unlifted, attempt)
 }
 
-// endAttempt aborts the switch that is under way, if there is one. begin has left a place for it in Unlifted.
+// endAttempt aborts the switch that is under way, if there is one. begin has left a slot for it in Unlifted.
 func (l *Link) endAttempt() {
 	if l.State == Switching {
 		l.State, l.Attempt, l.Unlifted = Following, 0, append(slices.Clip(l.Unlifted), l.Attempt)
@@ -165,8 +165,8 @@ func (l *Link) diverge(c Change) bool {
 	return l.State == Diverged
 }
 
-// note makes the changes that leave the writes where they are.
-func (l *Link) note(c Change) bool {
+// applyMinorStep applies the steps that do not change which side takes writes.
+func (l *Link) applyMinorStep(c Change) bool {
 	switch switched := l.is(Switched, c.Attempt); {
 	case c.Step == Fenced && switched:
 		l.Fenced = true

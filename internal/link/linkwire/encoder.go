@@ -16,7 +16,7 @@ const (
 type Encoder struct {
 	done    [][]byte
 	command []byte // the one that is being filled
-	piece   Piece  // what is in no command yet of the current revision; Sum is that of the part before
+	chunk   Chunk  // what is in no command yet of the current revision; Sum is that of the part before
 	pair    []byte // scratch
 }
 
@@ -27,12 +27,12 @@ func (e *Encoder) Lease(id, ttl int64) {
 
 // Event adds a copy of the next event. Its revision is kv.ModRevision, also for a deletion.
 func (e *Encoder) Event(kv mvccwire.KeyValue, deleted bool) {
-	p := &e.piece
+	p := &e.chunk
 	if kv.ModRevision < 1 {
 		kv.ModRevision = -1 // the keyspace refuses this, but would take 0 for the users
 	}
 	if p.Revision != 0 && p.Revision != kv.ModRevision {
-		e.endPiece()
+		e.endChunk()
 	}
 	if p.Revision = kv.ModRevision; deleted {
 		p.Body = mvccwire.AppendBytes(p.Body, EventDelete, kv.Key)
@@ -53,11 +53,11 @@ func (e *Encoder) Take() (commands [][]byte) {
 
 // Flush returns all remaining commands. The last revision must be whole.
 func (e *Encoder) Flush() [][]byte {
-	if e.piece.Revision != 0 {
-		e.endPiece()
+	if e.chunk.Revision != 0 {
+		e.endChunk()
 	}
 	e.endCommand()
-	e.piece.Body, e.pair = nil, nil // an idle link keeps no buffers
+	e.chunk.Body, e.pair = nil, nil // an idle link keeps no buffers
 	return e.Take()
 }
 
@@ -80,25 +80,25 @@ func (e *Encoder) endCommand() {
 
 // cutParts leaves some of the body for the last part.
 func (e *Encoder) cutParts() {
-	for p := &e.piece; len(p.Body) > commandBytes; p.Body = p.Body[commandBytes:] {
-		e.addPart(Piece{Body: p.Body[:commandBytes], Growth: commandBytes})
+	for p := &e.chunk; len(p.Body) > commandBytes; p.Body = p.Body[commandBytes:] {
+		e.addPart(Chunk{Body: p.Body[:commandBytes], Growth: commandBytes})
 	}
 }
 
 // addPart gives a part a command of its own.
-func (e *Encoder) addPart(part Piece) {
-	part.Revision, part.Index = e.piece.Revision, e.piece.Index
-	part.Sum = part.SumAfter(e.piece.Sum)
-	e.piece.Index, e.piece.Sum = part.Index+1, part.Sum
+func (e *Encoder) addPart(part Chunk) {
+	part.Revision, part.Index = e.chunk.Revision, e.chunk.Index
+	part.Sum = part.SumAfter(e.chunk.Sum)
+	e.chunk.Index, e.chunk.Sum = part.Index+1, part.Sum
 	e.endCommand()
 	e.done = append(e.done, part.appendAs(e.open(), ItemPart))
 }
 
-func (e *Encoder) endPiece() {
-	if p := e.piece; p.Index == 0 {
+func (e *Encoder) endChunk() {
+	if p := e.chunk; p.Index == 0 {
 		e.command = p.appendAs(e.open(), ItemWhole)
 	} else {
-		e.addPart(Piece{Body: p.Body, Growth: p.Growth, Last: true})
+		e.addPart(Chunk{Body: p.Body, Growth: p.Growth, Last: true})
 	}
-	e.piece = Piece{Body: e.piece.Body[:0]}
+	e.chunk = Chunk{Body: e.chunk.Body[:0]}
 }

@@ -16,8 +16,8 @@ const (
 // MayWriteCommand is the field of the command in the message of mvccwire.OpMayWrite.
 const MayWriteCommand = 1
 
-// Ask returns the query that is answered with the keyspace's Link.
-func Ask() []byte { return mvccwire.Request(mvccwire.OpLinkInfo, nil) }
+// InfoQuery returns the query that is answered with the keyspace's Link.
+func InfoQuery() []byte { return mvccwire.Request(mvccwire.OpLinkInfo, nil) }
 
 // MayWrite returns the query that checks the form of a client's command and the rights of its caller, and runs nothing. It also
 // takes the queries about leases. It is answered with the keyspace's Link.

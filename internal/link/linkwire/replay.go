@@ -17,8 +17,8 @@ const (
 	ItemGrant              // a Lease
 	ItemDrop               // the id of a lease
 	ItemCompact            // a revision
-	ItemWhole              // a Piece that is whole
-	ItemPart               // a Piece of a larger message
+	ItemWhole              // a Chunk that is whole
+	ItemPart               // a Chunk of a larger message
 	ItemAmend              // see Amend
 	ItemTime               // of the proposal, in Unix milliseconds; it becomes Link.Since if the command diverges
 )
@@ -53,11 +53,11 @@ func ReadLease(item []byte) (Lease, error) {
 	return Lease{n[leaseID], n[leaseTTL]}, err
 }
 
-// Piece carries the message of a revision or of the users, or a part of it. Parts may be cut anywhere, even inside a value.
-type Piece struct {
+// Chunk carries the message of a revision or of the users, or a part of it. Parts may be cut anywhere, even inside a value.
+type Chunk struct {
 	Revision int64 // 0 for the users
 	Body     []byte
-	// Growth is about the bytes that applying the piece writes. It serves the admission before the log, and has no effect.
+	// Growth is about the bytes that applying the chunk writes. It serves the admission before the log, and has no effect.
 	Growth int64
 
 	// Only a part has these.
@@ -66,39 +66,39 @@ type Piece struct {
 	Last  bool
 }
 
-// The fields of a Piece.
+// The fields of a Chunk.
 const (
-	pieceRevision = iota + 1
-	pieceGrowth
-	pieceIndex
-	pieceSum
-	pieceLast
-	pieceBody
+	chunkRevision = iota + 1
+	chunkGrowth
+	chunkIndex
+	chunkSum
+	chunkLast
+	chunkBody
 )
 
 // SumAfter returns the checksum of the message up to the end of p, given that of the part before. It keeps the parts of two
 // messages from being joined.
-func (p Piece) SumAfter(previous uint64) uint64 {
+func (p Chunk) SumAfter(previous uint64) uint64 {
 	if p.Index == 0 {
 		previous = uint64(p.Revision)
 	}
 	return crc64.Update(previous, crc64.MakeTable(crc64.ECMA), p.Body)
 }
 
-func (p Piece) appendAs(b []byte, item int) []byte {
+func (p Chunk) appendAs(b []byte, item int) []byte {
 	var buffer [64]byte
-	head := appendInts(buffer[:0], []int64{pieceRevision: p.Revision, pieceGrowth: p.Growth, pieceIndex: p.Index, pieceSum: int64(p.Sum)})
-	head = mvccwire.AppendLength(mvccwire.AppendBool(head, pieceLast, p.Last), pieceBody, len(p.Body))
+	head := appendInts(buffer[:0], []int64{chunkRevision: p.Revision, chunkGrowth: p.Growth, chunkIndex: p.Index, chunkSum: int64(p.Sum)})
+	head = mvccwire.AppendLength(mvccwire.AppendBool(head, chunkLast, p.Last), chunkBody, len(p.Body))
 	return append(append(mvccwire.AppendLength(b, item, len(head)+len(p.Body)), head...), p.Body...)
 }
 
-// ReadPiece decodes an ItemWhole or ItemPart. Body is part of item.
-func ReadPiece(item []byte) (Piece, error) {
-	var n [pieceLast + 1]int64
-	var b [pieceBody + 1][]byte
+// ReadChunk decodes an ItemWhole or ItemPart. Body is part of item.
+func ReadChunk(item []byte) (Chunk, error) {
+	var n [chunkLast + 1]int64
+	var b [chunkBody + 1][]byte
 	err := mvccwire.Decode(item, n[:], b[:])
-	return Piece{
-		Revision: n[pieceRevision], Body: b[pieceBody], Growth: n[pieceGrowth], Index: n[pieceIndex], Sum: uint64(n[pieceSum]), Last: n[pieceLast] != 0,
+	return Chunk{
+		Revision: n[chunkRevision], Body: b[chunkBody], Growth: n[chunkGrowth], Index: n[chunkIndex], Sum: uint64(n[chunkSum]), Last: n[chunkLast] != 0,
 	}, err
 }
 
@@ -131,13 +131,13 @@ func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte 
 	for _, r := range roles {
 		body = mvccwire.AppendBytes(body, UsersRole, r)
 	}
-	e.piece.Body = body
+	e.chunk.Body = body
 	e.cutParts()
-	e.endPiece()
+	e.endChunk()
 	return e.Flush()
 }
 
-// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage removes its stand-ins with it.
+// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage removes its placeholder keys with it.
 func Amend(txn []byte) []byte {
 	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, ItemAmend, txn)
 }
@@ -163,7 +163,7 @@ func Growth(command []byte) (size int64) {
 		case ItemGrant:
 			size += entryBytes
 		case ItemWhole, ItemPart:
-			p, _ := ReadPiece(f.Bytes) // the keyspace refuses a malformed one
+			p, _ := ReadChunk(f.Bytes) // the keyspace refuses a malformed one
 			size += p.Growth
 		}
 	}
@@ -176,16 +176,16 @@ func Compacts(command []byte) bool {
 	return f.Next() && f.Number == ItemCompact
 }
 
-// Leaps reports whether a command may raise the revision by more than one.
-func Leaps(command []byte) bool {
+// MayJumpRevision reports whether a command may raise the revision by more than one.
+func MayJumpRevision(command []byte) bool {
 	return len(command) > 0 && (mvccwire.Op(command[0]) == mvccwire.OpReplay || mvccwire.Op(command[0]) == mvccwire.OpLink)
 }
 
-// Through returns a command without the revisions after last that it replays, and whether it had any.
-func Through(command []byte, last int64) (_ []byte, shortened bool) {
+// TruncateAfter returns a command without the revisions after last that it replays, and whether it had any.
+func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)
 	for rest := f.Rest; f.Next(); rest = f.Rest {
-		if p, _ := ReadPiece(f.Bytes); f.Number == ItemWhole && p.Revision > last {
+		if p, _ := ReadChunk(f.Bytes); f.Number == ItemWhole && p.Revision > last {
 			var n [ItemTerm + 1]int64
 			_ = mvccwire.Decode(rest, n[:], nil) // the leader has checked it
 			return InTerm(command[:len(command)-len(rest)], uint64(n[ItemTerm])), true

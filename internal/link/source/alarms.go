@@ -8,7 +8,7 @@ import (
 
 // Alarms returns the alarms that are raised, linearizably. etcd answers through its log, at the cost of a write.
 func (c *Client) Alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
-	return ask(ctx, c, func(s *session, ctx context.Context) ([]*pb.AlarmMember, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) ([]*pb.AlarmMember, error) {
 		var r pb.AlarmResponse
 		err := s.call(ctx, pb.Maintenance_Alarm_FullMethodName, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}, &r)
 		return r.Alarms, err

@@ -20,7 +20,7 @@ type Auth struct {
 }
 
 // Auth returns the state of RBAC. etcd answers through its log, at the cost of a write.
-func (c *Client) Auth(ctx context.Context) (Auth, error) { return ask(ctx, c, (*session).auth) }
+func (c *Client) Auth(ctx context.Context) (Auth, error) { return doValue(ctx, c, (*session).auth) }
 
 func (s *session) auth(ctx context.Context) (Auth, error) {
 	var r pb.AuthStatusResponse

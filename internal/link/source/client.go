@@ -66,7 +66,7 @@ func New(cfg Config) (*Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.members = append(c.members, &member{cluster: c, index: int32(i), url: u, dialing: newTurn(), users: map[*connection]int{}})
+		c.members = append(c.members, &member{cluster: c, index: int32(i), url: u, dialing: newCtxMutex(), users: map[*connection]int{}})
 	}
 	return &Client{cluster: c, members: c.members}, nil
 }
@@ -121,7 +121,7 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 		began := time.Now()
 		err := s.run(ctx, work)
 		if isMemberFault(err) && (!ended(ctx) || time.Since(began) >= suspectAfter) {
-			s.suspect()
+			s.markSuspect()
 		}
 		switch {
 		case err != nil && errors.Is(ctx.Err(), context.Canceled):
@@ -138,8 +138,8 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	return worst
 }
 
-// ask is Client.do for work with a result.
-func ask[T any](ctx context.Context, c *Client, work func(*session, context.Context) (T, error)) (result T, err error) {
+// doValue is Client.do for work with a result.
+func doValue[T any](ctx context.Context, c *Client, work func(*session, context.Context) (T, error)) (result T, err error) {
 	err = c.do(ctx, func(s *session) (err error) {
 		result, err = work(s, ctx)
 		return err

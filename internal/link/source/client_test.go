@@ -20,7 +20,7 @@ func simulated(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { testenv.Bubble(t, test) })
 }
 
-func TestCallsPassOverAFaultyMember(t *testing.T) {
+func TestCallsSkipAFaultyMember(t *testing.T) {
 	for name, fault := range map[string]struct {
 		cause func(*fake)
 		kind  source.Kind

@@ -32,7 +32,7 @@ type connection struct {
 	answered atomic.Pointer[time.Time]
 
 	// handshakeMu guards the fields below. isFlotilla does not change once identified is set.
-	handshakeMu            turn
+	handshakeMu            ctxMutex
 	login                  *login
 	identified, isFlotilla bool
 }
@@ -60,7 +60,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		}
 		sock.Conn, security = secured, establishedTLS{credentials.NewTLS(nil)}
 	}
-	c := &connection{tcp: tcp, secrets: s, handshakeMu: newTurn()}
+	c := &connection{tcp: tcp, secrets: s, handshakeMu: newCtxMutex()}
 	c.grpc, err = grpc.NewClient("passthrough:///source",
 		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security), grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
 		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),

@@ -64,15 +64,15 @@ func TestEtcdAsASource(t *testing.T) {
 	plain := connect(t, source.Config{Endpoints: []string{strings.TrimPrefix(urls[0], "https://")}})
 	wantError(t, errOf(plain.Identify(ctx)), source.Unreachable, "use https://")
 	time.Sleep(4 * time.Second) // the token expires
-	tryHistory(t, byPassword)
-	tryLeases(t, byPassword, 1000)
-	tryFence(t, byPassword)
+	checkHistory(t, byPassword)
+	checkLeases(t, byPassword, 1000)
+	checkFence(t, byPassword)
 	if hash, err := byPassword.HashKV(ctx, 0); err != nil || hash.Leader {
 		t.Errorf("got %+v, %v; want the hash of a follower", hash, err)
 	}
 	check(t, members[0].Process.Kill())
 	awaitSource(t, byPassword)
-	tryFence(t, byPassword)
+	checkFence(t, byPassword)
 }
 
 func startEtcd(t *testing.T, ca *etcdtest.Authority) (urls []string, members []*exec.Cmd) {

@@ -101,10 +101,10 @@ func (s *session) sendOnce(ctx context.Context, method string, request any) (enc
 	}
 	defer st.close()
 	s.sent = true
-	slow := time.AfterFunc(failoverTimeout, s.suspect) // this request must wait, but later ones need not
+	slow := time.AfterFunc(failoverTimeout, s.markSuspect) // this request must wait, but later ones need not
 	defer slow.Stop()
 	if err := st.grpc.RecvMsg(&encoded); err != nil {
-		err = s.explain(st.ctx, err)
+		err = s.wrapError(st.ctx, err)
 		// The leader is checked before a request is proposed, and the caller before it is applied.
 		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
 		return nil, 0, err

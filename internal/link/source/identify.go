@@ -33,7 +33,7 @@ func (i Info) String() string {
 // other kind is an error, because it would otherwise show only at a failover.
 func (c *Client) Identify(ctx context.Context) (Info, error) {
 	wasPinned := c.cluster.id.Load() != 0
-	info, err := ask(ctx, c, (*session).describe)
+	info, err := doValue(ctx, c, (*session).describe)
 	if err != nil {
 		return Info{}, err
 	}
@@ -76,8 +76,8 @@ func (s *session) status(ctx context.Context) (*pb.StatusResponse, error) {
 	return &status, s.call(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, &status)
 }
 
-// identifyServer tells the kinds of server apart by their member lists, since all report a version of etcd. The caller holds the
-// connection's turn.
+// identifyServer tells the kinds of server apart by their member lists, since all report a version of etcd. The caller holds
+// connection.handshakeMu.
 func (s *session) identifyServer(ctx context.Context) error {
 	var list pb.MemberListResponse
 	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {

@@ -13,7 +13,7 @@ const firstKey = "\x00"
 
 // Revision returns the source's revision, linearizably. It also works under the fence.
 func (c *Client) Revision(ctx context.Context) (int64, error) {
-	return ask(ctx, c, (*session).revision)
+	return doValue(ctx, c, (*session).revision)
 }
 
 func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt(ctx, 0) }
@@ -29,7 +29,7 @@ func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
 
 // CompactRevision returns the revision of the source's last compaction, or 0 if it has its whole history.
 func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
-	return ask(ctx, c, (*session).compactRevision)
+	return doValue(ctx, c, (*session).compactRevision)
 }
 
 // compactRevision learns the revision from a watch that is refused. A read goes first, because a watch that is accepted would make
@@ -53,7 +53,7 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 
 // Range is etcd's Range. The caller bounds the answer and counts its memory.
 func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return ask(ctx, c, func(s *session, ctx context.Context) (*pb.RangeResponse, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (*pb.RangeResponse, error) {
 		if len(request.RangeEnd) > 0 {
 			s = s.within(transferTimeout)
 		}
@@ -78,7 +78,7 @@ type Hash struct {
 // HashKV hashes the history up to revision. A member of etcd applies no writes meanwhile, so the leader is asked only if no follower
 // answers, and a hash that fails is not tried at another member.
 func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
-	return ask(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
+	return doValue(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
 		leads, err := s.leads(ctx)
 		if err != nil {
 			return Hash{}, err
@@ -95,7 +95,7 @@ func (c *Client) idlestFollower(ctx context.Context) *Client {
 	views := c.Members()
 	next := (int(c.cluster.preferred.Load()) + 1) % len(views)
 	for _, view := range slices.Concat(views[next:], views[:next]) {
-		if leads, err := ask(ctx, view, (*session).leads); err == nil && !leads {
+		if leads, err := doValue(ctx, view, (*session).leads); err == nil && !leads {
 			return view
 		}
 	}

@@ -16,7 +16,7 @@ const (
 	confirmAfter = 3 * time.Second
 	// writeTimeout is above the 7 s after which etcd gives up a request by default.
 	writeTimeout = 15 * time.Second
-	// transferTimeout bounds a large answer, or a piece of a snapshot, on a slow link.
+	// transferTimeout bounds a large answer, or a chunk of a snapshot, on a slow link.
 	transferTimeout = 20 * time.Second
 	// scanTimeout bounds work for which a member reads its whole database: a hash, or the file that flotilla builds for a snapshot.
 	scanTimeout = 10 * time.Minute

@@ -19,7 +19,7 @@ type login struct {
 }
 
 // logIn gives s the connection's login. If s has that one already, it was refused, and is replaced. So calls that are refused
-// together log in only once. The caller holds the connection's turn.
+// together log in only once. The caller holds connection.handshakeMu.
 func (s *session) logIn(ctx context.Context) error {
 	c := s.conn
 	if c.secrets.user == "" {

@@ -16,7 +16,7 @@ type member struct {
 	cluster *cluster
 	index   int32
 	url     *url.URL
-	dialing turn
+	dialing ctxMutex
 	current *connection // guarded by dialing
 
 	mu    sync.Mutex
@@ -35,10 +35,10 @@ func (m *member) connect(ctx context.Context) (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := m.dialing.take(ctx); err != nil {
+	if err := m.dialing.lock(ctx); err != nil {
 		return nil, m.errorf(Unreachable, "no connection in time: %w", err)
 	}
-	defer m.dialing.give()
+	defer m.dialing.unlock()
 	if old := m.current; old != nil && (old.secrets != secrets || !old.usable()) {
 		m.current = nil
 		m.release(old)
@@ -97,12 +97,12 @@ func (m *member) close() {
 	}
 }
 
-// turn is a lock that is held across network calls, so waiting for it ends with a context.
-type turn chan struct{}
+// ctxMutex is a lock that is held across network calls, so waiting for it ends with a context.
+type ctxMutex chan struct{}
 
-func newTurn() turn { return make(turn, 1) }
+func newCtxMutex() ctxMutex { return make(ctxMutex, 1) }
 
-func (t turn) take(ctx context.Context) error {
+func (t ctxMutex) lock(ctx context.Context) error {
 	select {
 	case t <- struct{}{}:
 		return nil
@@ -111,4 +111,4 @@ func (t turn) take(ctx context.Context) error {
 	}
 }
 
-func (t turn) give() { <-t }
+func (t ctxMutex) unlock() { <-t }

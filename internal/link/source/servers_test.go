@@ -32,9 +32,9 @@ func TestAKeyspaceAsASource(t *testing.T) {
 		if info, err := c.Identify(t.Context()); !info.Flotilla {
 			t.Fatalf("got %v, %v", info, err)
 		}
-		tryHistory(t, c)
-		tryLeases(t, c, 130)
-		tryFence(t, c)
+		checkHistory(t, c)
+		checkLeases(t, c, 130)
+		checkFence(t, c)
 
 		writeFiles(t, dir, "server-name", "default."+etcdtest.Domain)
 		time.Sleep(3 * time.Second)
@@ -42,8 +42,8 @@ func TestAKeyspaceAsASource(t *testing.T) {
 	})
 }
 
-// tryHistory needs a source at revision 1.
-func tryHistory(t *testing.T, c *source.Client) {
+// checkHistory needs a source at revision 1.
+func checkHistory(t *testing.T, c *source.Client) {
 	ctx := t.Context()
 	for _, key := range []string{"a", "b", "c"} {
 		check(t, put(ctx, c, key, 40<<10).Err)
@@ -81,7 +81,7 @@ func tryHistory(t *testing.T, c *source.Client) {
 	}
 }
 
-func tryLeases(t *testing.T, c *source.Client, n int64) {
+func checkLeases(t *testing.T, c *source.Client, n int64) {
 	ctx := t.Context()
 	var ids, ttls []int64
 	for id := int64(1); id <= n; id++ {
@@ -101,7 +101,7 @@ func tryLeases(t *testing.T, c *source.Client, n int64) {
 	}
 }
 
-func tryFence(t *testing.T, c *source.Client) {
+func checkFence(t *testing.T, c *source.Client) {
 	ctx := t.Context()
 	check(t, c.Fence(ctx, 1<<63+1))
 	check(t, c.Fence(ctx, 2))

@@ -58,18 +58,18 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 func (s *session) handshake(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	if err := s.conn.handshakeMu.take(waiting); err != nil {
-		return s.explain(waiting, err)
+	if err := s.conn.handshakeMu.lock(waiting); err != nil {
+		return s.wrapError(waiting, err)
 	}
-	defer s.conn.handshakeMu.give()
+	defer s.conn.handshakeMu.unlock()
 	if err := s.logIn(ctx); err != nil || s.conn.identified {
 		return err
 	}
 	return s.identifyServer(ctx)
 }
 
-// suspect makes later calls begin at the next member.
-func (s *session) suspect() {
+// markSuspect makes later calls begin at the next member.
+func (s *session) markSuspect() {
 	m := s.member
 	m.cluster.preferred.CompareAndSwap(m.index, (m.index+1)%int32(len(m.cluster.members)))
 	if s.conn != nil {
@@ -103,7 +103,7 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 		err = s.conn.grpc.Invoke(ctx, method, request, into)
 	}
 	if err != nil {
-		return s.explain(ctx, err)
+		return s.wrapError(ctx, err)
 	}
 	return s.checkCluster(into.GetHeader().GetClusterId())
 }
@@ -118,8 +118,8 @@ func (s *session) checkCluster(id uint64) error {
 	return nil
 }
 
-// explain turns an error of gRPC into an *Error.
-func (s *session) explain(ctx context.Context, err error) error {
+// wrapError turns an error of gRPC into an *Error.
+func (s *session) wrapError(ctx context.Context, err error) error {
 	if errors.Is(err, io.EOF) {
 		return s.member.errorf(Unreachable, "it has ended the stream")
 	}
@@ -155,7 +155,7 @@ func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc,
 	defer st.limit(s.timeout).Stop()
 	if st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method); err != nil {
 		defer st.close()
-		return nil, s.explain(st.ctx, err)
+		return nil, s.wrapError(st.ctx, err)
 	}
 	st.grpc.Context() // this call turns off the transparent retries that WithDisableRetry leaves on
 	for _, request := range requests {
@@ -177,7 +177,7 @@ func (st *stream) receive(into response, timeout time.Duration) error {
 	if err := st.grpc.RecvMsg(into); errors.Is(err, io.EOF) {
 		return io.EOF
 	} else if err != nil {
-		return st.session.explain(st.ctx, err)
+		return st.session.wrapError(st.ctx, err)
 	}
 	return st.session.checkCluster(into.GetHeader().GetClusterId())
 }
@@ -186,7 +186,7 @@ func (st *stream) receive(into response, timeout time.Duration) error {
 func (st *stream) expect(into response, timeout time.Duration) error {
 	err := st.receive(into, timeout)
 	if errors.Is(err, io.EOF) {
-		return st.session.explain(st.ctx, err)
+		return st.session.wrapError(st.ctx, err)
 	}
 	return err
 }
@@ -198,7 +198,7 @@ func (st *stream) fail(err error) error {
 		return context.Canceled
 	}
 	if isMemberFault(err) {
-		st.session.suspect()
+		st.session.markSuspect()
 	}
 	return err
 }

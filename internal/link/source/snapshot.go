@@ -9,9 +9,9 @@ import (
 )
 
 // Snapshot returns a member's database as `etcdctl snapshot save` writes it, with the checksum at its end. It has every write that
-// was acknowledged before the call. Reading ends with ctx, and fails if the member falls silent.
+// was acknowledged before the call. Reading ends with ctx, and fails if the member stops sending.
 func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
-	return ask(ctx, c, func(s *session, ctx context.Context) (io.ReadCloser, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (io.ReadCloser, error) {
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
 		}
@@ -43,11 +43,11 @@ func (r *snapshotReader) Read(p []byte) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
-		var piece pb.SnapshotResponse
-		if err := r.stream.receive(&piece, transferTimeout); err != nil {
+		var chunk pb.SnapshotResponse
+		if err := r.stream.receive(&chunk, transferTimeout); err != nil {
 			r.err = r.stream.fail(err)
 		} else {
-			r.unread = piece.Blob
+			r.unread = chunk.Blob
 		}
 	}
 	n := copy(p, r.unread)

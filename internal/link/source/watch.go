@@ -25,7 +25,7 @@ type Watch struct {
 
 // Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not resume after an error.
 func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
-	return ask(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
 		// A member that is cut off would accept the watch and stay silent. The read also renews an expired token.
 		if _, err := s.revision(ctx); err != nil {
 			return nil, err
@@ -78,7 +78,7 @@ func (st *stream) cancellation(r *pb.WatchResponse) error {
 	if !isStatus {
 		reason = "it has cancelled the watch: " + r.CancelReason
 	}
-	return st.session.explain(st.ctx, status.Error(codes.Unknown, reason))
+	return st.session.wrapError(st.ctx, status.Error(codes.Unknown, reason))
 }
 
 // Next waits for the events of one or more whole revisions. They count in the account until the next call, or Close.
@@ -119,7 +119,7 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 	s := w.stream.session
 	var encoded []byte
 	if err := w.stream.grpc.RecvMsg(&encoded); err != nil {
-		return nil, s.explain(w.stream.ctx, err)
+		return nil, s.wrapError(w.stream.ctx, err)
 	}
 	size := messageCopies * int64(len(encoded))
 	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {

@@ -32,9 +32,9 @@ type Keyspaces interface {
 type Storage interface {
 	Files
 	Admission
-	Arrivals
-	Survey
-	Gauge
+	IncomingAdmission
+	PeerDisks
+	DiskGauge
 	Backup
 	Repair
 	Deletion
@@ -52,12 +52,12 @@ type Admission interface {
 	AdmitKeyspace(ctx context.Context) error
 	// AdmitReplica fails unless this node can store a snapshot of size bytes, and the file that is built from it.
 	AdmitReplica(size int64) error
-	// ShortOfRoom returns the sizes of the keyspaces here if their growth may soon be refused, and otherwise nil.
+	// ShortOfRoom reports low disk space. It returns the sizes of the keyspaces here if their growth may soon be refused, and otherwise nil.
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
 
-// Arrivals keeps out the snapshots and entries that a disk has no space for.
-type Arrivals interface {
+// IncomingAdmission keeps out the snapshots and entries that a disk has no space for.
+type IncomingAdmission interface {
 	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots that were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
 	// AdmitEntry fails if the logs of a keyspace's voters have no space for a command.
@@ -66,24 +66,24 @@ type Arrivals interface {
 	Advance(ctx context.Context, g wire.GroupID) error
 }
 
-// eachAlone is the Arrivals of files that have only an Admission.
-type eachAlone struct{ Admission }
+// admissionOnly is the IncomingAdmission of files that have only an Admission.
+type admissionOnly struct{ Admission }
 
-func (a eachAlone) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) error {
+func (a admissionOnly) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) error {
 	return a.AdmitReplica(size)
 }
-func (eachAlone) AdmitEntry(context.Context, wire.GroupID) error { return nil }
-func (eachAlone) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
+func (admissionOnly) AdmitEntry(context.Context, wire.GroupID) error { return nil }
+func (admissionOnly) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
 
-// Survey knows the disks of the other nodes.
-type Survey interface {
+// PeerDisks knows the disks of the other nodes.
+type PeerDisks interface {
 	// FullNodes returns the nodes that had no space for a new replica when they were last asked, sorted. It does not block.
 	FullNodes() []wire.NodeID
 }
 
-// Gauge measures this node's disk for the placement of replicas.
-type Gauge interface {
-	// Room returns by how many bytes the keyspaces here may grow, and their sizes in a map that the caller may add to.
+// DiskGauge measures this node's disk for the placement of replicas.
+type DiskGauge interface {
+	// Room returns the free space, that is by how many bytes the keyspaces here may grow, and their sizes in a map that the caller may add to.
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 }
 
@@ -101,26 +101,26 @@ type Deletion interface {
 
 // Repair gives package repair its access to the keyspaces' files.
 type Repair interface {
-	// Mender returns nil if there are no such files.
+	// Mender returns the repairer of the keyspaces' files, or nil if there are no such files.
 	Mender() repairapi.FileRepairer
 }
 
 // Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
-// and keep nothing, and the default Gauge asks freeBytes.
+// and keep nothing, and the default DiskGauge asks freeBytes.
 func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	d := defaults{freeBytes}
 	admission := part[Admission](files, d)
 	return struct {
 		Files
 		Admission
-		Arrivals
-		Survey
-		Gauge
+		IncomingAdmission
+		PeerDisks
+		DiskGauge
 		Backup
 		Repair
 		Deletion
 	}{
-		part[Files](files, d), admission, part[Arrivals](files, eachAlone{admission}), part[Survey](files, d), part[Gauge](files, d),
+		part[Files](files, d), admission, part[IncomingAdmission](files, admissionOnly{admission}), part[PeerDisks](files, d), part[DiskGauge](files, d),
 		part[Backup](files, d), part[Repair](files, d), part[Deletion](files, d),
 	}
 }

@@ -17,7 +17,7 @@ func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 
 // logSettingsAndZones logs the changes of the cluster's settings and of zones, which explain the moves that follow.
 func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
-	if w := now.Wishes(); !w.Equal(before.Wishes()) {
+	if w := now.Wishes(); !w.Equal(before.Wishes()) { // Wishes are the settings
 		compaction := "unset"
 		if p, set := retention.Stored(w); set {
 			compaction = p.String()

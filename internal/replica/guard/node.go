@@ -21,8 +21,8 @@ const (
 	maxBackoff = time.Minute
 	// logInterval is how often the same work of a group is logged, because clients decide how often a request panics.
 	logInterval = time.Minute
-	// keepFor is how long a record outlasts its last panic.
-	keepFor = 24 * time.Hour
+	// recordTTL is how long a record outlasts its last panic.
+	recordTTL = 24 * time.Hour
 )
 
 // NoGroup stands for work that all keyspaces share, or whose keyspace is not known.
@@ -125,8 +125,8 @@ func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
 	}
 }
 
-// Note records a panic that the caller has caught with Call or Run, and has logged. It ignores any other error.
-func (g *Guard) Note(id wire.GroupID, work string, err error) {
+// RecordCaught records a panic that the caller has caught with Call or Run, and has logged. It ignores any other error.
+func (g *Guard) RecordCaught(id wire.GroupID, work string, err error) {
 	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
 		g.record(&Fault{Group: id, Work: work, abort: abort})
 	}
@@ -184,7 +184,7 @@ func (g *Guard) Total() uint64 { return g.total.Load() }
 func (g *Guard) Records() []Record {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	maps.DeleteFunc(g.records, func(_ task, r Record) bool { return time.Since(r.Last) > keepFor })
+	maps.DeleteFunc(g.records, func(_ task, r Record) bool { return time.Since(r.Last) > recordTTL })
 	return slices.SortedFunc(maps.Values(g.records), func(a, b Record) int { return b.Last.Compare(a.Last) })
 }
 

@@ -20,7 +20,7 @@ func TestAPanicIsReportedOnceAndByName(t *testing.T) {
 	err := g.Do(guard.NoGroup, "the round", func() error {
 		return g.Do(7, "the flush", func() error { return fmt.Errorf("helper: %w", guard.Catch(func() error { panic(io.EOF) })) })
 	})
-	g.Note(7, "the machine", err)
+	g.RecordCaught(7, "the machine", err)
 	if err.Error() != "keyspace k7: the flush panicked: EOF" || !guard.Aborted(err) || errors.Is(err, io.EOF) || g.Total() != 1 {
 		t.Errorf("%d panics: %v", g.Total(), err)
 	}

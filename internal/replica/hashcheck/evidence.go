@@ -29,10 +29,10 @@ const (
 	reportSuffix = ".txt"
 	// stateSuffix marks the bytes whose hash was outvoted.
 	stateSuffix = ".state"
-	// markSuffix marks a file which says that a replica has diverged. Without it, a restart would put that replica back into service,
-	// from its own file or snapshot. It has the replica's Since in decimal, because a version without checks can make the next replica
-	// and leave the mark. An empty one is an operator's, and means whichever replica is there.
-	markSuffix = ".out"
+	// markerSuffix names a marker: a file which says that a replica has diverged. Without it, a restart would put that replica back into
+	// service, from its own file or snapshot. It has the replica's Since, the index at which it was added, in decimal, because a version
+	// without checks can make the next replica and leave the marker. An empty one is an operator's, and means whichever replica is there.
+	markerSuffix = ".out"
 )
 
 const (
@@ -51,10 +51,10 @@ type evidence struct {
 	free func(dir string) (int64, error) // fileutil.FreeSpace, but for tests
 	// listed is what the directory had when it was last listed. It is replaced under mu, and read without waiting for the disk.
 	listed atomic.Pointer[listing]
-	// mu is held while the directory changes. So a mark is either set before its replica ends, and then removed before the next
+	// mu is held while the directory changes. So a marker is either set before its replica ends, and then removed before the next
 	// one is made, or not set at all.
 	mu sync.Mutex
-	// marking is set while listed may lack a mark. Otherwise unmark can tell from listed that it has nothing to do.
+	// marking is set while listed may lack a marker. Otherwise unmark can tell from listed that it has nothing to do.
 	marking atomic.Bool
 }
 
@@ -62,21 +62,21 @@ type evidence struct {
 type listing struct {
 	cases      []wire.GroupID          // those with a report or a state, sorted
 	states     int                     // how many of them have a state
-	marks      map[wire.GroupID]string // the text of each mark
+	markers    map[wire.GroupID]string // the text of each marker
 	unfinished []string                // the names of the files that were never finished
 }
 
-// isMarked reports whether a mark concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
-// has forgotten its Since. Any mark of its group then counts as its own.
+// isMarked reports whether a marker concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
+// has forgotten its Since. Any marker of its group then counts as its own.
 func (l *listing) isMarked(g wire.GroupID, since wire.Index) bool {
-	text, marked := l.marks[g]
-	return marked && (text == "" || text == markText(since) || since == wire.MaxNumber)
+	text, marked := l.markers[g]
+	return marked && (text == "" || text == markerText(since) || since == wire.MaxNumber)
 }
 
-func markText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
+func markerText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
 
-// obstacle says why no state of g can be kept until an operator removes files, or is nil.
-func (l *listing) obstacle(g wire.GroupID) error {
+// checkCanKeep says why no state of g can be kept until an operator removes files, or is nil.
+func (l *listing) checkCanKeep(g wire.GroupID) error {
 	switch {
 	case slices.Contains(l.cases, g):
 		return errors.New("the evidence of an earlier case of its group is still here")
@@ -91,7 +91,7 @@ func list(dir string) (*listing, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	l := &listing{marks: map[wire.GroupID]string{}}
+	l := &listing{markers: map[wire.GroupID]string{}}
 	for _, f := range files {
 		number, suffix, _ := strings.Cut(f.Name(), ".")
 		g, err := strconv.ParseUint(number, 10, 64)
@@ -104,12 +104,12 @@ func list(dir string) (*listing, error) {
 			fallthrough
 		case reportSuffix:
 			l.cases = append(l.cases, wire.GroupID(g))
-		case markSuffix:
+		case markerSuffix:
 			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
 			if err != nil {
-				return nil, err // without its mark, a replica that differs would serve again
+				return nil, err // without its marker, a replica that differs would serve again
 			}
-			l.marks[wire.GroupID(g)] = strings.TrimSpace(string(text))
+			l.markers[wire.GroupID(g)] = strings.TrimSpace(string(text))
 		case stateSuffix + unfinishedSuffix:
 			l.unfinished = append(l.unfinished, f.Name())
 		}
@@ -126,12 +126,12 @@ func MarkedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.Group
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !l.isMarked(g, since(g)) }), nil
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.markers)), func(g wire.GroupID) bool { return !l.isMarked(g, since(g)) }), nil
 }
 
-// MarkPath returns the path of the file that puts a group among those of MarkedIn.
-func MarkPath(dataDir string, g wire.GroupID) string {
-	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markSuffix)
+// MarkerPath returns the path of the file that puts a group among those of MarkedIn.
+func MarkerPath(dataDir string, g wire.GroupID) string {
+	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markerSuffix)
 }
 
 func openEvidence(dataDir string) (*evidence, error) {
@@ -164,18 +164,18 @@ func (e *evidence) makeDir() error {
 	return fileutil.SyncDir(filepath.Dir(e.dir))
 }
 
-func (e *evidence) removeMark(g wire.GroupID) error {
-	if err := os.Remove(e.path(g, markSuffix)); !errors.Is(err, fs.ErrNotExist) {
+func (e *evidence) removeMarker(g wire.GroupID) error {
+	if err := os.Remove(e.path(g, markerSuffix)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-// keep stores the state, the report and the mark of the sampled replica, in that order and up to the first failure.
+// keep stores the state, the report and the marker of the sampled replica, in that order and up to the first failure.
 func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vote, votes []vote, state *stateCopy) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err := cmp.Or(e.refresh(), e.listed.Load().obstacle(g)); err != nil {
+	if err := cmp.Or(e.refresh(), e.listed.Load().checkCanKeep(g)); err != nil {
 		return err
 	}
 	if err := state.commit(); err != nil {
@@ -187,11 +187,11 @@ func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vot
 		time.Now().UTC().Format(time.RFC3339), g, own.Node, filepath.Base(state.path), strings.Join(describe(votes), "\n"))
 	err := fileutil.WriteAtomic(e.path(g, reportSuffix), []byte(report))
 	if err == nil && sample.InService() {
-		err = fileutil.WriteAtomic(e.path(g, markSuffix), []byte(markText(since)+"\n"))
+		err = fileutil.WriteAtomic(e.path(g, markerSuffix), []byte(markerText(since)+"\n"))
 	}
-	unlisted := e.refresh()
-	e.marking.Store(unlisted != nil)
-	return errors.Join(err, unlisted)
+	listErr := e.refresh()
+	e.marking.Store(listErr != nil)
+	return errors.Join(err, listErr)
 }
 
 // describe returns a line for each vote.
@@ -202,14 +202,14 @@ func describe(votes []vote) (lines []string) {
 	return lines
 }
 
-// unmark durably removes the mark of g, if there is one.
+// unmark durably removes the marker of g, if there is one.
 func (e *evidence) unmark(g wire.GroupID) error {
-	if _, marked := e.listed.Load().marks[g]; !marked && !e.marking.Load() {
+	if _, marked := e.listed.Load().markers[g]; !marked && !e.marking.Load() {
 		return nil
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err := e.removeMark(g); err != nil {
+	if err := e.removeMarker(g); err != nil {
 		return err
 	}
 	if err := fileutil.SyncDir(e.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -218,17 +218,17 @@ func (e *evidence) unmark(g wire.GroupID) error {
 	return e.refresh()
 }
 
-// cleanUp removes the marks of deleted groups, and notices what an operator has removed.
+// cleanUp removes the markers of deleted groups, and notices what an operator has removed.
 func (e *evidence) cleanUp(deleted func(wire.GroupID) bool) (err error) {
 	l := e.listed.Load()
-	if len(l.cases)+len(l.marks) == 0 {
+	if len(l.cases)+len(l.markers) == 0 {
 		return nil
 	}
-	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !deleted(g) })
+	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.markers)), func(g wire.GroupID) bool { return !deleted(g) })
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, g := range groups {
-		err = cmp.Or(err, e.removeMark(g))
+		err = cmp.Or(err, e.removeMarker(g))
 	}
 	return cmp.Or(err, e.refresh())
 }
@@ -248,7 +248,7 @@ type stateCopy struct {
 
 // newCopy does not touch the disk.
 func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
-	return &stateCopy{evidence: e, path: e.path(g, stateSuffix), err: e.listed.Load().obstacle(g)}
+	return &stateCopy{evidence: e, path: e.path(g, stateSuffix), err: e.listed.Load().checkCanKeep(g)}
 }
 
 func (c *stateCopy) write(p []byte) {

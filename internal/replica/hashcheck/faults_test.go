@@ -29,9 +29,9 @@ func (n oneOfFive) DecidesWithout(_ wire.GroupID, others []wire.NodeID) bool {
 
 func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := &world{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
+		w := &testCluster{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
 		for i, state := range []string{"good", "good", "good", "evil", "evil"} {
-			n := &fakeNode{world: w, id: wire.NodeID(i + 1), replicas: map[wire.GroupID]*fakeReplica{1: {state: state}}}
+			n := &fakeNode{testCluster: w, id: wire.NodeID(i + 1), replicas: map[wire.GroupID]*fakeReplica{1: {state: state}}}
 			var err error
 			n.Checker, err = Open(Config{
 				Self: n.id, Dir: t.TempDir(), Interval: time.Minute, ElectionTimeout: time.Second, Node: oneOfFive{n}, Log: slog.New(slog.DiscardHandler),
@@ -42,8 +42,8 @@ func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
 		}
 		w.run(t, 90*time.Second)
 		for _, n := range []*fakeNode{w.nodes[4], w.nodes[5]} {
-			if len(n.out()) > 0 || len(n.Spared()) != 1 {
-				t.Errorf("node %d is out of service in %v and spared in %v", n.id, n.out(), n.Spared())
+			if len(n.outOfService()) > 0 || len(n.KeptInService()) != 1 {
+				t.Errorf("node %d is out of service in %v and spared in %v", n.id, n.outOfService(), n.KeptInService())
 			}
 		}
 	})
@@ -82,10 +82,10 @@ func (n besideLaggard) Led() (led []wire.GroupID) {
 	return led
 }
 
-func TestLaggardHoldsUpOneRoundOfAPass(t *testing.T) {
+func TestLaggardDelaysOneRoundOfAPass(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const groups, passes = 10, 10
-		w, barriers := newWorld(t, groups, func(wire.NodeID) string { return "good" }), new(atomic.Int64)
+		w, barriers := newTestCluster(t, groups, func(wire.NodeID) string { return "good" }), new(atomic.Int64)
 		for _, n := range w.nodes {
 			n.cfg.Node, n.cfg.Interval = besideLaggard{n, barriers}, time.Hour
 		}
@@ -96,9 +96,9 @@ func TestLaggardHoldsUpOneRoundOfAPass(t *testing.T) {
 	})
 }
 
-func TestUnreadableMarkIsAnError(t *testing.T) {
+func TestUnreadableMarkerIsAnError(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.MkdirAll(MarkPath(dir, 1), 0o700))
+	must(t, os.MkdirAll(MarkerPath(dir, 1), 0o700))
 	if _, err := openEvidence(dir); err == nil {
 		t.Error("the replica would start as if it had no mark")
 	}

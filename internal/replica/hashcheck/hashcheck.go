@@ -19,8 +19,8 @@
 //	round.go       the leader's side
 //	session.go     a member's side
 //	result.go      what a set of hashes says of one replica
-//	notes.go       remembering at which index each replica was checked
-//	evidence.go    what is kept of a replica that differs, and the mark that keeps it out of service
+//	checklog.go    remembering at which index each replica was checked
+//	evidence.go    what is kept of a replica that differs, and the marker that keeps it out of service
 package hashcheck
 
 import (
@@ -54,7 +54,7 @@ const (
 	// timeoutElections is after how many election timeouts a leader gives up on a member that hashes nothing more, and a member on
 	// a leader that does not poll. It leaves time to call nine members in turn.
 	timeoutElections = 30
-	// cleanUpInterval is how often the notes are written if they have changed, and kept evidence is listed again.
+	// cleanUpInterval is how often the checkLog is written if it has changed, and kept evidence is listed again.
 	cleanUpInterval = 10 * time.Second
 )
 
@@ -63,8 +63,8 @@ const comparison = "the comparison of replicas"
 
 // Replica is what a check needs to know of a replica on this node.
 type Replica struct {
-	// Able says that its machine can be compared, and that it applies what its group commits.
-	Able bool
+	// Checkable says that its machine can be compared, and that it applies what its group commits.
+	Checkable bool
 	// Leader is the leader that it knows, if any.
 	Leader wire.NodeID
 	// Changed is the index of the last change of its state, 0 if there has been none.
@@ -133,7 +133,7 @@ type Stats struct {
 type Checker struct {
 	cfg      Config
 	pacer    *throttle.Pacer
-	notes    *notes
+	checkLog *checkLog
 	evidence *evidence
 	results  [results]atomic.Uint64
 	bytes    atomic.Uint64
@@ -155,14 +155,14 @@ type Checker struct {
 	unconfirmed map[wire.GroupID]suspicion
 }
 
-// Open reads what earlier processes have noted and kept. It starts nothing.
+// Open reads what earlier processes have stored: the checkLog and the evidence. It starts nothing.
 func Open(cfg Config) (*Checker, error) {
 	c := &Checker{
 		cfg: cfg, pacer: throttle.New(bytesPerSecond, cfg.Node.Busy), slot: make(chan struct{}, 1), begun: make(chan *session),
 		skipUntil: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, unconfirmed: map[wire.GroupID]suspicion{},
 	}
 	var err error
-	if c.notes, err = openNotes(cfg.Dir, cfg.Generation); err != nil {
+	if c.checkLog, err = openCheckLog(cfg.Dir, cfg.Generation); err != nil {
 		cfg.Log.Warn("the notes of earlier checks are not used: all groups are checked again", "error", err)
 	}
 	if c.evidence, err = openEvidence(cfg.Dir); err == nil {
@@ -179,7 +179,7 @@ func (c *Checker) Run(ctx context.Context) {
 		for ticks.Sleep(ctx, cleanUpInterval) == nil {
 			c.cfg.Guard.Try(guard.NoGroup, comparison, c.cleanUp)
 		}
-		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveNotes)
+		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveCheckLog)
 	})
 	if c.off() {
 		return
@@ -213,7 +213,7 @@ func (c *Checker) pass(ctx context.Context) {
 	}
 }
 
-// cleanUp forgets what concerns replicas and groups that are gone, and writes the notes.
+// cleanUp forgets what concerns replicas and groups that are gone, and writes the checkLog.
 func (c *Checker) cleanUp() {
 	guard.Locked(&c.mu, func() {
 		maps.DeleteFunc(c.unconfirmed, func(_ wire.GroupID, d suspicion) bool { return !d.sample.InService() })
@@ -221,11 +221,11 @@ func (c *Checker) cleanUp() {
 	if err := c.evidence.cleanUp(c.cfg.Node.Deleted); err != nil {
 		c.cfg.Log.Warn("the evidence of diverged replicas cannot be looked after", "error", err)
 	}
-	c.saveNotes()
+	c.saveCheckLog()
 }
 
-func (c *Checker) saveNotes() {
-	if err := c.notes.save(c.isHere); err != nil {
+func (c *Checker) saveCheckLog() {
+	if err := c.checkLog.save(c.isHere); err != nil {
 		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // disk errors are reported elsewhere
 	}
 }
@@ -250,16 +250,20 @@ func (c *Checker) Stats() Stats {
 // Diverged returns the groups whose replica here has diverged and whose evidence is still kept, sorted. It reads no file.
 func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
 
-// Spared returns the groups whose replica on this node is outvoted but still in service, sorted. A group leaves the list for the same
+// KeptInService returns the groups whose replica on this node is outvoted but still in service, sorted. A group leaves the list for the same
 // reasons as that of Disputed.
-func (c *Checker) Spared() []wire.GroupID { return c.noted(func(n note) bool { return n.Spared }) }
+func (c *Checker) KeptInService() []wire.GroupID {
+	return c.groupsWhere(func(n lastCheck) bool { return n.KeptInService })
+}
 
 // Disputed returns the groups whose replicas differ without a majority, as far as those on this node know, sorted. A dispute ends with
 // a check that agrees, or when the replica here is the only one left. A node that takes no part in checks knows of none.
-func (c *Checker) Disputed() []wire.GroupID { return c.noted(func(n note) bool { return n.Disputed }) }
+func (c *Checker) Disputed() []wire.GroupID {
+	return c.groupsWhere(func(n lastCheck) bool { return n.Disputed })
+}
 
-func (c *Checker) noted(has func(note) bool) []wire.GroupID {
-	return slices.DeleteFunc(c.notes.groups(has), func(g wire.GroupID) bool {
+func (c *Checker) groupsWhere(has func(lastCheck) bool) []wire.GroupID {
+	return slices.DeleteFunc(c.checkLog.groups(has), func(g wire.GroupID) bool {
 		r, _ := c.cfg.Node.Replica(g)
 		return c.off() || len(r.Members.Members()) < 2
 	})
@@ -271,8 +275,8 @@ func (c *Checker) IsMarked(g wire.GroupID, since wire.Index) bool {
 	return c.evidence.listed.Load().isMarked(g, since)
 }
 
-// Renew must be called after a replica of g has been removed with its log, and before the next one is made.
-func (c *Checker) Renew(g wire.GroupID) error {
-	c.notes.forget(g)
+// ResetReplica must be called after a replica of g has been removed with its log, and before the next one is made.
+func (c *Checker) ResetReplica(g wire.GroupID) error {
+	c.checkLog.forget(g)
 	return c.evidence.unmark(g)
 }

@@ -24,8 +24,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// world is three nodes that each have a replica of every group. Node 1+g%3 leads group g.
-type world struct {
+// testCluster is three nodes that each have a replica of every group. Node 1+g%3 leads group g.
+type testCluster struct {
 	mu    sync.Mutex
 	nodes map[wire.NodeID]*fakeNode
 	index wire.Index
@@ -34,7 +34,7 @@ type world struct {
 }
 
 type fakeNode struct {
-	*world
+	*testCluster
 	*Checker
 	id      wire.NodeID
 	handler peerrpc.Func
@@ -47,8 +47,8 @@ type fakeNode struct {
 }
 
 type fakeReplica struct {
-	state string
-	out   bool
+	state        string
+	outOfService bool
 }
 
 type fakeSample struct {
@@ -61,12 +61,12 @@ type fakeSample struct {
 func (s *fakeSample) Done() <-chan struct{}               { return s.done }
 func (s *fakeSample) Result() (wire.Index, string, error) { return s.node.index, "text", s.err }
 func (s *fakeSample) InService() (serves bool) {
-	s.node.locked(func() { serves = !s.replica.out })
+	s.node.locked(func() { serves = !s.replica.outOfService })
 	return serves
 }
-func (s *fakeSample) Quarantine(error) { s.node.locked(func() { s.replica.out = true }) }
+func (s *fakeSample) Quarantine(error) { s.node.locked(func() { s.replica.outOfService = true }) }
 
-func (w *world) locked(f func()) {
+func (w *testCluster) locked(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
@@ -85,7 +85,7 @@ func (n *fakeNode) Replica(g wire.GroupID) (r Replica, here bool) {
 	n.locked(func() {
 		if replica := n.replicas[g]; replica != nil {
 			members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-			r, here = Replica{Able: !replica.out, Leader: wire.NodeID(1 + g%3), Changed: 1, Members: members}, true
+			r, here = Replica{Checkable: !replica.outOfService, Leader: wire.NodeID(1 + g%3), Changed: 1, Members: members}, true
 		}
 	})
 	return r, here
@@ -129,10 +129,10 @@ func (n *fakeNode) Since(wire.GroupID) wire.Index { return 5 }
 
 func (n *fakeNode) DecidesWithout(wire.GroupID, []wire.NodeID) bool { return !n.needed }
 
-func (n *fakeNode) out() (groups []wire.GroupID) {
+func (n *fakeNode) outOfService() (groups []wire.GroupID) {
 	n.locked(func() {
 		for g, r := range n.replicas {
-			if r.out {
+			if r.outOfService {
 				groups = append(groups, g)
 			}
 		}
@@ -140,11 +140,11 @@ func (n *fakeNode) out() (groups []wire.GroupID) {
 	return groups
 }
 
-// newWorld has the groups from 1 on, with the state that stateOf gives each node.
-func newWorld(t *testing.T, groups wire.GroupID, stateOf func(wire.NodeID) string) *world {
-	w := &world{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
+// newTestCluster has the groups from 1 on, with the state that stateOf gives each node.
+func newTestCluster(t *testing.T, groups wire.GroupID, stateOf func(wire.NodeID) string) *testCluster {
+	w := &testCluster{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
 	for id := wire.NodeID(1); id <= 3; id++ {
-		n := &fakeNode{world: w, id: id, replicas: map[wire.GroupID]*fakeReplica{}}
+		n := &fakeNode{testCluster: w, id: id, replicas: map[wire.GroupID]*fakeReplica{}}
 		for g := range groups {
 			n.replicas[g+1] = &fakeReplica{state: stateOf(id)}
 		}
@@ -160,7 +160,7 @@ func newWorld(t *testing.T, groups wire.GroupID, stateOf func(wire.NodeID) strin
 }
 
 // run lets the nodes work for d.
-func (w *world) run(t *testing.T, d time.Duration) {
+func (w *testCluster) run(t *testing.T, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	var all sync.WaitGroup
@@ -178,7 +178,7 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const groups = 6
 		state := strings.Repeat("x", bytesPerSecond/4)
-		w := newWorld(t, groups, func(wire.NodeID) string { return state })
+		w := newTestCluster(t, groups, func(wire.NodeID) string { return state })
 		time.AfterFunc(time.Minute+time.Second, func() {
 			if n := w.nodes[1].Stats().Bytes; n == 0 || n > bytesPerSecond*11/10 {
 				t.Errorf("%d bytes were hashed in the first second", n)
@@ -197,19 +197,19 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 func TestResultDoesNotHitALaterReplica(t *testing.T) {
 	for _, at := range []step{stepBegin, stepEnd} {
 		testenv.Bubble(t, func(t *testing.T) {
-			w, rounds := newWorld(t, 1, thirdDiffers), 0
+			w, rounds := newTestCluster(t, 1, thirdDiffers), 0
 			w.intercept = func(to *fakeNode, q request) bool {
 				if to.id != 3 || q.Step != at {
 					return true
 				}
 				if rounds++; rounds == 2 {
 					time.Sleep(time.Millisecond) // the first round is concluded by then
-					w.locked(func() { to.replicas[1].out, to.replicas[1] = true, &fakeReplica{state: "evil"} })
+					w.locked(func() { to.replicas[1].outOfService, to.replicas[1] = true, &fakeReplica{state: "evil"} })
 				}
 				return true
 			}
 			w.run(t, 90*time.Second)
-			if n := w.nodes[3]; rounds != 2 || len(n.out()) > 0 || n.IsMarked(1, 5) {
+			if n := w.nodes[3]; rounds != 2 || len(n.outOfService()) > 0 || n.IsMarked(1, 5) {
 				t.Errorf("replaced at step %d, %d rounds: the new replica is out of service or marked", at, rounds)
 			}
 		})
@@ -218,12 +218,12 @@ func TestResultDoesNotHitALaterReplica(t *testing.T) {
 
 func TestMemberOutlivesASilentLeader(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := newWorld(t, 1, thirdDiffers)
+		w := newTestCluster(t, 1, thirdDiffers)
 		healed := time.Now().Add(90 * time.Second)
 		w.intercept = func(_ *fakeNode, q request) bool { return q.Step <= stepBegin || time.Now().After(healed) }
 		w.run(t, 150*time.Second)
-		if out := w.nodes[3].out(); len(out) != 1 {
-			t.Errorf("the pass after the partition has found %v", out)
+		if outOfService := w.nodes[3].outOfService(); len(outOfService) != 1 {
+			t.Errorf("the pass after the partition has found %v", outOfService)
 		}
 	})
 }
@@ -231,12 +231,12 @@ func TestMemberOutlivesASilentLeader(t *testing.T) {
 func TestEvidenceIsBounded(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const groups = maxStates + 3
-		w := newWorld(t, groups, thirdDiffers)
+		w := newTestCluster(t, groups, thirdDiffers)
 		n := w.nodes[3]
 		w.run(t, 10*time.Minute)
 		files, _ := filepath.Glob(filepath.Join(n.evidence.dir, "*"+stateSuffix+"*"))
-		if len(n.out()) != maxStates || len(n.Diverged()) != maxStates || len(n.Spared()) != groups-maxStates || len(files) != maxStates {
-			t.Fatalf("out of service: %v, reported: %v, states: %v", n.out(), n.Diverged(), files)
+		if len(n.outOfService()) != maxStates || len(n.Diverged()) != maxStates || len(n.KeptInService()) != groups-maxStates || len(files) != maxStates {
+			t.Fatalf("out of service: %v, reported: %v, states: %v", n.outOfService(), n.Diverged(), files)
 		}
 		gone, renewed := n.Diverged()[0], n.Diverged()[1]
 		n.deleted = gone
@@ -244,14 +244,14 @@ func TestEvidenceIsBounded(t *testing.T) {
 		if files, _ := filepath.Glob(n.evidence.path(gone, ".*")); len(files) != 2 || n.IsMarked(gone, 5) {
 			t.Errorf("a deleted group has left %v, want its state and report", files)
 		}
-		must(t, n.Renew(renewed))
+		must(t, n.ResetReplica(renewed))
 		if marks, err := MarkedIn(n.cfg.Dir, n.Since); err != nil || len(marks) != maxStates-2 || n.IsMarked(renewed, 5) {
 			t.Errorf("marks: %v, %v", marks, err)
 		}
 	})
 }
 
-func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
+func TestReplicaStaysInServiceUntilItCanSafelyGo(t *testing.T) {
 	for name, block := range map[string]func(n *fakeNode, on bool){
 		"the disk is full": func(n *fakeNode, on bool) {
 			n.evidence.free = func(string) (int64, error) { return map[bool]int64{true: minFreeBytes, false: 1 << 40}[on], nil }
@@ -259,17 +259,17 @@ func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
 		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			w := newWorld(t, 1, thirdDiffers)
+			w := newTestCluster(t, 1, thirdDiffers)
 			n := w.nodes[3]
 			block(n, true)
 			w.run(t, 150*time.Second)
-			if len(n.out()) > 0 || n.IsMarked(1, 5) || len(n.Spared()) != 1 {
-				t.Fatalf("%s: out of service: %v, spared: %v", name, n.out(), n.Spared())
+			if len(n.outOfService()) > 0 || n.IsMarked(1, 5) || len(n.KeptInService()) != 1 {
+				t.Fatalf("%s: out of service: %v, spared: %v", name, n.outOfService(), n.KeptInService())
 			}
 			block(n, false)
 			w.run(t, 90*time.Second)
-			if len(n.out()) != 1 || len(n.Spared()) > 0 {
-				t.Errorf("after %s: out of service: %v, spared: %v", name, n.out(), n.Spared())
+			if len(n.outOfService()) != 1 || len(n.KeptInService()) > 0 {
+				t.Errorf("after %s: out of service: %v, spared: %v", name, n.outOfService(), n.KeptInService())
 			}
 		})
 	}
@@ -277,19 +277,19 @@ func TestReplicaIsSparedUntilItCanSafelyGo(t *testing.T) {
 
 func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := newWorld(t, 1, thirdDiffers)
+		w := newTestCluster(t, 1, thirdDiffers)
 		n := w.nodes[3]
 		w.run(t, 90*time.Second)
-		must(t, n.Renew(1))
+		must(t, n.ResetReplica(1))
 		must(t, os.Remove(n.evidence.path(1, reportSuffix)))
 		n.replicas[1] = &fakeReplica{state: "ugly"}
 		w.run(t, 10*time.Minute)
 		state, err := os.ReadFile(n.evidence.path(1, stateSuffix))
-		if string(state) != "evil" || len(n.out()) > 0 || !slices.Equal(n.Spared(), []wire.GroupID{1}) || n.Stats().Outvoted != 4 {
-			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v", state, err, n.out(), n.Spared(), n.Stats())
+		if string(state) != "evil" || len(n.outOfService()) > 0 || !slices.Equal(n.KeptInService(), []wire.GroupID{1}) || n.Stats().Outvoted != 4 {
+			t.Fatalf("kept: %q, %v; out of service: %v, spared: %v, %+v", state, err, n.outOfService(), n.KeptInService(), n.Stats())
 		}
 		must(t, os.RemoveAll(n.evidence.dir))
-		if w.run(t, 90*time.Second); len(n.out()) != 1 {
+		if w.run(t, 90*time.Second); len(n.outOfService()) != 1 {
 			t.Error("the replica stays although the evidence is gone")
 		}
 	})
@@ -298,23 +298,23 @@ func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 // Node 1 goes out of service after its vote in the second round, before node 3 has given its own.
 func TestVoteEndsWithItsReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := newWorld(t, 1, thirdDiffers)
+		w := newTestCluster(t, 1, thirdDiffers)
 		w.intercept = func(to *fakeNode, q request) bool {
 			if _, suspected := to.suspicionOf(1); to.id == 3 && q.Step == stepPoll && suspected {
-				w.locked(func() { w.nodes[1].replicas[1].out = true })
+				w.locked(func() { w.nodes[1].replicas[1].outOfService = true })
 			}
 			return true
 		}
-		if w.run(t, 90*time.Second); len(w.nodes[1].out()) != 1 || len(w.nodes[3].out()) > 0 {
-			t.Errorf("out of service: %v on node 1, %v on node 3", w.nodes[1].out(), w.nodes[3].out())
+		if w.run(t, 90*time.Second); len(w.nodes[1].outOfService()) != 1 || len(w.nodes[3].outOfService()) > 0 {
+			t.Errorf("out of service: %v on node 1, %v on node 3", w.nodes[1].outOfService(), w.nodes[3].outOfService())
 		}
 	})
 }
 
-func TestOnlyTheLeaderIsHeard(t *testing.T) {
+func TestOnlyTheLeadersRequestsCount(t *testing.T) {
 	for from, want := range map[wire.NodeID]int{1: 0, 2: 1, 9: 0} {
 		testenv.Bubble(t, func(t *testing.T) {
-			w := newWorld(t, 1, func(wire.NodeID) string { return "good" })
+			w := newTestCluster(t, 1, func(wire.NodeID) string { return "good" })
 			n := w.nodes[3]
 			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
 			go func() {
@@ -322,16 +322,16 @@ func TestOnlyTheLeaderIsHeard(t *testing.T) {
 					_, _ = n.handler(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
 				}
 			}()
-			if w.run(t, 30*time.Second); len(n.out()) != want {
-				t.Errorf("after two rounds of node %d, out of service: %v", from, n.out())
+			if w.run(t, 30*time.Second); len(n.outOfService()) != want {
+				t.Errorf("after two rounds of node %d, out of service: %v", from, n.outOfService())
 			}
 		})
 	}
 }
 
-func TestMarkConcernsOneReplica(t *testing.T) {
+func TestMarkerConcernsOneReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := newWorld(t, 1, thirdDiffers)
+		w := newTestCluster(t, 1, thirdDiffers)
 		w.run(t, 90*time.Second)
 		restarted, err := Open(w.nodes[3].cfg)
 		must(t, err)
@@ -343,23 +343,23 @@ func TestMarkConcernsOneReplica(t *testing.T) {
 	})
 }
 
-func TestNotesServeOnlyIntactAndInTheirGeneration(t *testing.T) {
-	dir, want := t.TempDir(), note{Group: 4, Index: 9, Disputed: true}
-	n, err := openNotes(dir, 1)
+func TestCheckLogIsUsedOnlyIntactAndInItsGeneration(t *testing.T) {
+	dir, want := t.TempDir(), lastCheck{Group: 4, Index: 9, Disputed: true}
+	n, err := openCheckLog(dir, 1)
 	must(t, err)
 	n.set(want)
 	must(t, n.save(func(wire.GroupID) bool { return true }))
-	if n, err = openNotes(dir, 1); err != nil || n.of(4) != want {
+	if n, err = openCheckLog(dir, 1); err != nil || n.of(4) != want {
 		t.Errorf("read %+v, %v", n.of(4), err)
 	}
-	if n, err = openNotes(dir, 2); err != nil || n.of(4) == want {
+	if n, err = openCheckLog(dir, 2); err != nil || n.of(4) == want {
 		t.Errorf("another generation has read %+v, %v", n.of(4), err)
 	}
 	b, err := os.ReadFile(n.path)
 	must(t, err)
 	b[len(b)-2]++
 	must(t, os.WriteFile(n.path, b, 0o600))
-	if n, err = openNotes(dir, 1); err == nil || n.of(4) != (note{}) {
+	if n, err = openCheckLog(dir, 1); err == nil || n.of(4) != (lastCheck{}) {
 		t.Errorf("a damaged file has given %+v, %v", n.of(4), err)
 	}
 }

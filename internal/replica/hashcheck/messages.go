@@ -37,7 +37,7 @@ type request struct {
 	Round uint64
 	// After, in stepBegin, is the index after which the entry without commands comes.
 	After wire.Index
-	// Votes, in stepEnd, are those of all members that have one. Without any, the round is called off.
+	// Votes, in stepEnd, are those of all members that have one. Without any, the round is cancelled.
 	Votes []vote `max:"votes"`
 }
 
@@ -68,7 +68,7 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only call off its own round.
+// serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only cancel its own round.
 func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)

@@ -30,7 +30,7 @@ func (c *Checker) check(ctx context.Context, g wire.GroupID) {
 func (c *Checker) lead(ctx context.Context, g wire.GroupID) []checkResult {
 	for {
 		replica, _ := c.cfg.Node.Replica(g)
-		if replica.Leader != c.cfg.Self || !replica.Able {
+		if replica.Leader != c.cfg.Self || !replica.Checkable {
 			return nil
 		}
 		r := &round{Checker: c, members: replica.Members, request: request{Group: g, Round: rand.Uint64(), After: replica.Applied}}

@@ -23,7 +23,7 @@ import (
 //   - A session holds the node's slot from begin until its machine has stopped writing. If that hangs, the node takes no further
 //     part in any check, rather than pile up frozen states.
 //   - The result concerns the replica that was sampled, never one that has taken its place.
-//   - It ends by itself if the leader falls silent.
+//   - It ends by itself if the leader stops polling.
 type session struct {
 	leader wire.NodeID
 	group  wire.GroupID
@@ -48,17 +48,17 @@ type suspicion struct {
 }
 
 // statusOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
-// A replica that is Spared is due as soon as the evidence no longer stands in the way of its repair.
+// A replica that is outvoted but KeptInService is due as soon as the evidence no longer stands in the way of its repair.
 func (c *Checker) statusOf(g wire.GroupID) memberStatus {
 	r, _ := c.cfg.Node.Replica(g)
-	n := c.notes.of(g)
+	n := c.checkLog.of(g)
 	_, suspected := c.suspicionOf(g)
 	switch {
-	case !r.Able:
+	case !r.Checkable:
 		return unable
 	case suspected || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
 		return due
-	case n.Spared && c.evidence.listed.Load().obstacle(g) == nil:
+	case n.KeptInService && c.evidence.listed.Load().checkCanKeep(g) == nil:
 		return due
 	}
 	return checked
@@ -82,7 +82,7 @@ func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) mem
 	case <-ctx.Done():
 		if wasOver && c.current.Load() == holder { // its machine or the disk hangs, and the others must not wait for that
 			r, _ := c.cfg.Node.Replica(q.Group)
-			c.notes.attempt(q.Group, r.Applied)
+			c.checkLog.recordAttempt(q.Group, r.Applied)
 			return unable
 		}
 		return busy
@@ -175,7 +175,7 @@ func (c *Checker) runSession(sessionCtx context.Context, s *session) {
 }
 
 // await sets the session's vote when the sample is done, and returns the votes of the round. It returns none if the sample fails, or
-// if the leader calls the round off or falls silent.
+// if the leader cancels the round or stops polling.
 func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hasher) []vote {
 	silence := time.NewTimer(c.elections(timeoutElections))
 	defer silence.Stop()
@@ -189,7 +189,7 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 			if err != nil {
 				if ctx.Err() == nil {
 					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time", "group", s.group, "error", err)
-					c.noteAttempt(s, index)
+					c.recordAttempt(s, index)
 				}
 				return nil
 			}
@@ -207,10 +207,10 @@ func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hashe
 	}
 }
 
-// noteAttempt keeps a replica that could not be compared from being due until it changes again.
-func (c *Checker) noteAttempt(s *session, index wire.Index) {
+// recordAttempt keeps a replica that could not be compared from being due until it changes again.
+func (c *Checker) recordAttempt(s *session, index wire.Index) {
 	if s.sample.InService() {
-		c.notes.attempt(s.group, index)
+		c.checkLog.recordAttempt(s.group, index)
 	}
 }
 
@@ -224,7 +224,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	c.results[v].Add(1)
 	if v == inconclusive {
 		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) { // a missed entry is worth another round
-			c.noteAttempt(s, s.own.Index)
+			c.recordAttempt(s, s.own.Index)
 		}
 		return
 	}
@@ -236,13 +236,13 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	c.mu.Unlock()
 	switch {
 	case v == agreed:
-		c.notes.set(note{Group: s.group, Index: s.own.Index})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index})
 	case !suspected || earlier.outvoted != (v == outvoted):
 		c.cfg.Log.Warn("the replicas of a group differ, and are compared again", "group", s.group, "hashes", describe(votes))
 	case v == outvoted:
 		c.quarantineIfSafe(s, sample, votes, &r.Members, state)
 	default:
-		c.notes.set(note{Group: s.group, Index: s.own.Index, Disputed: true})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 	}
@@ -269,12 +269,12 @@ func (c *Checker) quarantineIfSafe(s *session, sample Sample, votes []vote, memb
 		c.mu.Lock()
 		delete(c.unconfirmed, s.group)
 		c.mu.Unlock()
-		c.notes.set(note{Group: s.group, Index: s.own.Index, Spared: true})
+		c.checkLog.set(lastCheck{Group: s.group, Index: s.own.Index, KeptInService: true})
 		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
 			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 		return
 	}
-	c.notes.forget(s.group) // it is no longer Spared
+	c.checkLog.forget(s.group) // it is no longer KeptInService
 	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
 		"evidence", c.evidence.path(s.group, reportSuffix))
 	c.cfg.Node.QuarantineDiverged(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))

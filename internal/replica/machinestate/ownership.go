@@ -40,9 +40,9 @@ func (r Ownership) Has(id wire.GroupID) bool {
 	return err == nil
 }
 
-// Take durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
+// Acquire durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
 // machine began with, or UnknownSize.
-func (r Ownership) Take(id wire.GroupID, initial int64) error {
+func (r Ownership) Acquire(id wire.GroupID, initial int64) error {
 	if was, err := r.Initial(id); err == nil && was == initial {
 		return nil
 	}
@@ -55,7 +55,7 @@ func (r Ownership) Take(id wire.GroupID, initial int64) error {
 // UnknownSize is the size of an initial state that was not measured.
 const UnknownSize = -1
 
-// Initial returns the size that Take was given.
+// Initial returns the size that Acquire was given.
 func (r Ownership) Initial(id wire.GroupID) (int64, error) {
 	text, err := os.ReadFile(r.path(id))
 	if err != nil {
@@ -64,7 +64,7 @@ func (r Ownership) Initial(id wire.GroupID) (int64, error) {
 	return strconv.ParseInt(string(text), 10, 64)
 }
 
-// Release undoes Take. Copies stay.
+// Release undoes Acquire. Copies stay.
 func (r Ownership) Release(id wire.GroupID) error {
 	if err := os.Remove(r.path(id)); errors.Is(err, fs.ErrNotExist) {
 		return nil

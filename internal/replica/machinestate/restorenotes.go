@@ -70,7 +70,7 @@ func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error 
 	defer f.mu.Unlock()
 	notes := map[wire.GroupID]multiraft.RestoreNote{id: note}
 	for g, n := range f.notes {
-		if state, held := f.log.State(g); g != id && held && (n.Partial || state.First <= n.Index) {
+		if state, found := f.log.State(g); g != id && found && (n.Partial || state.First <= n.Index) {
 			notes[g] = n
 		}
 	}

@@ -15,8 +15,8 @@ import (
 type logStarts map[wire.GroupID]wire.Index
 
 func (l logStarts) State(id wire.GroupID) (wire.GroupState, bool) {
-	first, held := l[id]
-	return wire.GroupState{First: first}, held
+	first, found := l[id]
+	return wire.GroupState{First: first}, found
 }
 
 func TestRestoreNotesAreReadBack(t *testing.T) {

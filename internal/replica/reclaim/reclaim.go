@@ -27,7 +27,7 @@ const (
 	minSaving   = 1 << 20
 	savingShare = 4
 	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No further one is begun in a round
-	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no space, hold up nothing else for long.
+	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
 )
@@ -52,11 +52,11 @@ type Reclaimer struct {
 	Dir       string
 	Log       *logstore.Store
 	Snapshots *snapshotstream.Store
-	Shelf     *snapshotstream.Shelf
+	Reader    *snapshotstream.Shelf
 	Engine    Engine
-	// ShortOfRoom is that of hooks.Admission.
-	ShortOfRoom func() (sizes map[wire.GroupID]int64)
-	// Advance is that of hooks.Arrivals.
+	// SizesIfLowOnSpace is hooks.Admission.ShortOfRoom: the sizes of the keyspaces if disk space is low, and otherwise nil.
+	SizesIfLowOnSpace func() (sizes map[wire.GroupID]int64)
+	// Advance is that of hooks.IncomingAdmission.
 	Advance func(context.Context, wire.GroupID) error
 	// Reverted returns an error if the data directory went back in time. Nothing is removed from it then.
 	Reverted func() error
@@ -66,7 +66,7 @@ type Reclaimer struct {
 func (r *Reclaimer) Run(ctx context.Context) {
 	for backoff := reclaimInterval; ticks.Sleep(ctx, backoff) == nil; {
 		began := time.Now()
-		sizes := r.ShortOfRoom()
+		sizes := r.SizesIfLowOnSpace()
 		headroom, err := Headroom(r.Dir)
 		if short := sizes != nil || err == nil && headroom < 0; short && r.Reverted() == nil {
 			r.dropDead(ctx)
@@ -79,7 +79,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 // dropDead removes dead entries, and the older snapshots from which the log no longer leads on.
 func (r *Reclaimer) dropDead(ctx context.Context) {
 	for _, id := range r.Snapshots.Groups() {
-		if s, held := r.Log.State(id); held && s.Err == nil {
+		if s, found := r.Log.State(id); found && s.Err == nil {
 			r.Snapshots.Trim(id, s.First-1)
 		}
 	}
@@ -96,10 +96,10 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		if ctx.Err() != nil || time.Since(began) > snapshotTimeout {
 			return
 		}
-		file, fileBytes, _ := r.Shelf.Newest(id)
+		file, fileBytes, _ := r.Reader.Newest(id)
 		saving := fileBytes + r.Log.LiveBytes(id)
-		refers := r.Engine.WouldRefer(id, size)
-		if !refers { // a reference takes no space
+		useReference := r.Engine.WouldRefer(id, size)
+		if !useReference { // a reference takes no space
 			saving -= size
 		}
 		if saving < max(minSaving, size/savingShare) {
@@ -107,7 +107,7 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 		timed, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
 		// A reference replaces a file only if something has been applied since, and a keyspace that is idle applies nothing.
-		if s, _ := r.Engine.GroupStatus(id); refers && s.Applied == file.Index {
+		if s, _ := r.Engine.GroupStatus(id); useReference && s.Applied == file.Index {
 			_ = r.Advance(timed, id) // the next round tries again
 		}
 		_, _ = r.Engine.MakeAnySnapshot(timed, id) // the engine logs a failure

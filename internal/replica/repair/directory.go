@@ -48,13 +48,13 @@ type Directory struct {
 	// Addr is where the node listens.
 	Addr            string
 	ElectionTimeout time.Duration
-	// Starts holds the reverted mark. The transport gives it evidence too.
+	// Starts is the record of this node's process starts, which says whether the directory is reverted. The transport gives it evidence too.
 	Starts *starts.File
 	View   func() *catalog.View
 	Node   Rejoiner
 	Log    *slog.Logger
 
-	replaced birth.Verdict // peers know this node by another data directory
+	replaced birth.Verdict // a tally of the peers that know this node by another data directory
 }
 
 // Run waits for evidence and acts on it, until ctx ends.
@@ -65,7 +65,7 @@ func (d *Directory) Run(ctx context.Context) {
 	refusals.Wait()
 }
 
-// HandleEvent takes the evidence from an event of the transport.
+// HandleEvent takes the evidence from an event of the transport. Event.Said is the reason for which a peer has closed.
 func (d *Directory) HandleEvent(e quictransport.Event) {
 	switch {
 	case e.Said() == quictransport.ReasonGeneration:
@@ -77,7 +77,7 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	}
 }
 
-// watchRefusals detects an image from before the node last rejoined. Peers keep no starts of that generation, so their
+// watchRefusals detects an image from before the node last rejoined. Peers keep no record of the process starts of that generation, so their
 // refusal is the only evidence. It counts only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	for refused := 0; refused <= refusedElections; {
@@ -92,8 +92,8 @@ func (d *Directory) watchRefusals(ctx context.Context) {
 	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
 }
 
-// watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
-// node here, it rejoins as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+// watchStarts waits for evidence that the data directory is reverted. The node then stops talking to its peers at once. If peers look for
+// the node here, it rejoins as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
 func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-d.Starts.Reverted():

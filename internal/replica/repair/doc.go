@@ -9,7 +9,7 @@
 //   - Patch. The snapshots of a large keyspace refer to its file, so a replica whose file is damaged has nothing to rebuild it from.
 //     Its log and its votes are intact, though. It reads the file again, and repairs the damaged nodes with what its peers have.
 //   - Fetch. It fetches a snapshot from a healthy peer, and restarts as it would from its own.
-//   - Stitch. No peer can serve a state. It builds a new file from the pieces that are intact in any replica's.
+//   - Stitch. No peer can serve a state. It builds a new file from the chunks that are intact in any replica's.
 //   - Replace the replica. Its log is lost, or the remedies above keep failing. [Damaged] tells the steward, which removes the replica
 //     from its group and adds an empty one. That needs a quorum of the others.
 //   - Replace the data directory. It went back in time, so the node may have forgotten votes. It joins the cluster again.
@@ -37,7 +37,7 @@
 //	repairer.go   Repairer, and the ports through which it acts on a node
 //	damage.go     which errors mean that a replica must be replaced
 //	reopen.go     when a replica is restarted, and when it is given up
-//	patch.go      repairing a file with pieces from peers, and giving them pieces
+//	patch.go      repairing a file with chunks from peers, and giving them chunks
 //	fetch.go      fetching a state from a peer
 //	serve.go      sending a state to a peer
 //	transfers.go  the transfers under way, and whether a state is still expected

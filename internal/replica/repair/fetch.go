@@ -13,12 +13,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// MayRefer is multiraft.Config.MayRefer. Snapshots are copies while a node runs version 0.2, which cannot serve its state, and from
-// the moment at which a keyspace is to have one voter.
+// MayRefer is multiraft.Config.MayRefer: whether a snapshot may be a reference to the keyspace's file instead of a copy. Snapshots are
+// copies while a node runs version 0.2, which cannot serve its state, and from the moment at which a keyspace is to have one voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
-	view, placed := r.cfg.Catalog.View(), r.cfg.Catalog.Placed(id)
-	return r.cfg.Catalog.IsKeyspace(id) && len(placed.Voters) > 1 &&
-		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
+	view, entry := r.cfg.Catalog.View(), r.cfg.Catalog.Entry(id)
+	return r.cfg.Catalog.IsKeyspace(id) && len(entry.Voters) > 1 &&
+		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0) // no node fails that test
 }
 
 // Fetching returns the groups whose replica here has lost its state and expects that of a peer, in order.
@@ -40,7 +40,7 @@ func (r *Repairer) Transferring(id wire.GroupID) bool {
 
 // ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether the log here continues from there.
 func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
-	file, _, _ := r.cfg.Shelf.Newest(id)
+	file, _, _ := r.cfg.SnapshotReader.Newest(id)
 	first, _ := r.cfg.LogBounds(id)
 	return file.Index, file.Index+1 >= first
 }
@@ -56,20 +56,20 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	first, _ := r.cfg.LogBounds(id)
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
 	failures := []error{errors.New("no other replica has lent its state")}
-	for _, peer := range r.cfg.Catalog.Placed(id).Members.Members() {
+	for _, peer := range r.cfg.Catalog.Entry(id).Members.Members() {
 		if peer == r.cfg.Self {
 			continue
 		}
 		has := r.hasApplied(ctx, peer, id, first-1)
 		if has { // the others are asked all the same, because their refusals say why
-			r.stateTransfers.ask(id, r.cfg.ElectionTimeout)
+			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		}
 		err := r.fetchStateFrom(ctx, &stateTransfer{group: id, peer: peer, minIndex: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			r.cfg.Log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
 		}
-		r.stateTransfers.refused(id)
+		r.stateTransfers.recordRefusal(id)
 		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
@@ -117,7 +117,7 @@ func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.Gro
 
 // ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.
 func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
-	return slices.ContainsFunc(r.cfg.Catalog.Placed(id).Members.Voters, func(peer wire.NodeID) bool {
+	return slices.ContainsFunc(r.cfg.Catalog.Entry(id).Members.Voters, func(peer wire.NodeID) bool {
 		ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
 		defer cancel()
 		return peer != r.cfg.Self && r.cfg.Peers.LeadsAt(ctx, peer, id) == nil

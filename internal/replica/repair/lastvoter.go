@@ -19,10 +19,10 @@ import (
 var copyService = peerrpc.NewService("flotilla.copy", peerrpc.GroupID, peerrpc.Empty)
 
 const (
-	// copyCheckLasts is for how long a check that has succeeded answers further calls. The steward repeats a call within a second.
-	copyCheckLasts = 10 * time.Second
-	// copyCheckPiece is how many bytes of a copy are read between two calls of the pacer.
-	copyCheckPiece = 32 << 10
+	// copyCheckTTL is for how long a check that has succeeded answers further calls. The steward repeats a call within a second.
+	copyCheckTTL = 10 * time.Second
+	// copyCheckChunk is how many bytes of a copy are read between two calls of the pacer.
+	copyCheckChunk = 32 << 10
 )
 
 // PrepareLastVoter is called before set is proposed. If that leaves a keyspace with one voter, it has that one write or read a copy of its
@@ -107,7 +107,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 		})
 		close(c.done)
 		if c.err == nil {
-			_ = syncutil.Sleep(r.ctx, copyCheckLasts) // it fails only if the node closes
+			_ = syncutil.Sleep(r.ctx, copyCheckTTL) // it fails only if the node closes
 		}
 		all.mu.Lock()
 		defer all.mu.Unlock()
@@ -129,17 +129,17 @@ func (c *copyChecks) close() {
 // without it.
 func (r *Repairer) checkCopy(ctx context.Context, id wire.GroupID, pacer *throttle.Pacer) (wire.Index, error) {
 	at, ok := r.ownCopy(id)
-	if _, newer := r.cfg.Shelf.Referred(id); !ok || newer != nil { // a newer reference is about to shorten the log
+	if _, newer := r.cfg.SnapshotReader.Referred(id); !ok || newer != nil { // a newer reference is about to shorten the log
 		s, err := r.cfg.Snapshots.MakeSnapshot(ctx, id)
 		return s.Index, err
 	}
 	if at == 0 {
 		return 0, nil
 	}
-	err := r.cfg.Shelf.Load(id, at, func(state io.Reader) (err error) {
+	err := r.cfg.SnapshotReader.Load(id, at, func(state io.Reader) (err error) {
 		for err == nil {
 			var n int64
-			n, err = io.CopyN(io.Discard, state, copyCheckPiece)
+			n, err = io.CopyN(io.Discard, state, copyCheckChunk)
 			err = cmp.Or(context.Cause(ctx), pacer.Wait(ctx, int(n)), err)
 		}
 		if err == io.EOF {

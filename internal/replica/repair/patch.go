@@ -15,24 +15,24 @@ import (
 )
 
 const (
-	// pieceElections is for how many election timeouts a peer may take over one piece. It may have to flush first.
-	pieceElections = 10
-	// maxPieceRequests bounds the requests for pieces that a node answers at once, and so their memory.
-	maxPieceRequests = 4
+	// chunkElections is for how many election timeouts a peer may take over one chunk. It may have to flush first.
+	chunkElections = 10
+	// maxChunkRequests bounds the requests for chunks that a node answers at once, and so their memory.
+	maxChunkRequests = 4
 	// repairStep is how many bytes are read between two calls of the pacer.
 	repairStep = 256 << 10
 )
 
-// pieceRequest has a question of repairapi.FileRepairer about the files of Group.
-type pieceRequest struct {
-	Group    wire.GroupID
-	Question []byte
+// chunkRequest has a request of repairapi.FileRepairer about the files of Group.
+type chunkRequest struct {
+	Group   wire.GroupID
+	Request []byte
 }
 
-// pieceService reads a piece of a keyspace's files, whether or not the replica is in service.
-var pieceService = peerrpc.NewService("flotilla.mend", peerrpc.Record[pieceRequest](new(record.Codec)), peerrpc.Bytes)
+// chunkService reads a chunk of a keyspace's files, whether or not the replica is in service.
+var chunkService = peerrpc.NewService("flotilla.mend", peerrpc.Record[chunkRequest](new(record.Codec)), peerrpc.Bytes)
 
-func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest) ([]byte, error) {
+func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest) ([]byte, error) {
 	switch s, here := r.cfg.Replicas.GroupStatus(q.Group); {
 	case !here || r.cfg.Files == nil:
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: q.Group}
@@ -40,31 +40,31 @@ func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest
 		return nil, &wire.Error{Code: wire.CodeConflict, Group: q.Group, Detail: "its replica was found to differ from another"}
 	}
 	select {
-	case r.pieceRequests <- struct{}{}:
-		defer func() { <-r.pieceRequests }()
+	case r.chunkRequests <- struct{}{}:
+		defer func() { <-r.chunkRequests }()
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
 	}
-	return r.cfg.Files.ReadPiece(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
+	return r.cfg.Files.ReadPiece(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
 // recoverState gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
 // does, attempt says how far it came.
 func (r *reopener) recoverState(ctx context.Context, id wire.GroupID) (attempt failedFetch, _ error) {
-	patching, unpatched := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
-	if unpatched == nil {
+	patching, patchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Patch)
+	if patchErr == nil {
 		return attempt, nil
 	}
 	attempt, fetchErr := r.fetchState(ctx, id)
 	if fetchErr == nil {
 		return attempt, nil
 	}
-	stitching, unstitched := r.repairFile(ctx, id, repairapi.FileRepairer.Stitch)
-	if unstitched == nil {
+	stitching, stitchErr := r.repairFile(ctx, id, repairapi.FileRepairer.Stitch)
+	if stitchErr == nil {
 		return attempt, nil
 	}
-	attempt.backoff = max(attempt.backoff, min(reopenShare*(patching+stitching), maxFetchBackoff))
-	return attempt, errors.Join(fetchErr, unstitched)
+	attempt.backoff = max(attempt.backoff, min(backoffFactor*(patching+stitching), maxFetchBackoff))
+	return attempt, errors.Join(fetchErr, stitchErr)
 }
 
 // repairFile tries one method of repairapi.FileRepairer.
@@ -72,11 +72,11 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
 		return 0, repairapi.ErrNoUsableFile
 	}
-	placed, began, unpaced := r.cfg.Catalog.Placed(id), time.Now(), 0
+	entry, began, unpaced := r.cfg.Catalog.Entry(id), time.Now(), 0
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
-	job := repairapi.Job{Group: id, MinIndex: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
+	job := repairapi.Job{Group: id, MinIndex: max(first, 1) - 1, Since: entry.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
 		announce()
 		if unpaced += bytes; unpaced < repairStep {
 			return context.Cause(ctx)
@@ -84,29 +84,29 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 		bytes, unpaced = unpaced, 0
 		return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
 	}}
-	for _, peer := range placed.Members.Members() {
+	for _, peer := range entry.Members.Members() {
 		if peer != r.cfg.Self {
-			job.Peers = append(job.Peers, r.asker(ctx, peer, id))
+			job.Peers = append(job.Peers, r.chunkFetcher(ctx, peer, id))
 		}
 	}
 	err := method(r.cfg.Files, job)
 	return time.Since(began), err
 }
 
-// asker returns a function that sends requests to peer. After a failure it leaves the peer alone for a multiple of the time
-// that it took, so that a silent one does not cost a timeout for each piece.
-func (r *Repairer) asker(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
+// chunkFetcher returns a function that sends requests to peer. After a failure it leaves the peer alone for a multiple of the time
+// that it took, so that a silent one does not cost a timeout for each chunk.
+func (r *Repairer) chunkFetcher(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
 	var failure error
 	var again time.Time
-	return func(question []byte) (answer []byte, _ error) {
+	return func(request []byte) (response []byte, _ error) {
 		began := time.Now()
 		if failure != nil && began.Before(again) {
 			return nil, failure
 		}
-		ctx, cancel := context.WithTimeout(ctx, pieceElections*r.cfg.ElectionTimeout)
+		ctx, cancel := context.WithTimeout(ctx, chunkElections*r.cfg.ElectionTimeout)
 		defer cancel()
-		answer, failure = pieceService.Call(ctx, r.cfg.Peers, peer, pieceRequest{id, question})
-		again = time.Now().Add(reopenShare * time.Since(began))
-		return answer, failure
+		response, failure = chunkService.Call(ctx, r.cfg.Peers, peer, chunkRequest{id, request})
+		again = time.Now().Add(backoffFactor * time.Since(began))
+		return response, failure
 	}
 }

@@ -17,27 +17,27 @@ import (
 )
 
 const (
-	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
+	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one blocks no other.
 	maxReopening = 2
 	// The backoff before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
-	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
+	// backoffFactor times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
-	reopenShare     = 3
+	backoffFactor   = 3
 	// maxFailedAttempts is after how many I/O errors or failures to fetch a state in a row a replica counts as damaged, if its peers can
 	// replace it.
 	maxFailedAttempts = 6
 )
 
-// reopening is the record of a replica that is, or lately was, out of service for a cause that may be transient.
-type reopening struct {
+// reopenState is the record of a replica that is, or lately was, out of service for a cause that may be transient.
+type reopenState struct {
 	running  bool
 	backoff  time.Duration
 	due      time.Time
 	failures int // attempts in a row that were made because of an I/O error or a missing state
 }
 
-// reopened is the end of an attempt.
-type reopened struct {
+// reopenResult is the end of an attempt.
+type reopenResult struct {
 	id wire.GroupID
 	// backoff is the minimum time until the next attempt, in view of what this one has cost.
 	backoff time.Duration
@@ -49,16 +49,16 @@ type reopened struct {
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer
-	records  map[wire.GroupID]*reopening
+	records  map[wire.GroupID]*reopenState
 	running  int
-	ended    chan reopened
+	ended    chan reopenResult
 	attempts sync.WaitGroup
 }
 
 // Run restarts replicas until ctx ends, and then waits for the attempts under way. Call it once.
 func (r *Repairer) Run(ctx context.Context) {
 	o := &reopener{
-		Repairer: r, pacer: throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy), records: map[wire.GroupID]*reopening{}, ended: make(chan reopened, maxReopening),
+		Repairer: r, pacer: throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy), records: map[wire.GroupID]*reopenState{}, ended: make(chan reopenResult, maxReopening),
 	}
 	o.run(ctx)
 	o.attempts.Wait()
@@ -76,7 +76,7 @@ func (r *reopener) run(ctx context.Context) {
 		}
 		select {
 		case <-feed.Changed():
-			r.notice(feed.Take())
+			r.trackFailed(feed.Take())
 			continue
 		case end := <-r.ended:
 			r.backoff(end)
@@ -88,25 +88,25 @@ func (r *reopener) run(ctx context.Context) {
 	}
 }
 
-// notice begins a record for each of the replicas that needs one.
-func (r *reopener) notice(changed []wire.GroupID) {
+// trackFailed begins a record for each of the replicas that needs one.
+func (r *reopener) trackFailed(changed []wire.GroupID) {
 	for _, id := range changed {
-		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.retried(id, s.Err) {
-			r.records[id] = &reopening{backoff: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
+		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.isRetryable(id, s.Err) {
+			r.records[id] = &reopenState{backoff: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
 		}
 	}
 }
 
-// retried reports whether a replica that is out of service because of why may come back. A keyspace's only replica has nobody to
+// isRetryable reports whether a replica that is out of service because of why may come back. A keyspace's only replica has nobody to
 // replace it, and a file that it has set aside may read well later.
-func (r *reopener) retried(id wire.GroupID, why error) bool {
-	return multiraft.Passing(why) ||
-		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Placed(id).Members.Members()) == 1
+func (r *reopener) isRetryable(id wire.GroupID, why error) bool {
+	return multiraft.Passing(why) || // a transient fault
+		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Entry(id).Members.Members()) == 1
 }
 
 func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
 
-func (r *reopener) backoff(end reopened) {
+func (r *reopener) backoff(end reopenResult) {
 	record := r.records[end.id]
 	r.running--
 	if end.panicked { // that says nothing about the replica, so it must not lead to giving it up
@@ -125,7 +125,7 @@ func (r *reopener) startDue(ctx context.Context) {
 			continue
 		}
 		s, _ := r.cfg.Replicas.GroupStatus(id)
-		if s.Err == nil || !r.retried(id, s.Err) {
+		if s.Err == nil || !r.isRetryable(id, s.Err) {
 			r.stateTransfers.forget(id)
 			if now.Sub(record.due) > r.maxBackoff() {
 				delete(r.records, id)
@@ -140,48 +140,48 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		record.running = true
 		r.running++
-		giveUp := record.failures > maxFailedAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
+		markDamaged := record.failures > maxFailedAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Entry(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
-			end := reopened{id: id}
-			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
+			end := reopenResult{id: id}
+			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, markDamaged); return nil }) != nil
 			r.ended <- end
 		})
 	}
 }
 
-// attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
+// attempt restarts the replica of group id, which is out of service because of why. With markDamaged, the new one is out of service as
 // damaged, and so is filled from its peers.
-func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, giveUp bool) reopened {
+func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, markDamaged bool) reopenResult {
 	// A replica that has given up tries no more, and connected peers may have the same problem. So it gives up only if the group is
 	// seen to go on without it.
 	var patching time.Duration
-	renew := errors.Is(why, multiraft.ErrNoState)
-	if renew {
-		stateTransfer, err := r.recoverState(ctx, id)
-		if giveUp = giveUp && err != nil && r.ledElsewhere(ctx, id); err != nil && !giveUp {
-			next := adviceAfterFailedFetch(r.cfg.Replicas.DiskErr(), stateTransfer.found || !r.stateTransfers.hasFetchFailed(id))
+	newMachine := errors.Is(why, multiraft.ErrNoState)
+	if newMachine {
+		fetch, err := r.recoverState(ctx, id)
+		if markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id); err != nil && !markDamaged {
+			next := adviceAfterFailedFetch(r.cfg.Replicas.DiskErr(), fetch.found || !r.stateTransfers.hasFetchFailed(id))
 			if ctx.Err() == nil {
 				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
-			return reopened{id: id, backoff: stateTransfer.backoff}
+			return reopenResult{id: id, backoff: fetch.backoff}
 		}
 	} else {
 		var err error // the replica's own snapshot may be unreadable, or need space that its damaged file has
 		if patching, err = r.repairFile(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
-			return reopened{id: id, backoff: reopenShare * patching}
+			return reopenResult{id: id, backoff: backoffFactor * patching}
 		}
-		renew, giveUp = err != repairapi.ErrNoUsableFile, giveUp && err != nil && r.ledElsewhere(ctx, id)
+		newMachine, markDamaged = err != repairapi.ErrNoUsableFile, markDamaged && err != nil && r.ledElsewhere(ctx, id)
 	}
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
-			if intact != nil && !renew {
+			if intact != nil && !newMachine {
 				c = *intact
 			} else {
 				c = r.cfg.Node.GroupConfig(id)
 			}
-			if c.Campaign = false; giveUp {
+			if c.Campaign = false; markDamaged {
 				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would count as transient
 			}
 			return c
@@ -195,5 +195,5 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	r.cfg.Node.WakeSteward()
-	return reopened{id: id, backoff: reopenShare * (patching + time.Since(began))}
+	return reopenResult{id: id, backoff: backoffFactor * (patching + time.Since(began))}
 }

@@ -32,8 +32,8 @@ type Snapshots interface {
 	InstallSnapshot(context.Context, wire.GroupID, wire.Snapshot) error
 }
 
-// Shelf is the part of snapshotstream.Shelf that reads the snapshots on this node.
-type Shelf interface {
+// SnapshotReader is the part of snapshotstream.Shelf, the snapshot store, that reads the snapshots on this node.
+type SnapshotReader interface {
 	Newest(wire.GroupID) (file wire.Snapshot, size int64, found bool)
 	Referred(wire.GroupID) (wire.Snapshot, snapshotstream.Source)
 	Load(id wire.GroupID, at wire.Index, read func(io.Reader) error) error
@@ -42,8 +42,8 @@ type Shelf interface {
 // Catalog is the state of group 0 as this node has applied it. Its methods do not block.
 type Catalog interface {
 	View() *catalog.View
-	// Placed returns a group's entry, which has no members if the group is unknown.
-	Placed(wire.GroupID) *catalog.Group
+	// Entry returns a group's entry, which has no members if the group is unknown.
+	Entry(wire.GroupID) *catalog.Group
 	IsKeyspace(wire.GroupID) bool
 }
 
@@ -81,12 +81,12 @@ type Config struct {
 	Busy func() bool
 	Log  *slog.Logger
 
-	Replicas  Replicas
-	Snapshots Snapshots
-	Shelf     Shelf
-	Catalog   Catalog
-	Peers     Peers
-	Node      Node
+	Replicas       Replicas
+	Snapshots      Snapshots
+	SnapshotReader SnapshotReader
+	Catalog        Catalog
+	Peers          Peers
+	Node           Node
 	// Files is nil on a node without keyspaces.
 	Files repairapi.FileRepairer
 
@@ -105,14 +105,14 @@ type Repairer struct {
 	ctx            context.Context
 	stateTransfers stateTransfers
 	copies         copyChecks
-	// pieceRequests has an element for each request of a peer that is being answered.
-	pieceRequests chan struct{}
+	// chunkRequests has an element for each request of a peer that is being answered.
+	chunkRequests chan struct{}
 }
 
 // New returns a Repairer that answers peers until ctx ends. It restarts no replica before Run.
 func New(ctx context.Context, cfg Config) *Repairer {
-	r := &Repairer{cfg: cfg, ctx: ctx, pieceRequests: make(chan struct{}, maxPieceRequests)}
-	pieceService.Serve(cfg.Peers, r.servePiece)
+	r := &Repairer{cfg: cfg, ctx: ctx, chunkRequests: make(chan struct{}, maxChunkRequests)}
+	chunkService.Serve(cfg.Peers, r.serveChunk)
 	stateService.Serve(cfg.Peers, r.handleStateRequest)
 	copyService.Serve(cfg.Peers, r.serveCopy)
 	return r

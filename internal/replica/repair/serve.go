@@ -53,8 +53,8 @@ func (r *Repairer) serveState(ctx context.Context, x *stateTransfer) error {
 	if s.Index < x.minIndex {
 		return &wire.Error{Code: wire.CodeNotApplied, Group: x.group, Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", s.Index, x.minIndex)}
 	}
-	_, size, _ := r.cfg.Shelf.Newest(x.group)
-	if _, source := r.cfg.Shelf.Referred(x.group); source != nil {
+	_, size, _ := r.cfg.SnapshotReader.Newest(x.group)
+	if _, source := r.cfg.SnapshotReader.Referred(x.group); source != nil {
 		size = source.Size()
 	}
 	timeout += time.Duration(size/slowestSnapshot) * time.Second // the receiver verifies the whole at the end

@@ -11,13 +11,13 @@ import (
 const (
 	// An attempt to fetch a state is long after longFetchElections election timeouts. A peer that will not serve it says so sooner.
 	longFetchElections = 2
-	// trustedPromises is how many promises (see fetchStatus) in a row may bring nothing. After that only a transfer counts, because
-	// the sender's disk may hang, or the one here may be full.
-	trustedPromises = 3
-	// promptFetches is how many long attempts may fail and be repeated soon, because the sender may have the only intact replica. Later ones
-	// go easy on the sender: the backoff is reopenShare times what the attempt took, and at most maxFetchBackoff.
-	promptFetches   = 2
-	maxFetchBackoff = 5 * time.Minute
+	// maxEmptyWaits is how many attempts in a row may presume a sender at work (see fetchStatus) and bring nothing. After that only a
+	// transfer counts, because the sender's disk may hang, or the one here may be full.
+	maxEmptyWaits = 3
+	// fetchesWithoutBackoff is how many long attempts may fail and be repeated soon, because the sender may have the only intact replica.
+	// Later ones back off to relieve the sender: the backoff is backoffFactor times what the attempt took, and at most maxFetchBackoff.
+	fetchesWithoutBackoff = 2
+	maxFetchBackoff       = 5 * time.Minute
 )
 
 // stateTransfer is a snapshot that this node fetches from a peer or serves to it.
@@ -38,42 +38,42 @@ type stateTransfers struct {
 
 // fetchStatus says whether the state of a group is on its way to this node. Readiness and status depend on that.
 //
-// A sender reads its whole state before it offers it, which can take minutes. So an attempt counts as a promise once a peer
-// that has the state has gone for longFetchElections without refusing.
+// A sender reads its whole state before it offers it, which can take minutes. So a peer that has the state is presumed to
+// be sending it once it has gone for longFetchElections without refusing.
 type fetchStatus struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless lastProgress is recent.
 	expected bool
-	// promisedFrom is when the attempt under way turns into a promise, or zero.
-	promisedFrom time.Time
+	// presumedFrom is from when the peer of the attempt under way is presumed to be sending, or zero.
+	presumedFrom time.Time
 	// repairingFrom is the same for an attempt to repair the file here.
 	repairingFrom time.Time
-	// lastProgress is when the last attempt ended that brought part of the state, or was a promise.
+	// lastProgress is when the last attempt ended that brought part of the state, or in which a peer was presumed to be sending.
 	lastProgress time.Time
-	// failures counts the attempts that have failed, and longFailures the long ones. brokenPromises counts the promises that have
-	// brought nothing since the last part arrived.
-	failures, longFailures, brokenPromises int
+	// failures counts the attempts that have failed, and longFailures the long ones. emptyWaits counts the attempts that have
+	// presumed a sender and brought nothing since the last part arrived.
+	failures, longFailures, emptyWaits int
 }
 
-func (p *fetchStatus) promised() bool {
-	return !p.promisedFrom.IsZero() && !time.Now().Before(p.promisedFrom)
+func (p *fetchStatus) presumedSending() bool {
+	return !p.presumedFrom.IsZero() && !time.Now().Before(p.presumedFrom)
 }
 
-func (p *fetchStatus) onItsWay() bool {
-	return p.expected || p.promised() || !p.repairingFrom.IsZero() && !time.Now().Before(p.repairingFrom)
+func (p *fetchStatus) isExpected() bool {
+	return p.expected || p.presumedSending() || !p.repairingFrom.IsZero() && !time.Now().Before(p.repairingFrom)
 }
 
 // beginRepair records that the file of group id is being repaired. A file that is beyond repair is tried forever, so only the
 // first attempts make the state count as expected.
 func (l *stateTransfers) beginRepair(id wire.GroupID, election time.Duration) {
-	l.revise(id, func(p *fetchStatus) {
-		if p.failures <= trustedPromises {
+	l.update(id, func(p *fetchStatus) {
+		if p.failures <= maxEmptyWaits {
 			p.repairingFrom = time.Now().Add(longFetchElections * election)
 		}
 	})
 }
 
 func (l *stateTransfers) endRepair(id wire.GroupID) {
-	l.revise(id, func(p *fetchStatus) { p.repairingFrom = time.Time{} })
+	l.update(id, func(p *fetchStatus) { p.repairingFrom = time.Time{} })
 }
 
 // failedFetch is what came of an attempt to fetch a state that did not get all of it.
@@ -87,23 +87,24 @@ type failedFetch struct {
 
 // expect records that the state of group id is being offered, or has arrived.
 func (l *stateTransfers) expect(id wire.GroupID) {
-	l.revise(id, func(p *fetchStatus) { p.expected = true })
+	l.update(id, func(p *fetchStatus) { p.expected = true })
 }
 
-// ask records that a peer which has the state of group id is being asked for it.
-func (l *stateTransfers) ask(id wire.GroupID, election time.Duration) {
-	l.revise(id, func(p *fetchStatus) {
-		if p.promisedFrom.IsZero() && p.brokenPromises < trustedPromises {
-			p.promisedFrom = time.Now().Add(longFetchElections * election)
+// recordRequest records that a peer which has the state of group id is being asked for it.
+func (l *stateTransfers) recordRequest(id wire.GroupID, election time.Duration) {
+	l.update(id, func(p *fetchStatus) {
+		if p.presumedFrom.IsZero() && p.emptyWaits < maxEmptyWaits {
+			p.presumedFrom = time.Now().Add(longFetchElections * election)
 		}
 	})
 }
 
-// refused records that the peer that was asked last has not served the state. If it has refused soon, it has promised nothing.
-func (l *stateTransfers) refused(id wire.GroupID) {
-	l.revise(id, func(p *fetchStatus) {
-		if !p.promised() {
-			p.promisedFrom = time.Time{}
+// recordRefusal records that the peer that was asked last has not served the state. If it has refused soon, it is not presumed to be
+// sending.
+func (l *stateTransfers) recordRefusal(id wire.GroupID) {
+	l.update(id, func(p *fetchStatus) {
+		if !p.presumedSending() {
+			p.presumedFrom = time.Time{}
 		}
 	})
 }
@@ -111,26 +112,26 @@ func (l *stateTransfers) refused(id wire.GroupID) {
 // fail records the end of an attempt, and returns the minimum backoff before the next. The state stays expected for transferElections
 // after the last sign of progress, so that a sender can restart.
 func (l *stateTransfers) fail(id wire.GroupID, attempt failedFetch, election time.Duration) (backoff time.Duration) {
-	l.revise(id, func(p *fetchStatus) {
+	l.update(id, func(p *fetchStatus) {
 		switch {
 		case attempt.progressed:
-			p.lastProgress, p.brokenPromises = time.Now(), 0
-		case p.promised():
+			p.lastProgress, p.emptyWaits = time.Now(), 0
+		case p.presumedSending():
 			p.lastProgress = time.Now()
-			p.brokenPromises++
+			p.emptyWaits++
 		}
 		p.failures++
-		p.expected, p.promisedFrom = time.Since(p.lastProgress) < transferElections*election, time.Time{}
+		p.expected, p.presumedFrom = time.Since(p.lastProgress) < transferElections*election, time.Time{}
 		if attempt.took >= longFetchElections*election {
-			if p.longFailures++; p.longFailures > promptFetches {
-				backoff = min(reopenShare*attempt.took, maxFetchBackoff)
+			if p.longFailures++; p.longFailures > fetchesWithoutBackoff {
+				backoff = min(backoffFactor*attempt.took, maxFetchBackoff)
 			}
 		}
 	})
 	return backoff
 }
 
-func (l *stateTransfers) revise(id wire.GroupID, change func(*fetchStatus)) {
+func (l *stateTransfers) update(id wire.GroupID, change func(*fetchStatus)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.fetches == nil {
@@ -152,7 +153,7 @@ func (l *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.fetches[id]
-	return p.failures > 0 && !p.onItsWay()
+	return p.failures > 0 && !p.isExpected()
 }
 
 // expected returns the groups whose state is on its way, in order.
@@ -160,7 +161,7 @@ func (l *stateTransfers) expected() (ids []wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, p := range l.fetches {
-		if p.onItsWay() {
+		if p.isExpected() {
 			ids = append(ids, id)
 		}
 	}

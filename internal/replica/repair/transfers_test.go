@@ -9,14 +9,14 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// A sender whose disk hangs promises its state at every attempt. That must not make the receiver unready again and again.
-func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
+// A sender whose disk hangs seems to be sending its state at every attempt. That must not make the receiver unready again and again.
+func TestWaitsThatBringNothingStopCounting(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var l stateTransfers
 		attempt := func(progressed bool) (during, after bool) {
 			time.Sleep(time.Minute) // of fake time, until no earlier attempt counts as progress
 			l.fail(1, failedFetch{}, time.Second)
-			l.ask(1, time.Second)
+			l.recordRequest(1, time.Second)
 			time.Sleep(longFetchElections * time.Second) // of fake time
 			during = !l.hasFetchFailed(1)
 			l.fail(1, failedFetch{progressed: progressed}, time.Second)

@@ -11,15 +11,15 @@ import (
 // ErrNoUsableFile says that a replica has no file from which it could start, even if that were repaired.
 var ErrNoUsableFile = errors.New("no file here reaches the log")
 
-// FileRepairer repairs the files of keyspaces piece by piece (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the
+// FileRepairer repairs the files of keyspaces in chunks (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the
 // disk. Patch and Stitch are for a replica that is out of service, one call at a time. After either, the replica needs a new machine.
 type FileRepairer interface {
 	// Patch reads the replica's file again, repairs its damaged nodes in place, and puts it back into use. It needs no space.
 	Patch(Job) error
 	// Stitch builds a new file from what is intact here and at the peers.
 	Stitch(Job) error
-	// ReadPiece answers a question of a peer's Patch or Stitch. since is as in Job.
-	ReadPiece(g wire.GroupID, since wire.Index, question []byte) (answer []byte, err error)
+	// ReadPiece answers a request of a peer's Patch or Stitch. since is as in Job.
+	ReadPiece(g wire.GroupID, since wire.Index, request []byte) (response []byte, err error)
 }
 
 // Job is one attempt to repair a replica.
@@ -30,7 +30,7 @@ type Job struct {
 	// Since is the index at which the replica was added. A file that was set aside before is not its own.
 	Since wire.Index
 	// Peers call ReadPiece at the other replicas.
-	Peers []func(question []byte) (answer []byte, err error)
-	// Wait is called with the size of each piece. It may wait, and its error ends the attempt.
+	Peers []func(request []byte) (response []byte, err error)
+	// Wait is called with the size of each chunk. It may wait, and its error ends the attempt.
 	Wait func(bytes int) error
 }

@@ -79,65 +79,65 @@ func IsName(addr string) bool {
 }
 
 // edit calls change with the record of name, under the mutex. It does nothing for a literal IP.
-func (b *Cache) edit(name string, change func(*record)) {
+func (cache *Cache) edit(name string, change func(*record)) {
 	if !IsName(name) {
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.records == nil {
-		b.records = map[string]*record{}
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	if cache.records == nil {
+		cache.records = map[string]*record{}
 	}
-	if b.records[name] == nil {
-		for other, p := range b.records {
-			if len(b.records) < maxNames {
+	if cache.records[name] == nil {
+		for other, p := range cache.records {
+			if len(cache.records) < maxNames {
 				break
 			} else if p.query == nil {
-				delete(b.records, other)
+				delete(cache.records, other)
 			}
 		}
-		b.records[name] = &record{Entry: Entry{Name: name}}
+		cache.records[name] = &record{Entry: Entry{Name: name}}
 	}
-	change(b.records[name])
+	change(cache.records[name])
 }
 
 // Add replaces what the cache has of the entries' names.
-func (b *Cache) Add(entries []Entry) {
+func (cache *Cache) Add(entries []Entry) {
 	for _, e := range entries {
-		b.edit(e.Name, func(p *record) { p.Entry = e })
+		cache.edit(e.Name, func(p *record) { p.Entry = e })
 	}
 }
 
 // Names returns all names in the cache, sorted.
-func (b *Cache) Names() []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Sorted(maps.Keys(b.records))
+func (cache *Cache) Names() []string {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	return slices.Sorted(maps.Keys(cache.records))
 }
 
 // Entries returns those of the names that have any address. The caller must not change their slices.
-func (b *Cache) Entries(names ...string) (entries []Entry) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (cache *Cache) Entries(names ...string) (entries []Entry) {
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
 	for _, name := range names {
-		if p := b.records[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
+		if p := cache.records[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
 			entries = append(entries, p.Entry)
 		}
 	}
 	return entries
 }
 
-// Reached notes that the owner of name has proved its identity at an address, whichever side has dialled.
-func (b *Cache) Reached(name string, at net.Addr) {
-	b.edit(name, func(p *record) { p.Reached, p.hint = at.String(), "" })
+// Reached records that the owner of name has proved its identity at an address, whichever side has dialled.
+func (cache *Cache) Reached(name string, at net.Addr) {
+	cache.edit(name, func(p *record) { p.Reached, p.hint = at.String(), "" })
 }
 
 // Hint adds the address at which somebody else reaches the owner of name. It replaces the hint before.
-func (b *Cache) Hint(name, at string) { b.edit(name, func(p *record) { p.hint = at }) }
+func (cache *Cache) Hint(name, at string) { cache.edit(name, func(p *record) { p.hint = at }) }
 
-// candidates returns the addresses to dial for name, best first. The first named of them are from the name servers. Those come first
+// candidates returns the addresses to dial for name, best first. The first fromDNS of them are from the name servers. Those come first
 // so that a name can be moved away from a host that still runs.
-func (b *Cache) candidates(name string) (addrs []*net.UDPAddr, named int) {
+func (cache *Cache) candidates(name string) (addrs []*net.UDPAddr, fromDNS int) {
 	add := func(texts ...string) {
 		for _, text := range texts {
 			if a, err := netip.ParseAddrPort(text); err == nil && !contains(addrs, net.UDPAddrFromAddrPort(a)) {
@@ -145,51 +145,51 @@ func (b *Cache) candidates(name string) (addrs []*net.UDPAddr, named int) {
 			}
 		}
 	}
-	b.edit(name, func(p *record) {
+	cache.edit(name, func(p *record) {
 		if slices.Contains(p.Answer, p.Reached) {
 			add(p.Reached)
 		}
 		add(p.Answer...)
-		named = len(addrs)
+		fromDNS = len(addrs)
 		add(p.Reached, p.hint)
 	})
-	return addrs, named
+	return addrs, fromDNS
 }
 
 func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
-	return slices.ContainsFunc(addrs, func(b *net.UDPAddr) bool { return a.String() == b.String() })
+	return slices.ContainsFunc(addrs, func(cache *net.UDPAddr) bool { return a.String() == cache.String() })
 }
 
-// ask returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
-func (b *Cache) ask(local net.Addr, name string) (q *query) {
-	b.edit(name, func(p *record) {
+// startLookUp returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
+func (cache *Cache) startLookUp(local net.Addr, name string) (q *query) {
+	cache.edit(name, func(p *record) {
 		if q = p.query; q != nil {
 			return
 		}
-		if q = (&query{done: make(chan struct{})}); b.closed {
+		if q = (&query{done: make(chan struct{})}); cache.closed {
 			q.err = net.ErrClosed
 			close(q.done)
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), lookUpTimeout)
 		p.query, q.cancel = q, cancel
-		b.queries.Go(func() { b.answer(ctx, q, local, name) })
+		cache.queries.Go(func() { cache.resolveName(ctx, q, local, name) })
 	})
 	return q
 }
 
-// answer carries out q. The last answer stays unless there is a new one, which may be that the name does not exist.
-func (b *Cache) answer(ctx context.Context, q *query, local net.Addr, name string) {
+// resolveName carries out q. The last answer stays unless there is a new one, which may be that the name does not exist.
+func (cache *Cache) resolveName(ctx context.Context, q *query, local net.Addr, name string) {
 	defer q.cancel()
 	defer close(q.done)
-	resolve := b.Resolve
+	resolve := cache.Resolve
 	if resolve == nil {
 		resolve = Resolve
 	}
 	addrs, err := resolve(ctx, local, name)
-	b.edit(name, func(p *record) {
+	cache.edit(name, func(p *record) {
 		p.query, q.err = nil, err
-		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !b.keepsAnswers {
+		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !cache.keepsAnswers {
 			p.Answer = nil
 		}
 		for _, a := range addrs[:min(len(addrs), maxAnswer)] {
@@ -214,16 +214,16 @@ func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
 }
 
 // Close ends the look-ups under way, and waits for them. Later dials use only what the cache remembers. It is idempotent.
-func (b *Cache) Close() {
-	b.mu.Lock()
-	b.closed = true
-	for _, p := range b.records {
+func (cache *Cache) Close() {
+	cache.mu.Lock()
+	cache.closed = true
+	for _, p := range cache.records {
 		if p.query != nil {
 			p.query.cancel()
 		}
 	}
-	b.mu.Unlock()
-	b.queries.Wait()
+	cache.mu.Unlock()
+	cache.queries.Wait()
 }
 
 type entriesKey struct{}

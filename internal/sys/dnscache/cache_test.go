@@ -14,35 +14,35 @@ import (
 
 const (
 	name = "node.test:7400"
-	// The owner of the name answers at good and alsoGood. Another host refuses at taken.
-	good, alsoGood, silent, taken = "127.0.0.1:7400", "127.0.0.2:7400", "127.0.0.3:7400", "127.0.0.4:7400"
+	// The owner of the name answers at good and alsoGood. Another host refuses at otherHost.
+	good, alsoGood, silent, otherHost = "127.0.0.1:7400", "127.0.0.2:7400", "127.0.0.3:7400", "127.0.0.4:7400"
 )
 
 var errRefused = errors.New("refused")
 
 // cacheWith returns a cache whose name servers give answer after a delay. An empty answer says that the name does not exist.
-func cacheWith(answer string, delay time.Duration, known Entry) *Cache {
-	b := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
+func cacheWith(resolveName string, delay time.Duration, known Entry) *Cache {
+	cache := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
 		if err := syncutil.Sleep(ctx, delay); err != nil {
 			return nil, err
-		} else if answer == "" {
+		} else if resolveName == "" {
 			return nil, &net.DNSError{IsNotFound: true}
 		}
-		return []*net.UDPAddr{net.UDPAddrFromAddrPort(netip.MustParseAddrPort(answer))}, nil
+		return []*net.UDPAddr{net.UDPAddrFromAddrPort(netip.MustParseAddrPort(resolveName))}, nil
 	}}
 	known.Name = name
-	b.Add([]Entry{known})
-	return b
+	cache.Add([]Entry{known})
+	return cache
 }
 
-func dialName(ctx context.Context, b *Cache) (string, error) {
+func dialName(ctx context.Context, cache *Cache) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 700*time.Millisecond)
 	defer cancel()
-	return Dial(ctx, b, nil, name, func(ctx context.Context, to *net.UDPAddr) (string, error) {
+	return Dial(ctx, cache, nil, name, func(ctx context.Context, to *net.UDPAddr) (string, error) {
 		switch to.String() {
 		case good, alsoGood:
 			return to.String(), ctx.Err()
-		case taken:
+		case otherHost:
 			return "", errRefused
 		}
 		<-ctx.Done()
@@ -52,27 +52,27 @@ func dialName(ctx context.Context, b *Cache) (string, error) {
 
 func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 	for what, c := range map[string]struct {
-		answer string
-		delay  time.Duration
-		known  Entry
-		want   string
-		err    error
+		resolveName string
+		delay       time.Duration
+		known       Entry
+		want        string
+		err         error
 	}{
 		"dead servers":                       {good, time.Hour, Entry{Reached: good}, good, nil},
 		"dead servers, and a last answer":    {good, time.Hour, Entry{Answer: []string{good}}, good, nil},
 		"a stale name":                       {silent, 0, Entry{Reached: good}, good, nil},
-		"a stale name leads to another host": {taken, 0, Entry{Reached: good}, good, nil},
+		"a stale name leads to another host": {otherHost, 0, Entry{Reached: good}, good, nil},
 		"the name is gone":                   {"", 0, Entry{Reached: good}, good, nil},
 		"a move is learned during the dial":  {good, 400 * time.Millisecond, Entry{Reached: silent}, good, nil},
 		"the name wins over the old host":    {alsoGood, 0, Entry{Reached: good}, alsoGood, nil},
-		"another host has the old address":   {good, time.Hour, Entry{Reached: taken}, "", context.DeadlineExceeded},
-		"the named host refuses":             {taken, 0, Entry{Reached: silent}, "", errRefused},
+		"another host has the old address":   {good, time.Hour, Entry{Reached: otherHost}, "", context.DeadlineExceeded},
+		"the named host refuses":             {otherHost, 0, Entry{Reached: silent}, "", errRefused},
 		"a damaged entry":                    {good, 0, Entry{Reached: "?"}, good, nil},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			b := cacheWith(c.answer, c.delay, c.known)
-			defer b.Close()
-			if got, err := dialName(t.Context(), b); got != c.want || !errors.Is(err, c.err) {
+			cache := cacheWith(c.resolveName, c.delay, c.known)
+			defer cache.Close()
+			if got, err := dialName(t.Context(), cache); got != c.want || !errors.Is(err, c.err) {
 				t.Errorf("%s: reached %q, %v", what, got, err)
 			}
 		})
@@ -81,10 +81,10 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 
 func TestLookUpOutlivesItsDial(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		b := cacheWith(good, 5*time.Second, Entry{})
-		defer b.Close()
+		cache := cacheWith(good, 5*time.Second, Entry{})
+		defer cache.Close()
 		for began := time.Now(); time.Since(began) < 6*time.Second; {
-			if _, err := dialName(t.Context(), b); err == nil {
+			if _, err := dialName(t.Context(), cache); err == nil {
 				return
 			}
 		}
@@ -94,26 +94,26 @@ func TestLookUpOutlivesItsDial(t *testing.T) {
 
 func TestListenFallsBackOnItsLastAddress(t *testing.T) {
 	for _, c := range []struct {
-		answer     string
-		delay      time.Duration
-		last, want string
+		resolveName string
+		delay       time.Duration
+		last, want  string
 	}{
 		{alsoGood, 0, good, alsoGood},
 		{alsoGood, time.Hour, good, good},
 		{"", 0, good, good},
-		{alsoGood, 5 * time.Second, taken, alsoGood},
+		{alsoGood, 5 * time.Second, otherHost, alsoGood},
 		{"", 0, "", ""},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			b := cacheWith(c.answer, c.delay, Entry{Reached: c.last})
-			defer b.Close()
-			got, err := Listen(t.Context(), b, "udp", name, func(_, addr string) (string, error) {
-				if addr == taken {
+			cache := cacheWith(c.resolveName, c.delay, Entry{Reached: c.last})
+			defer cache.Close()
+			got, err := Listen(t.Context(), cache, "udp", name, func(_, addr string) (string, error) {
+				if addr == otherHost {
 					return "", errRefused
 				}
 				return addr, nil
 			})
-			if got != c.want || (err == nil) != (got != "") || err == nil && b.Entries(name)[0].Reached != got {
+			if got != c.want || (err == nil) != (got != "") || err == nil && cache.Entries(name)[0].Reached != got {
 				t.Errorf("%+v: listens at %q, %v", c, got, err)
 			}
 		})

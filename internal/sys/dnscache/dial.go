@@ -14,13 +14,13 @@ import (
 // server gets its turn.
 const listenTimeout = 2 * nextServerAfter
 
-// errUnnamed stands for any failure at an address that the name servers have not given. Such an address may belong to another host by
+// errCachedAddress stands for any failure at an address that the name servers have not given. Such an address may belong to another host by
 // now, whose refusal must not be mistaken for that of the name's owner.
-var errUnnamed = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
+var errCachedAddress = &net.OpError{Op: "dial", Err: errors.New("no connection at the last known address")}
 
 // Dial is Race for the addresses of HOST:PORT, from a socket that is bound to local. It looks the name up each time, but meanwhile
-// dials the addresses that b remembers. If the answer brings another address, it begins again with that.
-func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
+// dials the addresses that cache remembers. If the answer brings another address, it begins again with that.
+func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (c C, err error) {
 	if !IsName(addr) {
@@ -30,11 +30,11 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 		}
 		return Race(ctx, addrs, dial, discard)
 	}
-	q := b.ask(local, addr)
-	q.wait(ctx, b.Timeout)
-	addrs, named := b.candidates(addr)
+	q := cache.startLookUp(local, addr)
+	q.wait(ctx, cache.Timeout)
+	addrs, fromDNS := cache.candidates(addr)
 	hasMoved := func() bool {
-		now, n := b.candidates(addr)
+		now, n := cache.candidates(addr)
 		return slices.ContainsFunc(now[:n], func(a *net.UDPAddr) bool { return !contains(addrs, a) })
 	}
 	early, cancel := context.WithCancel(ctx)
@@ -44,7 +44,7 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 			cancel()
 		}
 	})
-	c, err = raceKnown(early, addrs, named, dial, discard)
+	c, err = raceKnown(early, addrs, fromDNS, dial, discard)
 	cancel()
 	if watching.Wait(); err == nil || answered(err) && !hasMoved() {
 		return c, err
@@ -52,9 +52,9 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 	ended := q.wait(ctx, lookUpTimeout)
 	switch {
 	case hasMoved():
-		addrs, named = b.candidates(addr)
-		return raceKnown(ctx, addrs, named, dial, discard)
-	case named > 0:
+		addrs, fromDNS = cache.candidates(addr)
+		return raceKnown(ctx, addrs, fromDNS, dial, discard)
+	case fromDNS > 0:
 		return c, err
 	case ended:
 		return c, cmp.Or(q.err, err)
@@ -63,16 +63,16 @@ func Dial[C any](ctx context.Context, b *Cache, local net.Addr, addr string,
 }
 
 // raceKnown is Race for the result of Cache.candidates, which may be empty.
-func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, named int,
+func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, fromDNS int,
 	dial func(context.Context, *net.UDPAddr) (C, error), discard func(C),
 ) (none C, _ error) {
 	if len(addrs) == 0 {
-		return none, errUnnamed
+		return none, errCachedAddress
 	}
 	return Race(ctx, addrs, func(ctx context.Context, to *net.UDPAddr) (C, error) {
 		c, err := dial(ctx, to)
-		if err != nil && !contains(addrs[:named], to) {
-			err = errUnnamed
+		if err != nil && !contains(addrs[:fromDNS], to) {
+			err = errCachedAddress
 		}
 		return c, err
 	}, discard)
@@ -80,13 +80,13 @@ func raceKnown[C any](ctx context.Context, addrs []*net.UDPAddr, named int,
 
 // Listen calls listen, such as net.Listen, with the first address of HOST:PORT. If the name servers give none in time, it tries the
 // address at which the last call has listened.
-func Listen[L any](ctx context.Context, b *Cache, network, addr string, listen func(network, addr string) (L, error)) (l L, err error) {
+func Listen[L any](ctx context.Context, cache *Cache, network, addr string, listen func(network, addr string) (L, error)) (l L, err error) {
 	if !IsName(addr) {
 		return listen(network, addr)
 	}
-	q := b.ask(nil, addr)
+	q := cache.startLookUp(nil, addr)
 	if !q.wait(ctx, listenTimeout) || q.err != nil {
-		if last := b.Entries(addr); len(last) > 0 && last[0].Reached != "" {
+		if last := cache.Entries(addr); len(last) > 0 && last[0].Reached != "" {
 			if l, err = listen(network, last[0].Reached); err == nil {
 				return l, nil
 			}
@@ -95,12 +95,12 @@ func Listen[L any](ctx context.Context, b *Cache, network, addr string, listen f
 	if !q.wait(ctx, lookUpTimeout) {
 		return l, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
-	addrs, named := b.candidates(addr)
-	if q.err != nil || named == 0 {
+	addrs, fromDNS := cache.candidates(addr)
+	if q.err != nil || fromDNS == 0 {
 		return l, &net.OpError{Op: "listen", Net: network, Err: cmp.Or(q.err, errors.New("the name has no address"))}
 	}
 	if l, err = listen(network, addrs[0].String()); err == nil {
-		b.Reached(addr, addrs[0])
+		cache.Reached(addr, addrs[0])
 	}
 	return l, err
 }

@@ -35,7 +35,7 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
+	slices.SortStableFunc(ips, func(a, cache netip.Addr) int { return a.Unmap().BitLen() - cache.Unmap().BitLen() })
 	var addrs []*net.UDPAddr
 	for _, ip := range ips {
 		addrs = append(addrs, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip.Unmap(), uint16(port))))

@@ -103,8 +103,8 @@ func (l *limiter) changed(c net.Conn, state http.ConnState) {
 	}
 }
 
-// mark records since when c waits, and reports whether all slots are taken.
-func (l *limiter) mark(c net.Conn, since time.Time) (full bool) {
+// setWaiting records since when c waits, and reports whether all slots are taken.
+func (l *limiter) setWaiting(c net.Conn, since time.Time) (full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if a := l.conns[c]; a != nil {
@@ -121,13 +121,13 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 		if r.ContentLength != 0 {
 			since = time.Now()
 			r = r.WithContext(r.Context()) // a copy, because the server inspects the original's body
-			r.Body = &body{r.Body, func() { l.mark(c, time.Time{}) }}
+			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}
-		if l.mark(c, since) {
+		if l.setWaiting(c, since) {
 			w.Header().Set("Connection", "close")
 		}
 		next.ServeHTTP(w, r)
-		l.mark(c, time.Now())
+		l.setWaiting(c, time.Now())
 	})
 }
 

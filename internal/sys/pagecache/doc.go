@@ -5,5 +5,5 @@
 // [UncachedReader]. Where the cache still has the right bytes, Refresh writes them to the disk again.
 //
 // [WriteAt] hands a growing file to the disk in small steps. The disk then works while the writer does, and the next sync finds little
-// left, so it does not hold up the log's.
+// left, so it does not delay the sync of the log.
 package pagecache

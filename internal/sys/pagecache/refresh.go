@@ -11,8 +11,8 @@ import (
 
 // RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file that is gone is no error.
 //
-// exclude, if not nil, keeps the file's writers out until release is called. That is needed only for a piece that seems to differ.
-// wait is called with the size of each piece, and may sleep.
+// exclude, if not nil, keeps the file's writers out until release is called. That is needed only for a chunk that seems to differ.
+// wait is called with the size of each chunk, and may sleep.
 func RefreshFile(path string, size int64, exclude func() (release func()), wait func(bytes int) error) (rewritten bool, _ error) {
 	file, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -26,9 +26,9 @@ func RefreshFile(path string, size int64, exclude func() (release func()), wait 
 		return false, err
 	}
 	size = min(size, info.Size())
-	r, cached := NewUncachedReader(file, path), make([]byte, min(size, pieceBytes))
-	for at := int64(0); at < size; at += pieceBytes {
-		n := int(min(size-at, pieceBytes))
+	r, cached := NewUncachedReader(file, path), make([]byte, min(size, chunkBytes))
+	for at := int64(0); at < size; at += chunkBytes {
+		n := int(min(size-at, chunkBytes))
 		differs, err := r.differs(cached[:n], at)
 		if differs {
 			release := func() {}
@@ -56,7 +56,7 @@ func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) 
 		return false, err
 	}
 	// A sync through the owner's descriptor could take a write error away from the owner's next sync.
-	file, err := r.same(os.OpenFile(r.path, os.O_WRONLY, 0))
+	file, err := r.checkSameFile(os.OpenFile(r.path, os.O_WRONLY, 0))
 	if errors.Is(err, errReplaced) {
 		return false, nil
 	} else if err != nil {

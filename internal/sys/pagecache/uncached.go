@@ -11,15 +11,15 @@ import (
 const (
 	// blockBytes is the alignment that direct I/O asks of offsets, lengths and memory.
 	blockBytes = 4096
-	// pieceBytes is the most that one system call reads. It bounds an UncachedReader's memory.
-	pieceBytes = 1 << 20
+	// chunkBytes is the most that one system call reads. It bounds an UncachedReader's memory.
+	chunkBytes = 1 << 20
 )
 
 // errReplaced says that the path no longer names the file.
 var errReplaced = errors.New("the file was replaced or removed")
 
 // UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read waits for the disk, so callers read large
-// pieces. It holds no descriptor between reads, and is not safe for concurrent use.
+// chunks. It holds no descriptor between reads, and is not safe for concurrent use.
 //
 // If the file system has no direct I/O, or the file has lost its name, the reader asks the system to drop its cached pages instead.
 // The system keeps those that are mapped or not yet written.
@@ -57,7 +57,7 @@ func unavailable(err error) bool {
 }
 
 func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) {
-	direct, err := r.same(openDirect(r.path))
+	direct, err := r.checkSameFile(openDirect(r.path))
 	if err != nil {
 		return 0, err
 	}
@@ -65,7 +65,7 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 	for done < len(b) {
 		at := offset + int64(done)
 		skip := int(at % blockBytes)
-		blocks := r.aligned(min(skip+len(b)-done, pieceBytes))
+		blocks := r.aligned(min(skip+len(b)-done, chunkBytes))
 		// ReadAt would follow a short read with one that is not aligned, so this takes two calls.
 		if _, err := direct.Seek(at-int64(skip), io.SeekStart); err != nil {
 			return done, err
@@ -82,8 +82,8 @@ func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) 
 	return done, nil
 }
 
-// same passes on the result of opening r.path, if that is the reader's file.
-func (r *UncachedReader) same(opened *os.File, err error) (*os.File, error) {
+// checkSameFile passes on the result of opening r.path, if that is the reader's file.
+func (r *UncachedReader) checkSameFile(opened *os.File, err error) (*os.File, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, errReplaced
 	} else if err != nil {

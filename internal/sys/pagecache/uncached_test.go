@@ -12,12 +12,12 @@ import (
 	"flotilla/internal/testutil/disktest"
 )
 
-const mark = "the text that rots"
+const marker = "the text that rots"
 
 func written(t *testing.T, dir string) (*os.File, []byte) {
-	content := make([]byte, pieceBytes+3*blockBytes+77)
+	content := make([]byte, chunkBytes+3*blockBytes+77)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
-	copy(content[len(content)-len(mark):], mark)
+	copy(content[len(content)-len(marker):], marker)
 	f, err := os.Create(filepath.Join(dir, "f"))
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestReadsAreThoseOfTheFile(t *testing.T) {
 func TestCorruptionBelowTheCacheIsSeenAndRewritten(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	f, content := written(t, disk.Dir)
-	left := disk.Corrupt(mark)
+	left := disk.Corrupt(marker)
 	got := make([]byte, len(content))
 	if _, err := NewUncachedReader(f, f.Name()).ReadAt(got, 0); err != nil || bytes.Equal(got, content) {
 		t.Fatalf("the read misses the corruption: %v", err)

@@ -21,8 +21,8 @@ type Conn struct {
 	socket descriptor
 	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does not wait for a blocking file.
 	calls sync.RWMutex
-	// arrivals is the epoll instance. It has the read deadline.
-	arrivals descriptor
+	// epollFile is the epoll instance. It has the read deadline.
+	epollFile descriptor
 
 	reader        reader
 	zones         zones
@@ -36,8 +36,8 @@ type descriptor struct {
 	raw  syscall.RawConn
 }
 
-// own takes over fd. Go's poller watches it only if it is in non-blocking mode.
-func own(fd int, name string) descriptor {
+// newDescriptor takes over fd. Go's poller watches it only if it is in non-blocking mode.
+func newDescriptor(fd int, name string) descriptor {
 	file := os.NewFile(uintptr(fd), name)
 	raw, _ := file.SyscallConn() // it fails only for a nil file
 	return descriptor{file, raw}
@@ -52,7 +52,7 @@ func Listen(network, addr string) (net.PacketConn, error) {
 	}
 	c := &Conn{local: udp.LocalAddr()}
 	c.reader.try = c.tryRead
-	if !c.adopt(udp) {
+	if !c.takeOver(udp) {
 		_ = c.Close()
 		return plain, nil
 	}
@@ -60,8 +60,8 @@ func Listen(network, addr string) (net.PacketConn, error) {
 	return c, nil
 }
 
-// adopt gives c a duplicate of udp's descriptor. If it returns false, udp is unchanged.
-func (c *Conn) adopt(udp *net.UDPConn) (ok bool) {
+// takeOver gives c a duplicate of udp's descriptor. If it returns false, udp is unchanged.
+func (c *Conn) takeOver(udp *net.UDPConn) (ok bool) {
 	raw, err := udp.SyscallConn()
 	if err != nil {
 		return false
@@ -71,7 +71,7 @@ func (c *Conn) adopt(udp *net.UDPConn) (ok bool) {
 		return false
 	}
 	err = unix.SetNonblock(epoll, true)
-	c.arrivals = own(epoll, "epoll")
+	c.epollFile = newDescriptor(epoll, "epoll")
 	if err != nil || c.SetReadDeadline(time.Time{}) != nil { // only a file in Go's poller has deadlines
 		return false
 	}
@@ -83,7 +83,7 @@ func (c *Conn) adopt(udp *net.UDPConn) (ok bool) {
 		c.family, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 		input := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET}
 		ok = err == nil && unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil && unix.SetNonblock(fd, false) == nil
-		c.socket, c.reader.socket = own(fd, "udp"), uintptr(fd)
+		c.socket, c.reader.socket = newDescriptor(fd, "udp"), uintptr(fd)
 		c.socket.raw = awaitedConn{c.socket.raw, &c.calls}
 	})
 	return ok
@@ -94,7 +94,7 @@ func (c *Conn) Close() error {
 	if c.closed.Swap(true) {
 		return c.failure("close", nil, net.ErrClosed)
 	}
-	err := cmp.Or(c.arrivals.file.Close(), c.socket.file.Close())
+	err := cmp.Or(c.epollFile.file.Close(), c.socket.file.Close())
 	c.calls.Lock() // the last call under way closes the descriptor
 	defer c.calls.Unlock()
 	return c.failure("close", nil, err)
@@ -125,7 +125,7 @@ func (c *Conn) SetDeadline(t time.Time) error {
 
 // SetReadDeadline implements net.PacketConn.
 func (c *Conn) SetReadDeadline(t time.Time) error {
-	return c.failure("set", nil, c.arrivals.file.SetReadDeadline(t))
+	return c.failure("set", nil, c.epollFile.file.SetReadDeadline(t))
 }
 
 // SetWriteDeadline implements net.PacketConn.

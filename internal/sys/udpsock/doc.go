@@ -1,4 +1,5 @@
-// Package udpsock is a UDP socket that avoids needless wake-ups of threads. On a lightly used node such wake-ups cost more than the datagrams.
+// Package udpsock is a UDP socket that avoids needless wake-ups of threads. On a lightly used node such wake-ups cost more than the
+// datagrams.
 //
 // On Linux a *net.UDPConn causes two kinds of them:
 //

@@ -45,7 +45,7 @@ func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	for i := range r.wanted {
 		r.headers[i].Msghdr = header(&r.senders[i], &r.buffers[i], ms[i].Buffers[0], ms[i].OOB)
 	}
-	if err := cmp.Or(c.arrivals.raw.Read(r.try), r.err); err != nil {
+	if err := cmp.Or(c.epollFile.raw.Read(r.try), r.err); err != nil {
 		return 0, c.failure("read", nil, err)
 	}
 	for i := range r.got {

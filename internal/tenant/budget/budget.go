@@ -112,11 +112,11 @@ func (a *Account) StarvesOthers() bool {
 	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.reservation.account.used < a.used })
 }
 
-// fits reports whether the rule of the package lets h grow by n. The caller holds the lock.
-func (h *Reservation) fits(n int64) bool {
-	a, b := h.account, h.account.budget
+// fits reports whether the rule of the package lets r grow by n. The caller holds the lock.
+func (r *Reservation) fits(n int64) bool {
+	a, b := r.account, r.account.budget
 	own, free := a.inFlight()+n, b.shared()-b.used-n
-	switch p := h.purpose; {
+	switch p := r.purpose; {
 	case p.isLongLived():
 		own = a.usedFor[p] + n
 		mayUseReserve := p == Operator || own <= b.smallAccountLimit()
@@ -125,7 +125,7 @@ func (h *Reservation) fits(n int64) bool {
 		return b.used+n <= b.limit
 	case own <= b.smallAccountLimit():
 		return b.used+n <= b.parts(beforeCallParts)
-	case h.small(n):
+	case r.small(n):
 		return own <= smallFactor*free
 	}
 	return own <= free
@@ -144,27 +144,27 @@ func (a *Account) mayOverdraw(n int64) bool {
 	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart)
 }
 
-func (h *Reservation) small(more int64) bool { return h.size+more <= Small }
+func (r *Reservation) small(more int64) bool { return r.size+more <= Small }
 
-// add changes the size of h. The caller holds the lock.
-func (h *Reservation) add(n int64) {
-	h.size += n
-	h.account.used += n
-	h.account.usedFor[h.purpose] += n
-	b := h.account.budget
+// add changes the size of r. The caller holds the lock.
+func (r *Reservation) add(n int64) {
+	r.size += n
+	r.account.used += n
+	r.account.usedFor[r.purpose] += n
+	b := r.account.budget
 	b.used += n
 	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
 		b.inDemand.Store(inDemand)
 	}
-	if h.purpose.isLongLived() {
+	if r.purpose.isLongLived() {
 		b.longLived += n
 	}
-	h.setOverdrawn(min(h.overdrawn, h.size))
+	r.setOverdrawn(min(r.overdrawn, r.size))
 }
 
-func (h *Reservation) setOverdrawn(n int64) {
-	h.account.overdrawn += n - h.overdrawn
-	h.overdrawn = n
+func (r *Reservation) setOverdrawn(n int64) {
+	r.account.overdrawn += n - r.overdrawn
+	r.overdrawn = n
 }
 
 // waiter is a call of Reservation.Take that has found no free memory.
@@ -209,8 +209,8 @@ func (w *waiter) leave() {
 type Error struct {
 	// Needed is the size that the reservation was to have, and Max is Account.MaxReservation.
 	Needed, Max int64
-	// Held is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
-	Held     int64
+	// Used is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
+	Used     int64
 	NodeFull bool
 }
 
@@ -224,10 +224,10 @@ func (e *Error) Error() string {
 		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
 			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Max/mib)
 	}
-	held := float64(e.Held) / mib
+	usedMiB := float64(e.Used) / mib
 	if e.NodeFull {
-		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node", held)
+		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node", usedMiB)
 	}
 	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory) is in use, with %.1f MiB: "+
-		"try again, or close watches and connections", held)
+		"try again, or close watches and connections", usedMiB)
 }

@@ -13,8 +13,8 @@ const mib = 1 << 20
 
 // fill takes all that a can get in reservations of that size.
 func fill(a *Account, size int64) (reservations []*Reservation) {
-	for h := a.Reservation(); h.TryTake(size) == nil; h = a.Reservation() {
-		reservations = append(reservations, h)
+	for r := a.Reservation(); r.TryTake(size) == nil; r = a.Reservation() {
+		reservations = append(reservations, r)
 	}
 	return reservations
 }
@@ -106,9 +106,9 @@ func TestOverdraftIsBoundedAndComesBack(t *testing.T) {
 	full := a.Used()
 	for range 2 {
 		var parts []*Reservation
-		for h := a.Reservation(); h.Overdraw(mib) == nil; h = a.Reservation() {
-			parts = append(parts, h.Split(mib))
-			h.Close()
+		for r := a.Reservation(); r.Overdraw(mib) == nil; r = a.Reservation() {
+			parts = append(parts, r.Split(mib))
+			r.Close()
 		}
 		if got, want := a.Used()-full, a.MaxReservation()/overdraftPart; got != want {
 			t.Errorf("a full account is overdrawn by %d bytes, want %d", got, want)
@@ -122,11 +122,11 @@ func TestOverdraftIsBoundedAndComesBack(t *testing.T) {
 func TestClosingDuringTheFirstTakeLeavesNothing(t *testing.T) {
 	a := New(64 * mib).Account()
 	for range 2000 {
-		h, done := a.Reservation(), make(chan struct{})
-		go func() { h.Close(); close(done) }()
-		_ = h.TryTake(1)
-		h.Split(1).Close()
-		if <-done; h.TryTake(1) == nil || a.Used() != 0 {
+		r, done := a.Reservation(), make(chan struct{})
+		go func() { r.Close(); close(done) }()
+		_ = r.TryTake(1)
+		r.Split(1).Close()
+		if <-done; r.TryTake(1) == nil || a.Used() != 0 {
 			t.Fatalf("a closed hold has left %d bytes", a.Used())
 		}
 	}

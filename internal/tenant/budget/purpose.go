@@ -83,8 +83,8 @@ func (a *Account) cause(n int64) Shortage {
 	return ShareFull
 }
 
-// noteRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
-func (a *Account) noteRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
+// recordRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
+func (a *Account) recordRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
 
 // Shortage reports whether the account has no free memory for another client, or a request of it has just been refused.
 func (a *Account) Shortage() (s Shortage) {

@@ -8,8 +8,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// keep takes all that a can get for p, and returns the refusal.
-func keep(a *Account, p Purpose) (err error) {
+// fillFor takes all that a can get for p, and returns the refusal.
+func fillFor(a *Account, p Purpose) (err error) {
 	for err == nil {
 		err = a.ReservationFor(p).TryTake(48 << 10)
 	}
@@ -21,18 +21,18 @@ func TestIdleClientsLeaveMemoryForRequests(t *testing.T) {
 		b := New(limit)
 		first := b.Account()
 		fillWith := func(p Purpose) {
-			_ = keep(first, p)
+			_ = fillFor(first, p)
 			for range 1000 {
-				_ = keep(b.Account(), p)
+				_ = fillFor(b.Account(), p)
 			}
 		}
 		granted := func(what string, p Purpose, n int64) {
 			for _, a := range []*Account{first, b.Account()} {
-				h := a.ReservationFor(p)
-				if err := h.TryTake(n); err != nil {
+				r := a.ReservationFor(p)
+				if err := r.TryTake(n); err != nil {
 					t.Errorf("budget of %d MiB, %s: %v", limit/mib, what, err)
 				}
-				h.Close()
+				r.Close()
 			}
 		}
 		fillWith(Waiting)
@@ -53,15 +53,15 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		b := New(192 * mib)
 		first, second, quiet := b.Account(), b.Account(), b.Account()
-		if err := keep(first, Waiting); !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
+		if err := fillFor(first, Waiting); !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
 			t.Errorf("the only holder gets %q, and has shortage %d", err, first.Shortage())
 		}
-		if err := keep(second, Waiting); !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
+		if err := fillFor(second, Waiting); !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
 			t.Errorf("a smaller holder gets %q, and has shortage %d", err, second.Shortage())
 		}
 		debt := first.Reservation()
 		debt.Count(b.Limit())
-		_ = keep(quiet, Call)
+		_ = fillFor(quiet, Call)
 		if debt.Close(); quiet.Shortage() != NodeFull {
 			t.Error("a refused call is no shortage")
 		}

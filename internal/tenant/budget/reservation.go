@@ -13,25 +13,25 @@ const overdrawInterval = 250 * time.Millisecond
 // Reservation is the memory of one request. It follows the request's bytes from the code that builds them to the code that sends them,
 // which closes it. A closed reservation is empty and grants nothing, so work that has outlived its caller stops at its next Take.
 //
-// A hold that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
+// A reservation that is larger than Small must not wait for more: two of them could wait for each other. Its owner drops what it has
 // built, calls Shrink, and waits for the whole.
 type Reservation struct {
 	account   *Account
 	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
-	// state has the bits asked and closed. Most reservations of a small request never ask for memory, and close without the node's lock.
+	// state has the bits everUsed and closed. Most reservations of a small request never ask for memory, and close without the node's lock.
 	state atomic.Uint32
 }
 
 const (
-	asked = 1 << iota
+	everUsed = 1 << iota
 	closed
 )
 
-// open reports whether h may still grow. The caller holds the lock. It also sets asked, so that a later Close takes the lock and
+// open reports whether r may still grow. The caller holds the lock. It also sets everUsed, so that a later Close takes the lock and
 // gives back what the caller adds.
-func (h *Reservation) open() bool { return h.state.Or(asked)&closed == 0 }
+func (r *Reservation) open() bool { return r.state.Or(everUsed)&closed == 0 }
 
 // Reservation returns an empty reservation on a, for Work.
 func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
@@ -39,62 +39,62 @@ func (a *Account) Reservation() *Reservation { return a.ReservationFor(Work) }
 // ReservationFor returns an empty reservation on a.
 func (a *Account) ReservationFor(p Purpose) *Reservation { return &Reservation{account: a, purpose: p} }
 
-// Account returns the account that h counts in.
-func (h *Reservation) Account() *Account { return h.account }
+// Account returns the account that r counts in.
+func (r *Reservation) Account() *Account { return r.account }
 
-// Size returns the bytes that h has.
-func (h *Reservation) Size() int64 {
-	b := h.account.budget
+// Size returns the bytes that r has.
+func (r *Reservation) Size() int64 {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return h.size
+	return r.size
 }
 
-// TryTake adds n bytes to h if there is free memory now. Otherwise it returns an *Error.
-func (h *Reservation) TryTake(n int64) error {
-	b := h.account.budget
+// TryTake adds n bytes to r if there is free memory now. Otherwise it returns an *Error.
+func (r *Reservation) TryTake(n int64) error {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if h.takeNow(n) {
+	if r.takeNow(n) {
 		return nil
 	}
-	if h.purpose == Call && h.open() { // Work may still wait, or do without
-		h.account.noteRefusal(n)
+	if r.purpose == Call && r.open() { // Work may still wait, or do without
+		r.account.recordRefusal(n)
 	}
-	return h.refusal(n)
+	return r.refusal(n)
 }
 
-// TryTakeOptional is TryTake for memory that the caller can do without. However small h is, it leaves the share of small reservations alone.
-func (h *Reservation) TryTakeOptional(n int64) bool {
-	a, b := h.account, h.account.budget
+// TryTakeOptional is TryTake for memory that the caller can do without. However small r is, it leaves the share of small reservations alone.
+func (r *Reservation) TryTakeOptional(n int64) bool {
+	a, b := r.account, r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && h.takeNow(n)
+	return a.inFlight()+n <= max(b.smallAccountLimit(), b.shared()-b.used-n) && r.takeNow(n)
 }
 
 // Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
 // more than the account's share, which idle streams may have used up permanently.
-func (h *Reservation) Overdraw(n int64) error {
-	b := h.account.budget
+func (r *Reservation) Overdraw(n int64) error {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if h.takeNow(n) {
+	if r.takeNow(n) {
 		return nil
 	}
-	if !h.open() || !h.account.mayOverdraw(n) {
-		return h.refusal(n)
+	if !r.open() || !r.account.mayOverdraw(n) {
+		return r.refusal(n)
 	}
-	h.add(n)
-	h.setOverdrawn(h.overdrawn + n)
+	r.add(n)
+	r.setOverdrawn(r.overdrawn + n)
 	return nil
 }
 
 // TakeOrOverdraw is Take for what an admitted stream needs in order to go on. Idle streams may hold the account's whole share
 // permanently, so it checks again from time to time whether it can overdraw.
-func (h *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
-	for h.Overdraw(n) != nil {
+func (r *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
+	for r.Overdraw(n) != nil {
 		timed, cancel := context.WithTimeout(ctx, overdrawInterval)
-		err := h.Take(timed, n)
+		err := r.Take(timed, n)
 		timedOut := timed.Err() != nil && ctx.Err() == nil
 		if cancel(); err == nil || !timedOut {
 			return err
@@ -103,39 +103,39 @@ func (h *Reservation) TakeOrOverdraw(ctx context.Context, n int64) error {
 	return nil
 }
 
-func (h *Reservation) takeNow(n int64) bool {
-	if !h.open() || h.account.queued > 0 && !h.small(n) && !h.purpose.isLongLived() || !h.fits(n) {
+func (r *Reservation) takeNow(n int64) bool {
+	if !r.open() || r.account.queued > 0 && !r.small(n) && !r.purpose.isLongLived() || !r.fits(n) {
 		return false
 	}
-	h.add(n)
+	r.add(n)
 	return true
 }
 
-func (h *Reservation) refusal(n int64) *Error {
-	a := h.account
-	e := &Error{Needed: h.size + n, Max: a.MaxReservation(), Held: a.used, NodeFull: a.cause(n) == NodeFull}
-	if h.purpose.isLongLived() { // the hold is the sum of many requests
+func (r *Reservation) refusal(n int64) *Error {
+	a := r.account
+	e := &Error{Needed: r.size + n, Max: a.MaxReservation(), Used: a.used, NodeFull: a.cause(n) == NodeFull}
+	if r.purpose.isLongLived() { // the reservation is the sum of many requests
 		e.Needed = n
 	}
 	return e
 }
 
-// Take adds n bytes to h, and waits for free memory until ctx ends. It is the only place where anything waits for the budget, and fits
+// Take adds n bytes to r, and waits for free memory until ctx ends. It is the only place where anything waits for the budget, and fits
 // has the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
-func (h *Reservation) Take(ctx context.Context, n int64) error {
-	b := h.account.budget
+func (r *Reservation) Take(ctx context.Context, n int64) error {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if h.takeNow(n) {
+	if r.takeNow(n) {
 		return nil
 	}
-	refusal := h.refusal(n)
-	if !h.open() || refusal.Final() {
+	refusal := r.refusal(n)
+	if !r.open() || refusal.Final() {
 		return refusal
 	}
-	w := &waiter{reservation: h, bytes: n, large: !h.small(n), done: make(chan struct{})}
+	w := &waiter{reservation: r, bytes: n, large: !r.small(n), done: make(chan struct{})}
 	if b.waiting = append(b.waiting, w); w.large {
-		h.account.queued++
+		r.account.queued++
 	}
 	began := time.Now()
 	b.mu.Unlock()
@@ -151,7 +151,7 @@ func (h *Reservation) Take(ctx context.Context, n int64) error {
 	}
 	if !w.got {
 		if time.Since(began) >= longWait {
-			h.account.noteRefusal(n)
+			r.account.recordRefusal(n)
 		}
 		return refusal
 	}
@@ -159,77 +159,79 @@ func (h *Reservation) Take(ctx context.Context, n int64) error {
 }
 
 // Count adds n bytes that cannot be refused, because they exist already or a committed command needs them. Others wait longer for it.
-func (h *Reservation) Count(n int64) {
-	b := h.account.budget
+func (r *Reservation) Count(n int64) {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if h.open() {
-		h.add(n)
+	if r.open() {
+		r.add(n)
 	}
 }
 
 // Shrink gives back all but size bytes.
-func (h *Reservation) Shrink(size int64) {
-	b := h.account.budget
+func (r *Reservation) Shrink(size int64) {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if size < h.size {
-		h.add(size - h.size)
+	if size < r.size {
+		r.add(size - r.size)
 		b.grant()
 	}
 }
 
-// Split returns a new reservation of n bytes, for something that outlives h. It takes them from h as far as h has them, and counts the rest.
-func (h *Reservation) Split(n int64) *Reservation {
-	b := h.account.budget
+// Split returns a new reservation of n bytes, for something that outlives r. It takes them from r as far as r has them, and counts the rest.
+func (r *Reservation) Split(n int64) *Reservation {
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	part, overdrawn := h.account.ReservationFor(h.purpose), min(n, h.overdrawn)
-	h.setOverdrawn(h.overdrawn - overdrawn)
-	h.add(-min(n, h.size))
-	part.state.Store(asked)
+	part, overdrawn := r.account.ReservationFor(r.purpose), min(n, r.overdrawn)
+	r.setOverdrawn(r.overdrawn - overdrawn)
+	r.add(-min(n, r.size))
+	part.state.Store(everUsed)
 	part.add(n)
 	part.setOverdrawn(overdrawn)
 	return part
 }
 
 // Close gives everything back. It may be called again, and on a nil Reservation.
-func (h *Reservation) Close() {
-	if h == nil || h.state.Or(closed)&asked == 0 {
+func (r *Reservation) Close() {
+	if r == nil || r.state.Or(closed)&everUsed == 0 {
 		return
 	}
-	b := h.account.budget
+	b := r.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	h.add(-h.size)
+	r.add(-r.size)
 	b.grant()
 }
 
 type reservationKey struct{}
 
-// carried is a context with a reservation. It takes one allocation, where context.WithValue takes two.
-type carried struct {
+// reservationContext is a context with a reservation. It takes one allocation, where context.WithValue takes two.
+type reservationContext struct {
 	context.Context
 	reservation *Reservation
 	copies      int64
 }
 
-func (c *carried) Value(key any) any {
+func (c *reservationContext) Value(key any) any {
 	if key == (reservationKey{}) {
 		return c
 	}
 	return c.Context.Value(key)
 }
 
-// With returns a context that carries h to the code that builds or fetches the request's answer.
-func With(ctx context.Context, h *Reservation) context.Context { return &carried{ctx, h, 1} }
+// With returns a context that carries r to the code that builds or fetches the request's answer.
+func With(ctx context.Context, r *Reservation) context.Context { return &reservationContext{ctx, r, 1} }
 
 // WithCopy is With for an answer that will be copied, as into a reply to another node.
-func WithCopy(ctx context.Context, h *Reservation) context.Context { return &carried{ctx, h, 2} }
+func WithCopy(ctx context.Context, r *Reservation) context.Context {
+	return &reservationContext{ctx, r, 2}
+}
 
 // From returns the reservation that ctx carries, or nil.
 func From(ctx context.Context) *Reservation {
-	if c, ok := ctx.Value(reservationKey{}).(*carried); ok {
+	if c, ok := ctx.Value(reservationKey{}).(*reservationContext); ok {
 		return c.reservation
 	}
 	return nil
@@ -237,7 +239,7 @@ func From(ctx context.Context) *Reservation {
 
 // Copies returns how many times the answer's size the reservation of ctx must pay. Without one it assumes a copy.
 func Copies(ctx context.Context) int64 {
-	if c, ok := ctx.Value(reservationKey{}).(*carried); ok && c.reservation != nil {
+	if c, ok := ctx.Value(reservationKey{}).(*reservationContext); ok && c.reservation != nil {
 		return c.copies
 	}
 	return 2

@@ -41,9 +41,9 @@ func keyOf(ca *x509.Certificate) []byte {
 	return ca.RawSubjectPublicKeyInfo
 }
 
-// Binding says where the clients of one CA land if they name no keyspace. The zero value leads nowhere, and yields to any other.
+// Binding says where the clients of one CA are routed if they name no keyspace. The zero value leads nowhere, and yields to any other.
 type Binding struct {
-	// home is the shortened name of the keyspace, or "" if clients have to name one.
+	// home is the shortened name of the keyspace that they reach, or "" if clients have to name one.
 	home string
 	// rank decides among the CAs of one certificate. The lowest wins.
 	rank uint64

@@ -79,7 +79,7 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	case b.LeadsTo(keyspace):
 		return nil
 	case b.rank != 0:
-		return pin(v, ca)
+		return storeInherited(v, ca)
 	case len(records(v, caPrefix)) >= maxEager:
 		return nil
 	}
@@ -87,8 +87,8 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// pin returns the changes that store an inherited binding. After them, it no longer depends on which keyspaces trust the CA.
-func pin(v *catalog.View, ca *x509.Certificate) []catalog.Change {
+// storeInherited returns the changes that store an inherited binding. After them, it no longer depends on which keyspaces trust the CA.
+func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
 		return store(v, caPrefix+string(IDOf(ca)), b)
 	}
@@ -102,7 +102,7 @@ func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Chan
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
-// BeforeUnrevoke returns the changes to make before r is taken back. It may be the only trace of a deleted keyspace's name.
+// BeforeUnrevoke returns the changes to make before the revocation r is removed. It may be the only trace of a deleted keyspace's name.
 func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 	_, revoked := v.FindRevocation(r.Kind, r.Name)
 	_, exists := v.Keyspace(r.Name)
@@ -124,23 +124,23 @@ func Forget(v *catalog.View, name string) []catalog.Change {
 	return store(v, deletedKey(name), b)
 }
 
-// BeforeLeaving returns the changes to make before a keyspace is deleted or takes trust back. Without them, its clients could fall to
+// BeforeDistrust returns the changes to make before a keyspace is deleted or distrusts a CA. Without them, its clients could fall to
 // another keyspace. They also undo a Forget, which was meant for an earlier keyspace of its name.
-func BeforeLeaving(v *catalog.View, g *catalog.Group) []catalog.Change {
+func BeforeDistrust(v *catalog.View, g *catalog.Group) []catalog.Change {
 	changes := drop(records(v, deletedKey(g.Name)))
 	if len(g.Access.Authorities) > 0 {
-		changes = append(changes, sweep(v)...)
+		changes = append(changes, pruneUnused(v)...)
 	}
 	for _, der := range g.Access.Authorities {
 		if ca, err := x509.ParseCertificate([]byte(der)); err == nil { // one that cannot be read has no clients
-			changes = append(changes, pin(v, ca)...)
+			changes = append(changes, storeInherited(v, ca)...)
 		}
 	}
 	return changes
 }
 
-// sweep returns the changes that drop the oldest bindings of CAs that no keyspace trusts, if there are too many.
-func sweep(v *catalog.View) []catalog.Change {
+// pruneUnused returns the changes that drop the oldest bindings of CAs that no keyspace trusts, if there are too many.
+func pruneUnused(v *catalog.View) []catalog.Change {
 	all := records(v, caPrefix)
 	if len(all) <= maxUnused {
 		return nil

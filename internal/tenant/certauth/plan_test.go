@@ -29,7 +29,7 @@ func TestOnlyTheOldestUnusedBindingsAreDropped(t *testing.T) {
 		{Access: catalog.Access{Revoked: all}},
 		{ID: 1, Name: "a", Access: catalog.Access{Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}}},
 	}
-	if got := BeforeLeaving(&v, &v.Groups[1]); !slices.Equal(got, want) {
+	if got := BeforeDistrust(&v, &v.Groups[1]); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }

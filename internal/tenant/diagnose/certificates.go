@@ -60,7 +60,7 @@ func (c *Certificates) Closed(u Use) {
 	u.makePrintable()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.noteSuccessor(&u); !expiresSoon(u.Ends) {
+	if c.recordRenewal(&u); !expiresSoon(u.Ends) {
 		return
 	}
 	c.expire(u.Keyspace)
@@ -105,7 +105,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 		soon := expiresSoon(u.Ends)
 		if soon || c.closed[u.Keyspace] != nil {
 			u.makePrintable()
-			c.noteSuccessor(&u)
+			c.recordRenewal(&u)
 		}
 		if soon {
 			list = append(list, u.certificate(1))
@@ -122,7 +122,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	return mergeCertificates(list)
 }
 
-func (c *Certificates) noteSuccessor(u *Use) {
+func (c *Certificates) recordRenewal(u *Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.renewed.IsZero() && old.Name == u.Name && old.Host == u.Host && u.Ends.After(old.Ends) && u.Connected.After(old.Connected) {
 			old.renewed = u.Connected

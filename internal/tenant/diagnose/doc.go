@@ -4,5 +4,5 @@
 //
 // Each node records what arrives at its own etcd port, in memory only, whether it has a replica or not. Nothing here reads a
 // keyspace or wakes its group. The records contain keys, but never values or passwords. Keys leave the package in two ways only:
-// in a Report whose Question has asked for them, and in the log line of a slow request.
+// in a Report whose Query has asked for them, and in the log line of a slow request.
 package diagnose

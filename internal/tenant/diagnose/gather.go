@@ -15,8 +15,8 @@ var (
 	reportService = peerrpc.NewService("etcd.callers", peerrpc.GroupID, peerrpc.Record[Report](&codec))
 )
 
-// Question says what Gather is to report.
-type Question struct {
+// Query says what Gather is to report.
+type Query struct {
 	Group wire.GroupID
 	// Keys includes the ranges. Set it only for a caller who may read every key of the keyspace.
 	Keys bool
@@ -33,7 +33,7 @@ func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
 
 // Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs no quorum, wakes no group and
 // returns within gatherTimeout.
-func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Question) Report {
+func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Query) Report {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	parts := reportService.Gather(ctx, via, nodes, q.Group)

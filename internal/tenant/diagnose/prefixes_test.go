@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestRowsHaveATellingDepthAndExactSums(t *testing.T) {
+func TestRowsHaveAUsefulDepthAndExactSums(t *testing.T) {
 	type keys struct {
 		format      string
 		count, size int

@@ -60,7 +60,7 @@ func (r *Recorder) SlowRequests() int64 { return r.slow.Load() }
 // Run frees expired records until ctx ends. While there are no records, it has no timer.
 func (r *Recorder) Run(ctx context.Context) {
 	for {
-		for r.sweep() {
+		for r.dropExpired() {
 			if syncutil.Sleep(ctx, time.Minute) != nil {
 				return
 			}
@@ -73,14 +73,14 @@ func (r *Recorder) Run(ctx context.Context) {
 	}
 }
 
-// sweep reports whether any table had records.
-func (r *Recorder) sweep() bool {
+// dropExpired reports whether any table had records.
+func (r *Recorder) dropExpired() bool {
 	r.mu.Lock()
 	tables := slices.Collect(maps.Keys(r.tables))
 	r.mu.Unlock()
 	now := time.Now()
 	for _, t := range tables {
-		t.sweep(now)
+		t.dropExpired(now)
 	}
 	return len(tables) > 0
 }
@@ -103,11 +103,11 @@ func (r *Recorder) unregister(t *Table) {
 
 func (r *Recorder) minuteOf(t time.Time) int64 { return int64(max(t.Sub(r.started), 0) / time.Minute) }
 
-// take counts more bytes for a table that has held already, if they fit. The budget cannot refuse them, because the records are
+// take counts more bytes for a table that has reserved some already, if they fit. The budget cannot refuse them, because the records are
 // needed most when a client has used it up.
-func (r *Recorder) take(bytes, held int64) bool {
+func (r *Recorder) take(bytes, reserved int64) bool {
 	limit := r.cfg.MaxBytes
-	if held+bytes > smallTableMemory {
+	if reserved+bytes > smallTableMemory {
 		limit /= 2
 	}
 	for used := r.used.Load(); used+bytes <= limit; used = r.used.Load() {

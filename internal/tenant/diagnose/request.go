@@ -27,11 +27,11 @@ func (r *Recorder) NewPeer(id Identity, port uint16) *Peer {
 
 // printable returns a bounded copy of text that a client has chosen, with hidden characters spelled out.
 func printable(text string) string {
-	spelled := textutil.AppendEscaped(nil, []byte(text[:min(len(text), maxNameBytes+1)]), "")
-	if len(spelled) > maxNameBytes {
-		return strings.ToValidUTF8(string(spelled[:maxNameBytes]), "") + "..."
+	escaped := textutil.AppendEscaped(nil, []byte(text[:min(len(text), maxNameBytes+1)]), "")
+	if len(escaped) > maxNameBytes {
+		return strings.ToValidUTF8(string(escaped[:maxNameBytes]), "") + "..."
 	}
-	return string(spelled)
+	return string(escaped)
 }
 
 // Request is a request that has ended, or the latest part of a stream. A Table keeps none of its slices.

@@ -32,13 +32,13 @@ func (t *Table) Slow(r *Request, timing *Timing, failure string) {
 
 // keepSlow reports whether the request is to be logged, and how many were not since the keyspace's last line.
 func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
-	like := slowKey{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
+	key := slowKey{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
 	took := timing.Total()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open(r.Ended) {
 		// Under overload every request comes here, so only one that is kept is formatted.
-		if s := t.findSlow(like); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
+		if s := t.findSlow(key); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
 			similar := s.Similar
 			s.SlowRequest = describe(r, timing, failure)
 			s.Similar = similar
@@ -48,10 +48,10 @@ func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped in
 }
 
 // findSlow counts a request in the record of its slowKey, which is empty if it is new. It returns nil if there is no memory.
-func (t *Table) findSlow(like slowKey) *slowRecord {
+func (t *Table) findSlow(key slowKey) *slowRecord {
 	all := t.records
 	for _, s := range all.slow {
-		if s.slowKey == like {
+		if s.slowKey == key {
 			s.Similar++
 			return s
 		}
@@ -65,7 +65,7 @@ func (t *Table) findSlow(like slowKey) *slowRecord {
 		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool { return !slices.Contains(slowest[:min(keptSlowest, n-1)], s) })
 		all.slow = slices.Delete(all.slow, oldest, oldest+1)
 	}
-	s := &slowRecord{slowKey: like}
+	s := &slowRecord{slowKey: key}
 	all.slow = append(all.slow, s)
 	return s
 }

@@ -68,7 +68,7 @@ func (s *Stopwatch) enterAt(p Phase, elapsed time.Duration) (was Phase) {
 	return was
 }
 
-// AwaitQuorum enters Quorum, and notes the replica's clock so that Timing can tell Apply from it.
+// AwaitQuorum enters Quorum, and records the replica's clock so that Timing can tell Apply from it.
 func (s *Stopwatch) AwaitQuorum(replica *ApplyClock) {
 	if s.began.IsZero() {
 		return

@@ -12,7 +12,7 @@ import (
 // algorithm: a new client replaces the lightest one and inherits its weight, so a steady client rises above those that come and go.
 //
 //  1. Only the weight is inherited. The counts of a client are never too high, and those of a replaced one move to others.
-//  2. The Recorder sweeps a table exactly while it has records. A table without records holds no counted memory.
+//  2. The Recorder expires a table's records exactly while it has records. A table without records holds no counted memory.
 //  3. Recorder.mu may be taken under Table.mu, and never the other way round.
 type Table struct {
 	recorder *Recorder
@@ -20,9 +20,9 @@ type Table struct {
 
 	mu      sync.Mutex
 	records *records
-	// held is the memory that the Recorder counts for the records.
-	held int64
-	log  logLimit
+	// reserved is the memory that the Recorder counts for the records.
+	reserved int64
+	log      logLimit
 }
 
 // records are the contents of a Table.
@@ -101,16 +101,16 @@ func (t *Table) find(hash uint64, r *Request) *ranked {
 }
 
 func (t *Table) grow(bytes int64) bool {
-	if !t.recorder.take(bytes, t.held) {
+	if !t.recorder.take(bytes, t.reserved) {
 		return false
 	}
-	t.held += bytes
+	t.reserved += bytes
 	return true
 }
 
 func (t *Table) shrinkTo(bytes int64) {
-	t.recorder.release(t.held - bytes)
-	t.held = bytes
+	t.recorder.release(t.reserved - bytes)
+	t.reserved = bytes
 }
 
 // advance drops what has become too old, if a new minute has begun.
@@ -135,8 +135,8 @@ func (t *Table) advance(now time.Time) {
 	t.shrinkTo(int64(tableMemory + len(all.clients)*clientMemory + len(all.slow)*slowMemory))
 }
 
-// sweep drops old records, and gives back all memory if none is left.
-func (t *Table) sweep(now time.Time) {
+// dropExpired drops old records, and gives back all memory if none is left.
+func (t *Table) dropExpired(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if all := t.records; all != nil {

@@ -116,7 +116,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 			t.Errorf("%d bytes are counted, want only the slow request", used)
 		}
 		time.Sleep(slowRetention)
-		if n.memory.Used() != 0 || n.sweep() {
+		if n.memory.Used() != 0 || n.dropExpired() {
 			t.Errorf("idle keyspaces hold %d bytes, or are still visited", n.memory.Used())
 		}
 	})

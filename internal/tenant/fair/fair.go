@@ -5,7 +5,7 @@
 // may have under way. The window is wide open unless there is contention: the processors are saturated while at least two keyspaces
 // are active. Then all lanes get the same narrow window, and long computations sleep between their slices.
 //
-// No request waits for a request of another keyspace, so a keyspace whose file hangs holds up nobody else.
+// No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody else.
 // docs/internals/adr/0016-fair-shares.md gives the reasons.
 package fair
 
@@ -29,7 +29,7 @@ const (
 	activeFor = 2 * time.Second
 )
 
-// Scheduler has the window of one node. It has no goroutine: the requests that it might hold back poll the processors.
+// Scheduler has the window of one node. It has no goroutine: the requests that it might throttle poll the processors.
 // Its methods, and those of its shares and lanes, are safe for concurrent use.
 type Scheduler struct {
 	floor     int64
@@ -56,7 +56,7 @@ func New(processors int, saturated func() bool) *Scheduler {
 
 func (s *Scheduler) now() int64 { return int64(time.Since(s.started) + activeFor) }
 
-// Contended reports whether busy keyspaces are being held back as far as they ever are.
+// Contended reports whether busy keyspaces are being throttled as far as they ever are.
 func (s *Scheduler) Contended() bool { return s.currentWindow() == s.floor }
 
 // currentWindow returns how much work a lane may have under way.
@@ -106,7 +106,7 @@ func (s *Scheduler) Share() *Share {
 	return share
 }
 
-// Touch notes that the keyspace is active. Lanes do so themselves. It is for the work that other nodes bring, such as their writes.
+// Touch records that the keyspace is active. Lanes do so themselves. It is for the work that other nodes bring, such as their writes.
 func (share *Share) Touch() {
 	s, now := share.scheduler, share.scheduler.now()
 	if s.latest.Load() != share {

@@ -52,7 +52,7 @@ func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
 	return average
 }
 
-func TestOnlyContentionHoldsBack(t *testing.T) {
+func TestOnlyContentionThrottles(t *testing.T) {
 	for _, c := range []struct {
 		saturated, neighbour bool
 		want                 int64

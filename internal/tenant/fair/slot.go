@@ -13,9 +13,9 @@ const (
 	slice = time.Millisecond
 	// slotSleepFactor is how many times as long as its slice a Slot sleeps. Sending and reading what a scan has built costs more than the scan.
 	slotSleepFactor = 5
-	// calmFactor is how far the window must have widened before Slots stop sleeping. Their sleeps free the processors at once,
+	// noSleepFactor is how far the window must have widened before Slots stop sleeping. Their sleeps free the processors at once,
 	// so without that delay they would run at full speed after every other poll.
-	calmFactor = 32
+	noSleepFactor = 32
 	// maxSleep bounds the sleep after one slice. A slice that took longer has waited for something else than a processor.
 	maxSleep = 20 * time.Millisecond
 )
@@ -53,7 +53,7 @@ func (s *Slot) End(ctx context.Context) {
 	if s.began.IsZero() {
 		return
 	}
-	if all := s.share.scheduler; all.currentWindow() < calmFactor*all.floor {
+	if all := s.share.scheduler; all.currentWindow() < noSleepFactor*all.floor {
 		sleep(ctx, slotSleepFactor*time.Since(s.began))
 	}
 	s.share.long.Leave(s.share.scheduler.floor)

@@ -38,7 +38,7 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 		return nil
 	}
 	w, began := &waiter{weight, make(chan struct{})}, time.Now()
-	place := l.waiting.PushBack(w)
+	element := l.waiting.PushBack(w)
 	l.admit(b) // the bound may have widened while the requests under way hang
 	l.mu.Unlock()
 	select {
@@ -55,8 +55,8 @@ func (l *waitQueue) enter(ctx context.Context, b bound, weight int64) error {
 	case <-w.admitted:
 		l.running -= weight
 	default:
-		wasNext = place == l.waiting.Front()
-		l.waiting.Remove(place)
+		wasNext = element == l.waiting.Front()
+		l.waiting.Remove(element)
 	}
 	if until := time.Now().Add(time.Since(began) / 2); wasNext && until.After(l.newestUntil) {
 		l.newestUntil = until

@@ -20,8 +20,8 @@ const (
 	Leaf = 3 << 10
 	// maxHistoryKey is the longest key that the history spells out.
 	maxHistoryKey = 128
-	// handOverBytes is buffered at each end of the pipe, so that writing and measuring go on at the same time.
-	handOverBytes = 256 << 10
+	// pipeBufferBytes is buffered at each end of the pipe, so that writing and measuring go on at the same time.
+	pipeBufferBytes = 256 << 10
 )
 
 // OfState returns the bytes of the file for the state that write writes, and the error of write. Of a state that is not valid it counts
@@ -32,10 +32,10 @@ func OfState(write func(io.Writer) error) (file int64, err error) {
 	var fault error
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		fault = guard.Catch(func() error { file = measure(bufio.NewReaderSize(from, handOverBytes)); return nil })
+		fault = guard.Catch(func() error { file = measure(bufio.NewReaderSize(from, pipeBufferBytes)); return nil })
 		_, _ = io.Copy(io.Discard, from) // so no write fails or blocks
 	})
-	buffered := bufio.NewWriterSize(to, handOverBytes)
+	buffered := bufio.NewWriterSize(to, pipeBufferBytes)
 	err = write(buffered)
 	to.CloseWithError(buffered.Flush())
 	reading.Wait()

@@ -53,7 +53,7 @@ func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
 	return flags, FromFlags
 }
 
-// Stored returns the policy in w, and whether there is one.
+// Stored returns the policy in the settings w (catalog.Wishes), and whether there is one.
 func Stored(w catalog.Wishes) (p Policy, set bool) {
 	if w.HistorySeconds == catalog.Never {
 		return Policy{}, true

@@ -13,8 +13,8 @@ const Warning = "revisions have more than 14 digits, so clients in Lua, such as 
 const (
 	// tick is the time that one revision stands for. Counted from origin, revisions stay short until 2056.
 	tick = 10 * time.Microsecond
-	// lead allows for the writes that a keyspace has taken since its revision was read, if that is ahead of the clock.
-	lead = 1_000_000_000
+	// safetyMargin allows for the writes that a keyspace has taken since its revision was read, if that is ahead of the clock.
+	safetyMargin = 1_000_000_000
 )
 
 var origin = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
@@ -32,7 +32,7 @@ func Fresh(known int64, now time.Time) int64 {
 		clock = now.UnixMicro() // version 0.3 has restored to this clock
 	}
 	if known >= clock {
-		return known + lead
+		return known + safetyMargin
 	}
 	return clock
 }
@@ -46,7 +46,7 @@ func Floor(revision int64, seen time.Time) int64 {
 	if revision < Fresh(0, seen) {
 		return 0
 	}
-	return revision + lead
+	return revision + safetyMargin
 }
 
 // Seen is the last revision that a keyspace is known to have had, and when it had it.

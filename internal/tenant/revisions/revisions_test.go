@@ -17,7 +17,7 @@ func TestFreshRevisionsRiseAndStayShort(t *testing.T) {
 		if next := Fresh(0, now.Add(time.Second)); year >= 2026 && next < fresh+100_000 {
 			t.Errorf("in %d a second has only %d revisions", year, next-fresh)
 		}
-		if ahead := Fresh(fresh+5, now); ahead < fresh+lead || Long(ahead) {
+		if ahead := Fresh(fresh+5, now); ahead < fresh+safetyMargin || Long(ahead) {
 			t.Errorf("in %d, ahead of the clock: %d", year, ahead)
 		}
 		if old := Fresh(now.AddDate(0, -1, 0).UnixMicro(), now); old < now.UnixMicro() {
@@ -36,8 +36,8 @@ func TestBumpLeadsAboveTheHistory(t *testing.T) {
 	}{
 		"no history":           {nil, 0},
 		"behind the clock":     {[]Seen{{900, then}}, 0},
-		"ahead of the clock":   {[]Seen{{clock + 7, then}}, clock + 7 + lead - saved},
-		"long, then recreated": {[]Seen{{long, then}, {900, then}}, long + lead - saved},
+		"ahead of the clock":   {[]Seen{{clock + 7, then}}, clock + 7 + safetyMargin - saved},
+		"long, then recreated": {[]Seen{{long, then}, {900, then}}, long + safetyMargin - saved},
 		"long, then shortened": {[]Seen{{long, then}, {clock - 7, then}}, 0},
 	} {
 		if got := BumpAbove(c.history, saved); got != c.want {

@@ -95,18 +95,18 @@ func (l *Layout) Hits(before, after []byte) (hits []string) {
 	return hits
 }
 
-// Census says of each entry of some files whether it is intact in any of them.
-type Census map[string]bool
+// IntactEntries says of each entry of some files whether it is intact in any of them.
+type IntactEntries map[string]bool
 
 // Add counts a file, as it was before its damage and after it.
-func (c Census) Add(before, after []byte) {
+func (c IntactEntries) Add(before, after []byte) {
 	for key, at := range ReadLayout(before).Entries {
 		c[key] = c[key] || bytes.Equal(at.Of(before), at.Of(after))
 	}
 }
 
-// Whole reports whether each entry is intact somewhere.
-func (c Census) Whole() bool {
+// AllIntact reports whether each entry is intact somewhere.
+func (c IntactEntries) AllIntact() bool {
 	for _, intact := range c {
 		if !intact {
 			return false

@@ -16,8 +16,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// lastSteps bounds the wait for a goroutine that only has to return. It is ample even on a loaded machine.
-const lastSteps = time.Minute
+// exitTimeout bounds the wait for a goroutine that only has to return. It is ample even on a loaded machine.
+const exitTimeout = time.Minute
 
 // unblocked matches the stack of a goroutine that waits for nothing but a processor.
 var unblocked = regexp.MustCompile(`^[^[]*\[(running|runnable|preempted|copystack|dead)[],]`)
@@ -51,7 +51,7 @@ func (before Goroutines) CheckJoined(t testing.TB) {
 	began := time.Now()
 	blocked := func(stack string) bool { return !unblocked.MatchString(stack) }
 	for left := before.Since(); len(left) > 0; left = before.Since() {
-		if slices.ContainsFunc(left, blocked) || time.Since(began) >= lastSteps {
+		if slices.ContainsFunc(left, blocked) || time.Since(began) >= exitTimeout {
 			t.Errorf("%d goroutines are left after %v:\n%s", len(left), time.Since(began), strings.Join(left, "\n\n"))
 			return
 		}

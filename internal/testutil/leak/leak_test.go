@@ -55,7 +55,7 @@ func TestLeakIsFound(t *testing.T) {
 		}
 	}
 	time.AfterFunc(10*time.Millisecond, func() { close(release) })
-	before.Check(t, lastSteps) // it ends within the timeout
+	before.Check(t, exitTimeout) // it ends within the timeout
 }
 
 func leaky(release <-chan struct{}) { <-release }

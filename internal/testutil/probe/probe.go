@@ -11,7 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set CatalogSpace and TopLevel before Open. If Open succeeds, it has set the other fields.
+// Node is a test's access to one node. The test may set CatalogSpace and TopLevel before Open. If Open succeeds, it has set the other
+// fields.
 type Node struct {
 	// CatalogSpace tells the catalog how many bytes its disk has left. If it is nil, the operating system does.
 	CatalogSpace func(dir string) (int64, error)

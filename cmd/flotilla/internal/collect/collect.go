@@ -259,7 +259,7 @@ func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleReq
 	f, problem := c.ask(ctx, via, q)
 	packed := f.Gzip
 	for f.Handle != 0 {
-		if len(f.Gzip) == 0 || len(packed) > bundle.MaxHeld {
+		if len(f.Gzip) == 0 || len(packed) > bundle.MaxCachedBytes {
 			return nil, errors.New("the node sends parts without an end")
 		}
 		var err error

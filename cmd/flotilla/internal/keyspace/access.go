@@ -125,7 +125,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		warnings := []string{}
 		for _, ca := range all {
-			plan, err := ops.PlanTrust.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw, Move: move})
+			plan, err := ops.PlanTrust.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw, Move: move})
 			if errors.Is(err, client.ErrUsage) && !move && !dryRun { // the nodes are older than 0.4
 				break
 			} else if err != nil {
@@ -150,7 +150,7 @@ func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.C
 		return err
 	}
 	for _, ca := range cas {
-		if _, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw}); err != nil {
+		if _, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw}); err != nil {
 			return err
 		}
 	}

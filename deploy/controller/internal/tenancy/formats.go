@@ -56,23 +56,23 @@ type layout struct {
 }
 
 // layoutsOf returns the Secrets that a resource asks for. With an error it still returns the valid ones, so that these are renewed.
-func layoutsOf(k *v1alpha1.Keyspace) (all []layout, fault error) {
+func layoutsOf(k *v1alpha1.Keyspace) (all []layout, firstErr error) {
 	secrets := k.Spec.Secrets
 	if len(secrets) == 0 {
 		secrets = []v1alpha1.Secret{{Name: k.Name + "-etcd-client"}}
 	}
 	for _, s := range secrets {
 		layouts, err := expand(s)
-		fault = cmp.Or(fault, err)
+		firstErr = cmp.Or(firstErr, err)
 		for _, l := range layouts {
 			if slices.ContainsFunc(all, func(other layout) bool { return other.name == l.name }) {
-				fault = refuse(reasonInvalid, "spec.secrets has the Secret %s twice", l.name)
+				firstErr = refuse(reasonInvalid, "spec.secrets has the Secret %s twice", l.name)
 			} else {
 				all = append(all, l)
 			}
 		}
 	}
-	return all, fault
+	return all, firstErr
 }
 
 func expand(s v1alpha1.Secret) (layouts []layout, _ error) {

@@ -33,7 +33,7 @@ type want struct {
 	existing bool
 }
 
-func (p *pass) wanted() []want {
+func (p *reconciliation) wanted() []want {
 	if p.resource == nil {
 		return nil
 	}
@@ -47,10 +47,12 @@ func (p *pass) wanted() []want {
 	return all
 }
 
-func (p *pass) allowance() allowance { return p.seen.policy.of(p.record.Resource.Namespace) }
+func (p *reconciliation) namespaceLimits() namespaceLimits {
+	return p.observed.policy.of(p.record.Resource.Namespace)
+}
 
 // syncKeyspaces claims the keyspaces of the spec, gives them their quota and settings, and makes the claims active.
-func (p *pass) syncKeyspaces(ctx context.Context) error {
+func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	p.recount()
 	var file declared.File
 	var wanted []*claim
@@ -65,7 +67,7 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 		}
 		file.Keyspaces, wanted = append(file.Keyspaces, k), append(wanted, c)
 	}
-	plan, err := declared.Prepare(ctx, p.seen.client, file)
+	plan, err := declared.Prepare(ctx, p.observed.client, file)
 	if errors.Is(err, declared.ErrInvalid) {
 		return refuse(reasonInvalid, "%v", err)
 	} else if err != nil {
@@ -78,7 +80,7 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 		}
 	}
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return slices.Contains(names, c.Keyspace) })
-	if err := p.records.reserve(p.record, slices.Concat(wanted, others), p.allowance()); err != nil {
+	if err := p.records.reserve(p.record, slices.Concat(wanted, others), p.namespaceLimits()); err != nil {
 		return err
 	}
 	p.record.UID = p.resource.UID
@@ -103,7 +105,7 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 }
 
 // recount brings the claims up to what the operator has done, such as raising the cluster's replication. That is not the tenant's growth.
-func (p *pass) recount() {
+func (p *reconciliation) recount() {
 	p.dropDeleted()
 	for _, c := range p.record.Claims {
 		if actual, exists := p.state.Keyspaces[c.Keyspace]; !exists {
@@ -115,7 +117,7 @@ func (p *pass) recount() {
 }
 
 // admit decides whether the resource may have a keyspace. It returns a new claim, or a copy of the recorded one.
-func (p *pass) admit(w want) (*claim, error) {
+func (p *reconciliation) admit(w want) (*claim, error) {
 	_, exists := p.state.Keyspaces[w.keyspace]
 	c, recorded := claim{Keyspace: w.keyspace, Adopted: exists}, p.record.claim(w.keyspace)
 	if recorded != nil {
@@ -124,7 +126,7 @@ func (p *pass) admit(w want) (*claim, error) {
 	switch {
 	case c.Phase == active:
 		return &c, nil
-	case w.existing && !slices.Contains(p.allowance().adopt, w.keyspace):
+	case w.existing && !slices.Contains(p.namespaceLimits().adopt, w.keyspace):
 		return nil, refuse(reasonNotAllowed, "to allow spec.existingKeyspace, the operator must add %s to `adopt` in the limits of this namespace", w.keyspace)
 	case w.existing && !exists:
 		return nil, refuse(reasonKeyspaceMissing, "there is no keyspace %s to adopt: the operator must create, import or restore it", w.keyspace)
@@ -132,7 +134,7 @@ func (p *pass) admit(w want) (*claim, error) {
 		// A control plane would take an empty keyspace for the truth, and its kubelets would stop all pods.
 		return nil, refuse(reasonKeyspaceMissing, "keyspace %s was in use and no longer exists: the operator can bring it back with "+
 			"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`", w.keyspace)
-	case !w.existing && exists && recorded == nil && !p.allowance().reclaim:
+	case !w.existing && exists && recorded == nil && !p.namespaceLimits().reclaim:
 		return nil, refuse(reasonKeyspaceTaken, "keyspace %s exists, but the controller has no record of creating it: "+
 			"if it belongs to this resource, the operator can set `reclaim` in the limits of this namespace", w.keyspace)
 	}
@@ -141,7 +143,7 @@ func (p *pass) admit(w want) (*claim, error) {
 }
 
 // declare returns a keyspace as `flotilla apply` takes it, and raises c to what it needs.
-func (p *pass) declare(w want, c *claim) (k declared.Keyspace, err error) {
+func (p *reconciliation) declare(w want, c *claim) (k declared.Keyspace, err error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
 	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota}
 	if k.Settings, err = p.settingsFor(c); err != nil {
@@ -171,7 +173,7 @@ func (p *pass) declare(w want, c *claim) (k declared.Keyspace, err error) {
 }
 
 // settingsFor returns the settings of the spec, and the defaults of those that have left it. Any other setting is the operator's.
-func (p *pass) settingsFor(c *claim) (map[string]string, error) {
+func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	settings, defaults := map[string]string{}, declared.Keyspace{}.WithDefaults().Settings
 	for _, name := range c.Settings {
 		if name != settingAuditWrites {
@@ -204,7 +206,7 @@ func isRetention(value string) bool {
 
 // replicas returns how many copies a keyspace has under the given settings. Later settings override earlier ones.
 // A value that is not a number counts as unset: it either inherits, or is refused before it takes effect.
-func (p *pass) replicas(layers ...map[string]string) int64 {
+func (p *reconciliation) replicas(layers ...map[string]string) int64 {
 	settings := map[string]string{}
 	for _, layer := range layers {
 		maps.Copy(settings, layer)
@@ -216,13 +218,13 @@ func (p *pass) replicas(layers ...map[string]string) int64 {
 	return cmp.Or(number(settings[settingReplication]), number(p.state.Settings[settingReplication])) + number(settings[settingReadReplicas])
 }
 
-func (p *pass) apply(ctx context.Context, plan *declared.Plan) error {
+func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	if len(plan.Changes) == 0 {
 		return nil
 	}
 	// Half of the time is left for the Secrets, which need no quorum of the keyspace.
-	err := plan.Apply(ctx, p.seen.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
-		p.took(ctx, keyspaceChanged, c.String())
+	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {
+		p.recordWrite(ctx, keyspaceChanged, c.String())
 		if _, existed := p.state.Keyspaces[c.Keyspace]; existed {
 			p.event(corev1.EventTypeNormal, "Changed", "keyspace %s: %s is now %s", c.Keyspace, c.Field, c.To)
 		}

@@ -5,7 +5,7 @@ import "time"
 const (
 	// workers is the number of concurrent reconciles. They mostly wait for commits, which flotilla batches.
 	workers = 16
-	// workTimeout bounds the steps of one reconcile, so that a keyspace without a quorum does not hold a worker for long.
+	// workTimeout bounds the steps of one reconcile, so that a keyspace without a quorum does not block a worker for long.
 	workTimeout = 30 * time.Second
 	// pollInterval is how often the cluster and the mounted files are read. The number of requests does not depend on the resources.
 	pollInterval = 10 * time.Second

@@ -17,12 +17,12 @@ import (
 
 // policy is what the operator allows the namespaces. It is immutable.
 type policy struct {
-	fallback   allowance
-	namespaces map[string]allowance
+	fallback   namespaceLimits
+	namespaces map[string]namespaceLimits
 }
 
-// allowance is what one namespace may have.
-type allowance struct {
+// namespaceLimits is what one namespace may have.
+type namespaceLimits struct {
 	keyspaces int
 	// storageBytes bounds the sum of quota times replicas.
 	storageBytes int64
@@ -34,7 +34,7 @@ type allowance struct {
 	trust []string
 }
 
-// policyEntry is an allowance as the file has it.
+// policyEntry is a namespaceLimits as the file has it.
 type policyEntry struct {
 	Keyspaces *uint16         `json:"keyspaces"`
 	Storage   v1alpha1.Scalar `json:"storage"`
@@ -69,10 +69,10 @@ func parsePolicy(text string) (p policy, err error) {
 	if len(file.Default.Adopt)+len(file.Default.Trust) > 0 {
 		return p, errors.New("default: adopt and trust belong under one namespace, or any namespace could claim them")
 	}
-	if p.fallback, err = file.Default.over(allowance{keyspaces: defaultKeyspaces, storageBytes: defaultStorage}); err != nil {
+	if p.fallback, err = file.Default.over(namespaceLimits{keyspaces: defaultKeyspaces, storageBytes: defaultStorage}); err != nil {
 		return p, fmt.Errorf("default: %w", err)
 	}
-	p.namespaces = map[string]allowance{}
+	p.namespaces = map[string]namespaceLimits{}
 	for namespace, entry := range file.Namespaces {
 		if p.namespaces[namespace], err = entry.over(p.fallback); err != nil {
 			return p, fmt.Errorf("namespace %s: %w", namespace, err)
@@ -82,7 +82,7 @@ func parsePolicy(text string) (p policy, err error) {
 }
 
 // over returns a with the fields that e sets.
-func (e policyEntry) over(a allowance) (allowance, error) {
+func (e policyEntry) over(a namespaceLimits) (namespaceLimits, error) {
 	a.adopt, a.reclaim = e.Adopt, *cmp.Or(e.Reclaim, &a.reclaim)
 	if e.Keyspaces != nil {
 		a.keyspaces = int(*e.Keyspaces)
@@ -104,7 +104,7 @@ func (e policyEntry) over(a allowance) (allowance, error) {
 	return a, nil
 }
 
-func (p policy) of(namespace string) allowance {
+func (p policy) of(namespace string) namespaceLimits {
 	if a, listed := p.namespaces[namespace]; listed {
 		return a
 	}

@@ -41,10 +41,10 @@ const (
 	finalizerRemoved step = "finalizer-removed"
 )
 
-// pass is one reconcile of one resource name.
-type pass struct {
+// reconciliation is one reconcile of one resource name.
+type reconciliation struct {
 	*Controller
-	seen *observation
+	observed *observation
 	// resource is nil if it is gone or belongs to another release.
 	resource *v1alpha1.Keyspace
 	record   *record
@@ -68,7 +68,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	case <-ctx.Done():
 		return reconcile.Result{}, context.Cause(ctx)
 	}
-	p := &pass{Controller: c, seen: c.observer.latest.Load(), resource: &v1alpha1.Keyspace{}}
+	p := &reconciliation{Controller: c, observed: c.observer.latest.Load(), resource: &v1alpha1.Keyspace{}}
 	err := c.API.Get(ctx, q.NamespacedName, p.resource)
 	if apierrors.IsNotFound(err) || err == nil && !c.serves(p.resource) {
 		p.resource = nil
@@ -81,7 +81,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	work, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
 	if p.resource != nil && p.resource.DeletionTimestamp == nil {
-		err = p.provide(work)
+		err = p.ensureDeclared(work)
 	} else if err = p.finalize(work); err == nil || p.resource == nil {
 		c.gauges.forget(q.NamespacedName)
 		return reconcile.Result{}, err
@@ -109,9 +109,9 @@ func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
 	return c.DefaultCluster
 }
 
-// provide brings a resource to its declared state. If a part of the spec is refused, the rest is still kept up. In particular, a
+// ensureDeclared brings a resource to its declared state. If a part of the spec is refused, the rest is still kept up. In particular, a
 // running control plane does not lose its renewals over a quota that is too large.
-func (p *pass) provide(ctx context.Context) error {
+func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.editFinalizer(ctx, controllerutil.AddFinalizer, finalizerAdded); err != nil {
 		return err
 	}
@@ -127,21 +127,21 @@ func (p *pass) provide(ctx context.Context) error {
 		}
 	}
 	p.loadCA()
-	fault := p.syncKeyspaces(ctx)
+	firstErr := p.syncKeyspaces(ctx)
 	if len(p.record.active()) == 0 {
 		for _, c := range p.record.Claims { // the shards must not keep a CA that the main keyspace has lost
-			fault = cmp.Or(fault, p.changeTrust(ctx, c, declared.MadeByController))
+			firstErr = cmp.Or(firstErr, p.changeTrust(ctx, c, declared.MadeByController))
 		}
-		return cmp.Or(fault, p.save(ctx))
+		return cmp.Or(firstErr, p.save(ctx))
 	}
 	if err := p.syncCA(ctx); err != nil {
 		return err
 	}
 	// All of these run, in this order, and the first error is reported.
-	return cmp.Or(fault, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx), p.health())
+	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx), p.health())
 }
 
-func (p *pass) editFinalizer(ctx context.Context, edit func(kube.Object, string) bool, taken step) error {
+func (p *reconciliation) editFinalizer(ctx context.Context, edit func(kube.Object, string) bool, done step) error {
 	before := p.resource.DeepCopy()
 	if !edit(p.resource, p.Release.finalizer()) {
 		return nil
@@ -149,41 +149,41 @@ func (p *pass) editFinalizer(ctx context.Context, edit func(kube.Object, string)
 	if err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
 		return fmt.Errorf("change the finalizer: %w", err)
 	}
-	p.took(ctx, taken, p.Release.finalizer())
+	p.recordWrite(ctx, done, p.Release.finalizer())
 	return nil
 }
 
-func (p *pass) readState(ctx context.Context) error {
-	if !p.seen.reachable {
+func (p *reconciliation) readState(ctx context.Context) error {
+	if !p.observed.reachable {
 		return errUnreachable
 	}
 	names := usageOf(p.record.Claims).keyspaces
 	for _, w := range p.wanted() {
 		names = append(names, w.keyspace)
 	}
-	state, err := declared.Read(ctx, p.seen.client, union(names)...)
+	state, err := declared.Read(ctx, p.observed.client, union(names)...)
 	if err == nil {
 		p.state = state
 	}
 	return err
 }
 
-func (p *pass) save(ctx context.Context) error {
-	taken, err := p.records.write(ctx, p.record)
-	if taken != "" {
-		p.took(ctx, taken, p.Release.recordKey(p.record.Resource).Name)
+func (p *reconciliation) save(ctx context.Context) error {
+	done, err := p.records.write(ctx, p.record)
+	if done != "" {
+		p.recordWrite(ctx, done, p.Release.recordKey(p.record.Resource).Name)
 	}
 	return err
 }
 
-func (p *pass) took(ctx context.Context, s step, what string) {
+func (p *reconciliation) recordWrite(ctx context.Context, s step, what string) {
 	log.FromContext(ctx).Info("wrote", "step", string(s), "what", what)
 	p.gauges.writes.WithLabelValues(string(s)).Inc()
 	p.afterStep(s)
 }
 
-// schedule returns when to reconcile again after a pass that ended with err.
-func (p *pass) schedule(err error) (reconcile.Result, error) {
+// schedule returns when to reconcile again after a reconcile that ended with err.
+func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 	if _, refused := errors.AsType[*refusal](err); err != nil && (!refused || errors.Is(err, errUnreachable)) {
 		return reconcile.Result{}, err
 	}

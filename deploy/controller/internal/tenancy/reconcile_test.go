@@ -144,7 +144,7 @@ func TestSettings(t *testing.T) {
 }
 
 func TestCompactionWaitsForTheUpgrade(t *testing.T) {
-	p := pass{Controller: &Controller{Config: Config{Compaction: "1h"}}, resource: &v1alpha1.Keyspace{}, state: &declared.State{Level: level.Tenants}}
+	p := reconciliation{Controller: &Controller{Config: Config{Compaction: "1h"}}, resource: &v1alpha1.Keyspace{}, state: &declared.State{Level: level.Tenants}}
 	if settings, err := p.settingsFor(&claim{}); err != nil || len(settings) > 0 || !p.compactionWaits {
 		t.Errorf("settings %v, error %v, waits %v", settings, err, p.compactionWaits)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // finalize handles a resource that is being deleted or is gone. If it went without its finalizer, its data is retained.
-func (p *pass) finalize(ctx context.Context) error {
+func (p *reconciliation) finalize(ctx context.Context) error {
 	if len(p.record.Claims) > 0 {
 		if err := p.readState(ctx); err != nil {
 			return err
@@ -42,7 +42,7 @@ func (p *pass) finalize(ctx context.Context) error {
 
 // followRestores records the new group of a keyspace that a restore has replaced. It is known by the resource's CA, so this must be
 // stored before that CA is distrusted.
-func (p *pass) followRestores(ctx context.Context) error {
+func (p *reconciliation) followRestores(ctx context.Context) error {
 	if ca, err := p.record.parseCA(); err == nil {
 		for _, c := range p.record.Claims {
 			if c.Group != 0 && p.trusts(c, ca) {
@@ -55,13 +55,13 @@ func (p *pass) followRestores(ctx context.Context) error {
 
 // ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace
 // whose adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
-func (p *pass) ownsKeyspace(c *claim) bool {
+func (p *reconciliation) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
 }
 
 // deleteData revokes all access first, because that works without the keyspaces' quorum and the deletion does not.
-func (p *pass) deleteData(ctx context.Context) error {
+func (p *reconciliation) deleteData(ctx context.Context) error {
 	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return !p.ownsKeyspace(c) })
 	for _, c := range toDelete {
 		if err := p.revokeAccess(ctx, c); err != nil {
@@ -69,16 +69,16 @@ func (p *pass) deleteData(ctx context.Context) error {
 		}
 	}
 	for _, c := range toDelete {
-		if err := p.seen.client.DeleteKeyspace(ctx, c.Keyspace); err != nil && !errors.Is(err, client.ErrNotFound) {
+		if err := p.observed.client.DeleteKeyspace(ctx, c.Keyspace); err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
-		p.took(ctx, keyspaceDeleted, c.Keyspace)
+		p.recordWrite(ctx, keyspaceDeleted, c.Keyspace)
 	}
 	return p.readState(ctx)
 }
 
 // retireAll ends the access of the resource that holds the record, and erases its CA.
-func (p *pass) retireAll(ctx context.Context) error {
+func (p *reconciliation) retireAll(ctx context.Context) error {
 	if err := p.retireExcept(ctx, nil); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (p *pass) retireAll(ctx context.Context) error {
 }
 
 // retireExcept retains all keyspaces of the record but the given ones.
-func (p *pass) retireExcept(ctx context.Context, keep []string) error {
+func (p *reconciliation) retireExcept(ctx context.Context, keep []string) error {
 	for _, c := range p.record.Claims {
 		if slices.Contains(keep, c.Keyspace) {
 			continue
@@ -103,7 +103,7 @@ func (p *pass) retireExcept(ctx context.Context, keep []string) error {
 	return nil
 }
 
-func (p *pass) retire(ctx context.Context, c *claim) error {
+func (p *reconciliation) retire(ctx context.Context, c *claim) error {
 	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
@@ -122,14 +122,14 @@ func (p *pass) retire(ctx context.Context, c *claim) error {
 }
 
 // dropDeleted gives up the claims on retained keyspaces that no longer exist.
-func (p *pass) dropDeleted() {
+func (p *reconciliation) dropDeleted() {
 	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
 		_, exists := p.state.Keyspaces[c.Keyspace]
 		return c.Phase == retained && !exists
 	})
 }
 
-func (p *pass) revokeAccess(ctx context.Context, c *claim) error {
+func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 	if err := p.revokeCertificates(ctx, c); err != nil {
 		return err
 	}
@@ -138,24 +138,24 @@ func (p *pass) revokeAccess(ctx context.Context, c *claim) error {
 
 // revokeCertificates distrusts every CA, which needs no entry in the cluster's list of revocations. Only an adopted keyspace needs one,
 // because its clients may have certificates of the cluster. The operator chooses those names, so a tenant cannot fill the list.
-func (p *pass) revokeCertificates(ctx context.Context, c *claim) error {
-	err := p.seen.client.DistrustAuthorities(ctx, c.Keyspace)
+func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error {
+	err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace)
 	if err == nil && c.Adopted {
-		err = p.seen.client.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace})
+		err = p.observed.client.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace})
 	}
 	if err == nil {
-		p.took(ctx, accessRevoked, c.Keyspace)
+		p.recordWrite(ctx, accessRevoked, c.Keyspace)
 	}
 	return err
 }
 
 // lockOutPasswords suspends a keyspace that clients may reach without a certificate. Other keyspaces are not suspended, because
 // `flotilla status` warns of each one that is.
-func (p *pass) lockOutPasswords(ctx context.Context, c *claim) error {
+func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	if p.state.Keyspaces[c.Keyspace].Suspended {
 		return nil
 	}
-	entry, err := ops.ShowEntry.Call(ctx, p.seen.client, ops.EntryRequest{Keyspace: c.Keyspace})
+	entry, err := ops.ShowEntry.Call(ctx, p.observed.client, ops.EntryRequest{Keyspace: c.Keyspace})
 	if err != nil || entry.AuthOff && !entry.Open {
 		return err
 	}
@@ -163,10 +163,10 @@ func (p *pass) lockOutPasswords(ctx context.Context, c *claim) error {
 	if err := p.save(ctx); err != nil {
 		return err
 	}
-	if err := p.seen.client.SetKeyspaceSuspended(ctx, c.Keyspace, true); err != nil {
+	if err := p.observed.client.SetKeyspaceSuspended(ctx, c.Keyspace, true); err != nil {
 		return err
 	}
-	p.took(ctx, accessRevoked, c.Keyspace)
+	p.recordWrite(ctx, accessRevoked, c.Keyspace)
 	return nil
 }
 

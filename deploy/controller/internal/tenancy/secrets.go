@@ -17,9 +17,9 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails does not hold up the others.
-func (p *pass) syncSecrets(ctx context.Context) error {
-	layouts, fault := layoutsOf(p.resource)
+// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails does not block the others.
+func (p *reconciliation) syncSecrets(ctx context.Context) error {
+	layouts, firstErr := layoutsOf(p.resource)
 	var names []string
 	for _, l := range layouts {
 		names = append(names, l.name)
@@ -29,15 +29,15 @@ func (p *pass) syncSecrets(ctx context.Context) error {
 		return err
 	}
 	for _, l := range layouts {
-		fault = cmp.Or(fault, p.syncSecret(ctx, l))
+		firstErr = cmp.Or(firstErr, p.syncSecret(ctx, l))
 	}
-	if fault != nil && len(p.record.Secrets) <= maxRecordedSecrets { // clients keep the old Secrets until the new ones are there
-		return fault
+	if firstErr != nil && len(p.record.Secrets) <= maxRecordedSecrets { // clients keep the old Secrets until the new ones are there
+		return firstErr
 	}
-	return cmp.Or(fault, p.deleteSecretsExcept(ctx, names))
+	return cmp.Or(firstErr, p.deleteSecretsExcept(ctx, names))
 }
 
-func (p *pass) syncSecret(ctx context.Context, l layout) error {
+func (p *reconciliation) syncSecret(ctx context.Context, l layout) error {
 	old, err := p.readSecret(ctx, l.name)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func (p *pass) syncSecret(ctx context.Context, l layout) error {
 		if err != nil {
 			return fmt.Errorf("write the Secret %s: %w", l.name, err)
 		}
-		p.took(ctx, secretWritten, l.name)
+		p.recordWrite(ctx, secretWritten, l.name)
 		p.event(corev1.EventTypeNormal, "SecretWritten", "wrote the Secret %s, because %s", l.name, cmp.Or(why, "it was missing or out of date"))
 	}
 	if client != nil {
@@ -75,7 +75,7 @@ func (p *pass) syncSecret(ctx context.Context, l layout) error {
 }
 
 // readSecret returns a Secret without a resourceVersion if there is none of that name.
-func (p *pass) readSecret(ctx context.Context, name string) (*corev1.Secret, error) {
+func (p *reconciliation) readSecret(ctx context.Context, name string) (*corev1.Secret, error) {
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: p.record.Resource.Namespace, Name: name}}
 	if err := p.API.Get(ctx, kube.ObjectKeyFromObject(s), s); kube.IgnoreNotFound(err) != nil {
 		return nil, fmt.Errorf("read the Secret %s: %w", name, err)
@@ -85,20 +85,20 @@ func (p *pass) readSecret(ctx context.Context, name string) (*corev1.Secret, err
 
 // owns reports whether s was written for a resource of this name. The annotation counts too, because a restore may drop owner
 // references.
-func (p *pass) owns(s *corev1.Secret) bool {
+func (p *reconciliation) owns(s *corev1.Secret) bool {
 	if _, isRecord := s.Labels[recordLabel]; isRecord {
 		return false
 	}
 	return s.Annotations[resourceAnnotation] == p.record.Resource.String() || slices.ContainsFunc(s.OwnerReferences, p.namesResource)
 }
 
-func (p *pass) namesResource(o metav1.OwnerReference) bool {
+func (p *reconciliation) namesResource(o metav1.OwnerReference) bool {
 	return o.APIVersion == v1alpha1.Kind.GroupVersion().String() && o.Kind == v1alpha1.Kind.Kind && o.Name == p.record.Resource.Name
 }
 
 // checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a node would check: p.ca is
 // trusted by the keyspace now, and the revocations are the cluster's. A request with the certificate could wake the keyspace.
-func (p *pass) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
+func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
 	switch {
 	case s.ResourceVersion == "":
@@ -109,7 +109,7 @@ func (p *pass) checkCertificate(s *corev1.Secret, l layout, validity time.Durati
 		return nil, "its certificate was due for renewal"
 	case p.ca.verify(client.cert) != nil:
 		return nil, "its certificate was not from the CA that the keyspace trusts"
-	case p.seen.revoked.has(certauth.RevocationOf(client.cert)):
+	case p.observed.revoked.has(certauth.RevocationOf(client.cert)):
 		return nil, "its certificate was revoked"
 	case validityOf(client.cert) != validity || client.cert.Subject.CommonName != clientUser:
 		return nil, "its certificate had another validity or user"
@@ -118,7 +118,7 @@ func (p *pass) checkCertificate(s *corev1.Secret, l layout, validity time.Durati
 }
 
 // render returns old as it should be. Labels, annotations and owners that others have added stay.
-func (p *pass) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Secret {
+func (p *reconciliation) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Secret {
 	s := old.DeepCopy()
 	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))
 	metav1.SetMetaDataAnnotation(&s.ObjectMeta, resourceAnnotation, p.record.Resource.String())
@@ -136,9 +136,9 @@ func (p *pass) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Sec
 		case clientKey:
 			s.Data[key] = client.keyPEM()
 		case serverCAs:
-			s.Data[key] = []byte(p.seen.serverCAs)
+			s.Data[key] = []byte(p.observed.serverCAs)
 		case signingBundle:
-			s.Data[key] = append(certPEM(p.ca.cert), p.seen.serverCAs...)
+			s.Data[key] = append(certPEM(p.ca.cert), p.observed.serverCAs...)
 		case signingKey:
 			s.Data[key] = p.ca.keyPEM()
 		case endpointURL:
@@ -148,7 +148,7 @@ func (p *pass) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Sec
 	return s
 }
 
-func (p *pass) deleteSecretsExcept(ctx context.Context, keep []string) error {
+func (p *reconciliation) deleteSecretsExcept(ctx context.Context, keep []string) error {
 	for _, name := range p.record.Secrets {
 		if slices.Contains(keep, name) {
 			continue
@@ -161,7 +161,7 @@ func (p *pass) deleteSecretsExcept(ctx context.Context, keep []string) error {
 			if err := p.API.Delete(ctx, s, kube.Preconditions{ResourceVersion: &s.ResourceVersion}); kube.IgnoreNotFound(err) != nil {
 				return fmt.Errorf("delete the Secret %s: %w", name, err)
 			}
-			p.took(ctx, secretDeleted, name)
+			p.recordWrite(ctx, secretDeleted, name)
 		}
 	}
 	p.record.Secrets = union(keep)

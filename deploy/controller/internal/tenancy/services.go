@@ -28,14 +28,14 @@ func (c *Controller) addressOf(k *claim) string {
 	return c.Release.host(k.Keyspace) + etcdPort
 }
 
-func (p *pass) syncServices(ctx context.Context) error {
+func (p *reconciliation) syncServices(ctx context.Context) error {
 	for _, shard := range p.record.active()[1:] {
 		s, err := p.readService(ctx, shard)
 		if apierrors.IsNotFound(err) {
 			s.Labels, s.Annotations = p.Release.Labels(), map[string]string{resourceAnnotation: p.record.Resource.String()}
 			s.Spec = corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: p.Release.host(p.Release.Name) + "." + p.Domain}
 			if err = p.API.Create(ctx, s); err == nil {
-				p.took(ctx, serviceCreated, s.Name)
+				p.recordWrite(ctx, serviceCreated, s.Name)
 			}
 		}
 		if err != nil {
@@ -45,20 +45,20 @@ func (p *pass) syncServices(ctx context.Context) error {
 	return nil
 }
 
-func (p *pass) readService(ctx context.Context, c *claim) (*corev1.Service, error) {
+func (p *reconciliation) readService(ctx context.Context, c *claim) (*corev1.Service, error) {
 	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: p.Release.Namespace, Name: c.Keyspace}}
 	return s, p.API.Get(ctx, kube.ObjectKeyFromObject(s), s)
 }
 
 // deleteService keeps a Service that the operator has put in place of the controller's.
-func (p *pass) deleteService(ctx context.Context, c *claim) error {
+func (p *reconciliation) deleteService(ctx context.Context, c *claim) error {
 	if c.Shard == "" {
 		return nil
 	}
 	s, err := p.readService(ctx, c)
 	if err == nil && s.Annotations[resourceAnnotation] == p.record.Resource.String() {
 		if err = p.API.Delete(ctx, s); err == nil {
-			p.took(ctx, serviceDeleted, s.Name)
+			p.recordWrite(ctx, serviceDeleted, s.Name)
 		}
 	}
 	if kube.IgnoreNotFound(err) != nil {

@@ -53,9 +53,9 @@ var errUnreachable = refuse(reasonUnreachable,
 	"the controller cannot reach flotilla, or group 0 has no quorum; the keyspace may still serve: see the controller's log and `flotilla status`")
 
 // health returns why clients cannot use a keyspace although it is as declared.
-func (p *pass) health() error {
+func (p *reconciliation) health() error {
 	for _, c := range p.record.active() {
-		switch v := p.seen.keyspaces[c.Keyspace]; {
+		switch v := p.observed.keyspaces[c.Keyspace]; {
 		case p.state.Keyspaces[c.Keyspace].Suspended:
 			return refuse(reasonSuspended, "the operator has suspended keyspace %s", c.Keyspace)
 		case v.noQuorum:
@@ -67,8 +67,8 @@ func (p *pass) health() error {
 	return nil
 }
 
-// report writes the status of a pass that ended with outcome, if it has changed.
-func (p *pass) report(ctx context.Context, outcome error) error {
+// report writes the status of a reconcile that ended with outcome, if it has changed.
+func (p *reconciliation) report(ctx context.Context, outcome error) error {
 	before, status := p.resource.DeepCopy(), &p.resource.Status
 	status.ObservedGeneration, status.Cluster = p.resource.Generation, p.Release.String()
 	ready := readiness(outcome)
@@ -85,7 +85,7 @@ func (p *pass) report(ctx context.Context, outcome error) error {
 	if err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
 		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
 	}
-	p.took(ctx, statusWritten, ready.Reason)
+	p.recordWrite(ctx, statusWritten, ready.Reason)
 	if changed && outcome != nil {
 		p.event(corev1.EventTypeWarning, ready.Reason, "%s", ready.Message)
 	}
@@ -106,7 +106,7 @@ func readiness(outcome error) metav1.Condition {
 }
 
 // describe fills in all but the condition Ready. If no replica has answered, the last size and quota stay.
-func (p *pass) describe(status *v1alpha1.Status) {
+func (p *reconciliation) describe(status *v1alpha1.Status) {
 	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
 	for _, s := range status.Shards {
 		last[s.Keyspace] = s.KeyspaceStatus
@@ -141,12 +141,12 @@ func (p *pass) describe(status *v1alpha1.Status) {
 }
 
 // wasReported reports whether the status names a keyspace.
-func (p *pass) wasReported(keyspace string) bool {
+func (p *reconciliation) wasReported(keyspace string) bool {
 	status := &p.resource.Status
 	return status.Keyspace == keyspace || slices.ContainsFunc(status.Shards, func(s v1alpha1.ShardStatus) bool { return s.Keyspace == keyspace })
 }
 
-func (p *pass) event(kind, reason, format string, args ...any) {
+func (p *reconciliation) event(kind, reason, format string, args ...any) {
 	p.Events.Eventf(p.resource, nil, kind, reason, "Reconcile", "%s", printable(fmt.Sprintf(format, args...)))
 }
 

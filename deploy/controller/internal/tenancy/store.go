@@ -20,7 +20,7 @@ const recordDataKey = "record.json"
 
 // recordStore stores the records, and decides whether one may grow.
 //
-// Reconciles of one namespace run concurrently, and must not both take the last of its allowance. So the decision is made in memory
+// Reconciles of one namespace run concurrently, and must not both take the rest of its limits. So the decision is made in memory
 // under one lock. A record's usage grows in memory before its record is written, and shrinks only afterwards. That is enough
 // because only the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
 type recordStore struct {
@@ -87,7 +87,7 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	if err != nil || string(encoded) == r.stored || len(r.Claims) == 0 && r.version == "" {
 		return "", err
 	}
-	key, taken := l.release.recordKey(r.Resource), recordSaved
+	key, done := l.release.recordKey(r.Resource), recordSaved
 	s := &corev1.Secret{Data: map[string][]byte{recordDataKey: encoded}, ObjectMeta: metav1.ObjectMeta{
 		Namespace: key.Namespace, Name: key.Name, ResourceVersion: r.version,
 		Labels: l.release.Labels(), Annotations: map[string]string{resourceAnnotation: r.Resource.String()},
@@ -96,7 +96,7 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	switch {
 	case len(r.Claims) == 0:
 		err = l.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.version})
-		taken, s.ResourceVersion = recordDeleted, ""
+		done, s.ResourceVersion = recordDeleted, ""
 	case r.version == "":
 		err = l.api.Create(ctx, s)
 	default:
@@ -107,7 +107,7 @@ func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	}
 	r.stored, r.version = string(encoded), s.ResourceVersion
 	l.count(r)
-	return taken, nil
+	return done, nil
 }
 
 func (l *recordStore) count(r *record) {
@@ -122,7 +122,7 @@ func (l *recordStore) count(r *record) {
 
 // reserve gives r these claims, which include its present ones, or refuses. Only growth is refused, so a namespace whose limits were
 // lowered keeps what it has.
-func (l *recordStore) reserve(r *record, claims []*claim, limit allowance) error {
+func (l *recordStore) reserve(r *record, claims []*claim, limit namespaceLimits) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	has, wants := usageOf(r.Claims), usageOf(claims)

@@ -15,14 +15,14 @@ import (
 )
 
 func TestNamesAreDistinctAndValid(t *testing.T) {
-	long, seen := strings.Repeat("x", 63), map[string]bool{}
+	long, observed := strings.Repeat("x", 63), map[string]bool{}
 	for _, resource := range []string{"a-b/c", "a/b-c", "a/b.c", "a/b", "1/b", "k1/b", long + "/a", long + "/b", "a/" + long + long} {
 		for _, shard := range []string{"", "c"} {
 			name := keyspaceName(key(resource), shard)
-			if faults := validation.IsDNS1035Label(name); seen[name] || faults != nil {
+			if faults := validation.IsDNS1035Label(name); observed[name] || faults != nil {
 				t.Errorf("%s, shard %q: %s is taken or invalid: %v", resource, shard, name, faults)
 			}
-			seen[name] = true
+			observed[name] = true
 		}
 	}
 	if got, want := keyspaceName(key("team-a/prod"), ""), "team-a-prod-pxu6hmax5kmg"; got != want {
@@ -65,7 +65,7 @@ func TestDataAboveALoweredQuotaCounts(t *testing.T) {
 }
 
 func TestEveryReplicaCounts(t *testing.T) {
-	p := pass{state: &declared.State{Settings: map[string]string{"replication": "3"}}}
+	p := reconciliation{state: &declared.State{Settings: map[string]string{"replication": "3"}}}
 	has := map[string]string{"replication": "5", "read-replicas": "1"}
 	claims := []*claim{{Bytes: 10, Replicas: p.replicas(has)}, {Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inherited})}}
 	if got := usageOf(claims).storageBytes; got != 64 {

@@ -20,7 +20,7 @@ import (
 
 // loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main keyspace is never trusted again, because
 // the operator may have distrusted it after a leak. A missing keyspace that is restored with its trust keeps the CA, and so its clients.
-func (p *pass) loadCA() {
+func (p *reconciliation) loadCA() {
 	given := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return c.Group == 0 })
 	main := slices.IndexFunc(given, func(c *claim) bool { return c.Shard == "" })
 	ca, err := p.record.parseCA()
@@ -31,22 +31,22 @@ func (p *pass) loadCA() {
 		if _, exists := p.state.Keyspaces[given[main].Keyspace]; exists {
 			p.record.CA = string(certPEM(ca.cert)) // without its key, no restore can bring it back into use
 		}
-	case p.seen.revoked.latest(given) <= p.record.RevokedAt:
+	case p.observed.revoked.latest(given) <= p.record.RevokedAt:
 		p.ca = ca
 	}
 }
 
-func (p *pass) trusts(c *claim, ca *keyPair) bool {
+func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
 	return slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, ca.hasKeyOf)
 }
 
 // syncCA makes the active keyspaces trust the resource's CA, and no earlier one.
-func (p *pass) syncCA(ctx context.Context) (err error) {
+func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
 	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
 		var revoked revocations // those of the last poll may lack one, which would then replace the new CA too
-		if revoked, err = readRevocations(ctx, p.seen.client); err != nil {
+		if revoked, err = readRevocations(ctx, p.observed.client); err != nil {
 			return err
 		}
 		revokedAt = revoked.latest(p.record.Claims)
@@ -70,17 +70,17 @@ func (p *pass) syncCA(ctx context.Context) (err error) {
 }
 
 // syncTenantCAs applies spec.trust. CAs that the operator has trusted by hand stay.
-func (p *pass) syncTenantCAs(ctx context.Context) (fault error) {
+func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 	var cas []*x509.Certificate
 	var wanted []string
 	for i, entry := range p.resource.Spec.Trust {
 		bundle, _, err := pki.ParseAuthorities([]byte(entry.PEM))
 		if err != nil {
-			fault = cmp.Or(fault, refuse(reasonInvalid, "spec.trust[%d]: %v", i, err))
+			firstErr = cmp.Or(firstErr, refuse(reasonInvalid, "spec.trust[%d]: %v", i, err))
 		}
 		for _, ca := range bundle {
 			if err := p.admitCA(ctx, ca); err != nil {
-				fault = cmp.Or(fault, err)
+				firstErr = cmp.Or(firstErr, err)
 			} else if !slices.Contains(wanted, fingerprint(ca)) {
 				cas, wanted = append(cas, ca), append(wanted, fingerprint(ca))
 			}
@@ -92,26 +92,26 @@ func (p *pass) syncTenantCAs(ctx context.Context) (fault error) {
 	}
 	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the operator no longer allows are distrusted.
 	obsolete := func(ca *x509.Certificate) bool {
-		return slices.Contains(p.record.Trust, fingerprint(ca)) && (fault == nil || !slices.Contains(p.allowance().trust, fingerprint(ca)))
+		return slices.Contains(p.record.Trust, fingerprint(ca)) && (firstErr == nil || !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)))
 	}
 	for _, c := range p.record.active() {
 		if err := p.changeTrust(ctx, c, obsolete, cas...); err != nil {
 			return err
 		}
 	}
-	if fault == nil {
+	if firstErr == nil {
 		p.record.Trust = union(wanted)
 	}
-	return fault
+	return firstErr
 }
 
 // admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first keyspace that trusts it or its
 // parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
-func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
+func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if declared.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared", ca.Subject)
 	}
-	if !slices.Contains(p.allowance().trust, fingerprint(ca)) {
+	if !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)) {
 		return refuse(reasonNotAllowed, "spec.trust: to allow the CA %.100q, the operator must add %s to `trust` in the limits of this namespace",
 			ca.Subject, fingerprint(ca))
 	}
@@ -121,7 +121,7 @@ func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
 			return nil
 		}
 	}
-	plan, err := ops.PlanTrust.Call(ctx, p.seen.client, ops.Trusting{Keyspace: claims[0].Keyspace, Authority: ca.Raw})
+	plan, err := ops.PlanTrust.Call(ctx, p.observed.client, ops.TrustRequest{Keyspace: claims[0].Keyspace, Authority: ca.Raw})
 	if err == nil && len(plan.Warnings) > 0 { // the warnings name other tenants, so they are not passed on
 		return refuse(reasonNotAllowed, "spec.trust: the clients of %.100q belong to another keyspace: the operator can share or move them with "+
 			"`flotilla keyspace trust %s`", ca.Subject, claims[0].Keyspace)
@@ -131,7 +131,7 @@ func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
 
 // changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete. It names each CA, because a complete
 // list could bring back one that the operator has just distrusted.
-func (p *pass) changeTrust(ctx context.Context, c *claim, obsolete func(*x509.Certificate) bool, wanted ...*x509.Certificate) error {
+func (p *reconciliation) changeTrust(ctx context.Context, c *claim, obsolete func(*x509.Certificate) bool, wanted ...*x509.Certificate) error {
 	trusted := p.state.Keyspaces[c.Keyspace].Trust
 	add := slices.DeleteFunc(slices.Clone(wanted), func(ca *x509.Certificate) bool { return slices.ContainsFunc(trusted, ca.Equal) })
 	var remove [][sha256.Size]byte
@@ -143,17 +143,17 @@ func (p *pass) changeTrust(ctx context.Context, c *claim, obsolete func(*x509.Ce
 	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses it, the removal must still happen.
 	var addErr error
 	if len(add) > 0 {
-		if addErr = p.seen.client.TrustAuthorities(ctx, c.Keyspace, add...); addErr == nil {
-			p.took(ctx, trustChanged, c.Keyspace)
+		if addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...); addErr == nil {
+			p.recordWrite(ctx, trustChanged, c.Keyspace)
 		} else if !errors.Is(addErr, client.ErrUsage) {
 			return addErr
 		}
 	}
 	if len(remove) > 0 {
-		if err := p.seen.client.DistrustAuthorities(ctx, c.Keyspace, remove...); err != nil {
+		if err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace, remove...); err != nil {
 			return err
 		}
-		p.took(ctx, trustChanged, c.Keyspace)
+		p.recordWrite(ctx, trustChanged, c.Keyspace)
 	}
 	return addErr
 }

@@ -25,18 +25,18 @@ type check struct {
 	args   []string
 	// passed is a line of output without which a green run has tested nothing: the test was renamed or skipped.
 	passed *regexp.Regexp
-	// broad: a search through many runs; that it takes long shows nothing.
+	// broad says that the check searches through many runs, so a timeout does not count as finding the mutant.
 	broad bool
 }
 
-// timeout is the longest that a check may take. A mutant that makes a named test hang is found as well; a broad proof
+// timeout is the longest that a check may take. A mutant that makes a named test hang is found as well; a broad check
 // that times out proves nothing.
 const timeout = 5 * time.Minute
 
 // memory runs a command with 2 GiB of address space at most.
 const memory = `ulimit -v 2097152; exec "$0" "$@"`
 
-// killer makes the check of what a table names: a package and a test.
+// killer returns the check that runs the test which the table names for a mutant, as package and test.
 func killer(s string) (check, error) {
 	pkg, test, ok := strings.Cut(s, " ")
 	if !ok {
@@ -58,7 +58,7 @@ func wholePackage(pkg string) check {
 	return check{name: pkg, source: pkg + ".test", args: []string{"-test.short"}, passed: regexp.MustCompile(`(?m)^PASS$`)}
 }
 
-// broad are the proofs that know nothing of single faults, with the budget that each gets to find one.
+// broad returns the check of a general search, which knows nothing of single faults, with the budget that each gets to find one.
 func broad(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -82,19 +82,19 @@ type outcome struct {
 }
 
 // run runs c on n, "" for the code as it is.
-func (l *runner) run(c check, n mutant.Name) (outcome, error) {
-	dir, err := os.MkdirTemp(l.scratch, "run-")
+func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
+	dir, err := os.MkdirTemp(rn.scratch, "run-")
 	if err != nil {
 		return outcome{}, err
 	}
 	defer os.RemoveAll(dir)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, l.binary(c.source), c.args...)
+	cmd := exec.CommandContext(ctx, rn.binary(c.source), c.args...)
 	if c.broad { // a mutant may make a core use all memory
-		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, l.binary(c.source)}, c.args...)...)
+		cmd = exec.CommandContext(ctx, "sh", append([]string{"-c", memory, rn.binary(c.source)}, c.args...)...)
 	}
-	cmd.Dir = l.directory(c.source)
+	cmd.Dir = rn.directory(c.source)
 	cmd.Env = append(os.Environ(), active.Variable+"="+string(n), "TMPDIR="+dir)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -130,11 +130,11 @@ func firstFailure(output string) string {
 }
 
 // binary is where the build of source lies.
-func (l *runner) binary(source string) string {
-	return filepath.Join(l.scratch, strings.ReplaceAll(source, "/", "-"))
+func (rn *runner) binary(source string) string {
+	return filepath.Join(rn.scratch, strings.ReplaceAll(source, "/", "-"))
 }
 
 // directory is where tests of source want to run.
-func (l *runner) directory(source string) string {
-	return filepath.Join(l.root, filepath.FromSlash(strings.TrimSuffix(source, ".test")))
+func (rn *runner) directory(source string) string {
+	return filepath.Join(rn.root, filepath.FromSlash(strings.TrimSuffix(source, ".test")))
 }

@@ -47,12 +47,12 @@ func run(names []string, o options) error {
 		return nil
 	}
 	began := time.Now()
-	l, err := newRunner(o.jobs)
+	rn, err := newRunner(o.jobs)
 	if err != nil {
 		return err
 	}
-	defer l.close()
-	rows, err := l.try(chosen, o.quick)
+	defer rn.close()
+	rows, err := rn.try(chosen, o.quick)
 	if err != nil {
 		return err
 	}

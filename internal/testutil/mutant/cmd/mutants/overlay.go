@@ -10,26 +10,26 @@ import (
 
 // writeOverlay writes patched copies of the source and returns the file to pass to go build -overlay.
 // It plants all faults, whichever are chosen, so that runs share the build cache.
-func (l *runner) writeOverlay() (string, error) {
-	patched, err := mutant.Plant(os.DirFS(l.root), mutant.All())
+func (rn *runner) writeOverlay() (string, error) {
+	patched, err := mutant.Plant(os.DirFS(rn.root), mutant.All())
 	if err != nil {
 		return "", err
 	}
 	replace := map[string]string{}
 	for file, text := range patched {
-		path := filepath.Join(l.scratch, "patched", file)
+		path := filepath.Join(rn.scratch, "patched", file)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return "", err
 		}
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 			return "", err
 		}
-		replace[filepath.Join(l.root, file)] = path
+		replace[filepath.Join(rn.root, file)] = path
 	}
 	raw, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		return "", err
 	}
-	overlay := filepath.Join(l.scratch, "overlay.json")
+	overlay := filepath.Join(rn.scratch, "overlay.json")
 	return overlay, os.WriteFile(overlay, raw, 0o644)
 }

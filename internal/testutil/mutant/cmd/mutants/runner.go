@@ -33,7 +33,7 @@ func newRunner(jobs int) (*runner, error) {
 	return &runner{root: filepath.Dir(strings.TrimSpace(string(out))), scratch: scratch, jobs: make(chan struct{}, max(1, jobs))}, nil
 }
 
-func (l *runner) close() { _ = os.RemoveAll(l.scratch) }
+func (rn *runner) close() { _ = os.RemoveAll(rn.scratch) }
 
 // row is one line of the report.
 type row struct {
@@ -52,7 +52,7 @@ type row struct {
 }
 
 // try verifies that every check passes without a mutant, and then runs the checks against each mutant.
-func (l *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
+func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
 	for i, m := range chosen {
@@ -63,18 +63,18 @@ func (l *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 		named[i] = c
 		all = append(all, c)
 		if !quick {
-			all = append(all, l.others(m)...)
+			all = append(all, rn.others(m)...)
 		}
 	}
-	if err := l.build(all); err != nil {
+	if err := rn.build(all); err != nil {
 		return nil, err
 	}
-	if err := l.baseline(all); err != nil {
+	if err := rn.baseline(all); err != nil {
 		return nil, err
 	}
 	rows := make([]row, len(chosen))
-	err := l.each(len(chosen), func(i int) (err error) {
-		if rows[i], err = l.tryMutant(chosen[i], named[i], quick); err == nil && !quick {
+	err := rn.each(len(chosen), func(i int) (err error) {
+		if rows[i], err = rn.tryMutant(chosen[i], named[i], quick); err == nil && !quick {
 			fmt.Fprintf(os.Stderr, "%s: %s, %s\n", chosen[i].Name, rows[i].by(), proofs(&rows[i]))
 		}
 		return err
@@ -83,7 +83,7 @@ func (l *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 }
 
 // others are the broader checks of a mutant.
-func (l *runner) others(m mutant.Mutant) []check {
+func (rn *runner) others(m mutant.Mutant) []check {
 	list := []check{wholePackage(m.Package())}
 	for _, p := range m.Proofs() {
 		list = append(list, broad(p))
@@ -92,21 +92,21 @@ func (l *runner) others(m mutant.Mutant) []check {
 }
 
 // build builds each binary once.
-func (l *runner) build(checks []check) error {
-	overlay, err := l.writeOverlay()
+func (rn *runner) build(checks []check) error {
+	overlay, err := rn.writeOverlay()
 	if err != nil {
 		return err
 	}
 	once := distinct(checks, func(c check) string { return c.source })
-	return l.each(len(once), func(i int) error {
+	return rn.each(len(once), func(i int) error {
 		source := once[i].source
 		pkg, tests := strings.CutSuffix(source, ".test")
-		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
+		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", rn.binary(source), "."}
 		if tests {
-			args = []string{"test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
+			args = []string{"test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", rn.binary(source), "."}
 		}
 		cmd := exec.Command("go", args...)
-		cmd.Dir = l.directory(pkg)
+		cmd.Dir = rn.directory(pkg)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w\n%s", source, err, out)
 		}
@@ -121,10 +121,10 @@ func distinct(checks []check, key func(check) string) []check {
 }
 
 // baseline demands that every check is green on the code as it is: a failing one would seem to kill every mutant.
-func (l *runner) baseline(checks []check) error {
+func (rn *runner) baseline(checks []check) error {
 	once := distinct(checks, func(c check) string { return c.name })
-	return l.each(len(once), func(i int) error {
-		o, err := l.run(once[i], "")
+	return rn.each(len(once), func(i int) error {
+		o, err := rn.run(once[i], "")
 		if err == nil && (o.Killed || o.How != "") {
 			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.How, o.output)
 		}
@@ -133,16 +133,16 @@ func (l *runner) baseline(checks []check) error {
 }
 
 // tryMutant tries one mutant.
-func (l *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
+func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
 	r := row{mutant: m, Name: m.Name, Breaks: m.Breaks, Package: m.Package(), Broad: map[string]outcome{}}
-	note := func(c check) (outcome, error) {
-		o, err := l.run(c, m.Name)
+	runCheck := func(c check) (outcome, error) {
+		o, err := rn.run(c, m.Name)
 		if o.Killed && r.Killed == "" {
 			r.Killed, r.How, r.Seconds = c.name, o.How, o.Seconds
 		}
 		return o, err
 	}
-	o, err := note(named)
+	o, err := runCheck(named)
 	if err != nil {
 		return r, err
 	}
@@ -153,12 +153,12 @@ func (l *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error
 		return r, nil
 	}
 	if !o.Killed {
-		if _, err := note(wholePackage(m.Package())); err != nil {
+		if _, err := runCheck(wholePackage(m.Package())); err != nil {
 			return r, err
 		}
 	}
 	for _, p := range m.Proofs() {
-		o, err := note(broad(p))
+		o, err := runCheck(broad(p))
 		if err != nil {
 			return r, err
 		}
@@ -171,13 +171,13 @@ func (l *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error
 }
 
 // each calls do with 0 to n-1, as many at a time as there are jobs, and joins the errors.
-func (l *runner) each(n int, do func(int) error) error {
+func (rn *runner) each(n int, do func(int) error) error {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {
 		wg.Go(func() {
-			l.jobs <- struct{}{}
-			defer func() { <-l.jobs }()
+			rn.jobs <- struct{}{}
+			defer func() { <-rn.jobs }()
 			errs[i] = do(i)
 		})
 	}

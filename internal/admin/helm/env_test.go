@@ -26,9 +26,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// world is a release with an API server that only stores objects, and a cluster that does at once what it is asked.
+// testEnv is a release with an API server that only stores objects, and a cluster that does at once what it is asked.
 // scripts/helm.sh has the real ones.
-type world struct {
+type testEnv struct {
 	*testing.T
 	*Release
 	nodes fakeNodes
@@ -39,14 +39,14 @@ type world struct {
 	applied func(key string, object []byte)
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Parallel()
-	w := &world{T: t, objects: map[string][]byte{}}
+	w := &testEnv{T: t, objects: map[string][]byte{}}
 	server := httptest.NewTLSServer(w)
 	t.Cleanup(server.Close)
 	dir := t.TempDir()
-	caIssuer := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
-	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": caIssuer}) {
+	caData := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": caData}) {
 		w.must(os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
 	api, err := OpenKube(server.Listener.Addr().String(), dir)
@@ -58,7 +58,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	_, key, _ := strings.Cut(r.URL.Path, "/v1/namespaces/ns/")
 	switch object := w.object(key); {
 	case r.Header.Get("Authorization") != "Bearer secret":
@@ -77,27 +77,27 @@ func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (w *world) object(key string) []byte {
+func (w *testEnv) object(key string) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.objects[key]
 }
 
 // put deletes the object if it is nil.
-func (w *world) put(key string, object []byte) {
+func (w *testEnv) put(key string, object []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.objects[key] = object
 }
 
-func (w *world) must(err error) {
+func (w *testEnv) must(err error) {
 	w.Helper()
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w *world) refuses(err error, text string) {
+func (w *testEnv) refuses(err error, text string) {
 	w.Helper()
 	if !errors.As(err, new(*RefusalError)) || !strings.Contains(err.Error(), text) {
 		w.Fatalf("got %v, want a refusal with %q", err, text)
@@ -105,13 +105,13 @@ func (w *world) refuses(err error, text string) {
 }
 
 // file returns a pod's configuration, or "" if it has none.
-func (w *world) file(ordinal int) string {
+func (w *testEnv) file(ordinal int) string {
 	var object struct{ Data map[string]string }
 	w.must(json.Unmarshal(w.object("configmaps/f-roster"), &object))
 	return object.Data[w.pod(ordinal)+".yaml"]
 }
 
-func (w *world) secret(name string) files {
+func (w *testEnv) secret(name string) files {
 	w.Helper()
 	data, err := w.readSecret(w.Context(), name)
 	w.must(err)
@@ -119,7 +119,7 @@ func (w *world) secret(name string) files {
 }
 
 // upgrade does what Helm does: the first job, the start of the pods, and the second job.
-func (w *world) upgrade(replicas int) {
+func (w *testEnv) upgrade(replicas int) {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Minute) // the jobs wait forever for what never comes
 	defer cancel()
@@ -136,7 +136,7 @@ func (w *world) upgrade(replicas int) {
 	w.must(w.Finish(ctx))
 }
 
-func (w *world) wantUp(want ...wire.NodeID) {
+func (w *testEnv) wantUp(want ...wire.NodeID) {
 	w.Helper()
 	var got []wire.NodeID
 	for _, n := range w.nodes.members {

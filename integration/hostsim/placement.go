@@ -12,19 +12,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placing is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
-type Placing struct {
+// Placement is the part of a plan about zones, dead nodes and skewed load. It needs Managed.
+type Placement struct {
 	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of version 0.2 and has nothing of this part.
 	Zones int
 	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions to count as a dead node.
 	ReplaceAfter time.Duration
-	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a whole zone, between changes of a node's zone or
-	// of the leader zones, and between changes of the load.
+	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a whole zone, between changes of a node's
+	// zone or of the leader zones, and between changes of the load.
 	ZoneCrashInterval, SettingInterval, LoadInterval time.Duration
 }
 
-// drawPlacing uses its own random source, like drawMembership.
-func (p *Plan) drawPlacing() {
+// drawPlacement uses its own random source, like drawMembership.
+func (p *Plan) drawPlacement() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x8ebc6af09c88c6e3))
 	if !p.Managed || chance(r, 400) {
 		return
@@ -44,8 +44,8 @@ type load struct {
 
 func zoneName(i int) string { return string(rune('a' + i)) }
 
-// foundZones gives the catalog of a founding member its zones and settings.
-func (p *Plan) foundZones(c *catalog.View) {
+// setInitialZones gives the catalog of a bootstrap node its zones and settings.
+func (p *Plan) setInitialZones(c *catalog.View) {
 	if p.Zones == 0 {
 		return
 	}
@@ -59,8 +59,8 @@ func (p *Plan) foundZones(c *catalog.View) {
 // crashZone crashes all nodes of one zone at once.
 func (s *Sim) crashZone() {
 	zone := zoneName(s.rng.IntN(s.plan.Zones))
-	s.noteAndHash("zone %s crashes", zone)
-	for _, n := range s.newest().Topology.Nodes {
+	s.traceAndHash("zone %s crashes", zone)
+	for _, n := range s.newestCatalog().Topology.Nodes {
 		if n.Zone == zone {
 			s.crashAndRestart(s.hosts[n.ID-1])
 		}
@@ -69,7 +69,7 @@ func (s *Sim) crashZone() {
 
 // changeSetting puts a node into another zone or into none, or changes the leader zones.
 func (s *Sim) changeSetting() {
-	m := s.member()
+	m := s.randomReadyMember()
 	if m == nil {
 		return
 	}
@@ -85,7 +85,7 @@ func (s *Sim) changeSetting() {
 		}
 		c = catalog.SetWishes{Was: was, Wishes: wishes}
 	}
-	s.noteAndHash("node %d is asked for %T %+v", m.id, c, c)
+	s.traceAndHash("node %d is asked for %T %+v", m.id, c, c)
 	s.propose(m, c, func(catalog.Result, error) {})
 }
 
@@ -93,7 +93,7 @@ func (s *Sim) changeSetting() {
 func (s *Sim) skewLoad() {
 	h := s.randomHost()
 	s.load = load{weights: map[wire.GroupID]placement.Weight{}}
-	for g := range s.newest().Live() {
+	for g := range s.newestCatalog().Live() {
 		if g.ID != wire.MetadataGroup && g.Wants(h.id) {
 			s.load.weights[g.ID] = placement.Weight{Work: pick[int64](s.rng, 0, 60, 6000, 6000, 9000), Bytes: pick[int64](s.rng, 0, 4<<20, 400<<20)}
 		}
@@ -101,7 +101,7 @@ func (s *Sim) skewLoad() {
 	if chance(s.rng, 300) {
 		s.load.lowSpace = h.id
 	}
-	s.noteAndHash("the load is now %+v", s.load)
+	s.traceAndHash("the load is now %+v", s.load)
 }
 
 // reading returns the load that h reports.
@@ -153,8 +153,8 @@ func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 	o.Conditions, o.Weighed = *c, h.steward.weighed
 }
 
-// unplanned returns what the leader of group 0 has yet to propose, or "".
-func (s *Sim) unplanned(v *catalog.View) string {
+// pendingPlacement returns what the leader of group 0 has yet to propose, or "".
+func (s *Sim) pendingPlacement(v *catalog.View) string {
 	var c placement.Conditions
 	for _, h := range s.remainingMembers() {
 		if h.leads(wire.MetadataGroup) {
@@ -173,17 +173,17 @@ func (s *Sim) unplanned(v *catalog.View) string {
 // replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt elsewhere, and lets the cluster heal once
 // more. It does so once in a run, and reports whether it has begun.
 func (s *Sim) replaceDeadNode() bool {
-	active := nodesIn(s.newest(), catalog.NodeActive)
+	active := nodesIn(s.newestCatalog(), catalog.NodeActive)
 	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {
 		return false
 	}
-	h, limit := s.hosts[pick(s.rng, active...)-1], s.now+s.plan.ReplaceAfter+placeTime
+	h, limit := s.hosts[pick(s.rng, active...)-1], s.now+s.plan.ReplaceAfter+placementTime
 	s.stats.DeadReplaced++
-	s.noteAndHash("node %d stays down until it is replaced", h.id)
+	s.traceAndHash("node %d stays down until it is replaced", h.id)
 	s.crash(h)
 	var await func()
 	await = func() {
-		for g := range s.newest().Live() {
+		for g := range s.newestCatalog().Live() {
 			switch {
 			case g.ID == wire.MetadataGroup || !g.Members.IsVoter(h.id):
 				continue

@@ -13,30 +13,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets a ticket, and fetches the reply piece
-// by piece.
+// A large reply is parked, that is kept for a short time, at the node that made it. The caller gets a ticket, and fetches the reply chunk
+// by chunk.
 const (
-	// MaxWhole is the size above which a reply is worth parking.
-	MaxWhole = 16 << 10
-	// pieceBytes times piecesPerPeer is how much of large replies may be ahead of a small one on the lane.
-	pieceBytes    = 256 << 10
-	piecesPerPeer = 4
+	// MaxInlineBytes is the size above which a reply is worth parking.
+	MaxInlineBytes = 16 << 10
+	// chunkBytes times chunksPerPeer is how much of large replies may be ahead of a small one on the lane.
+	chunkBytes    = 256 << 10
+	chunksPerPeer = 4
 	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is only one.
 	maxParked = 512 << 20
-	// parkedFor is how long a reply waits for the next fetch.
-	parkedFor = 10 * time.Second
-	// A piece that the fence or a full lane has refused is asked for again, fetchTries times in all.
+	// parkedTTL is how long a reply waits for the next fetch.
+	parkedTTL = 10 * time.Second
+	// A chunk that the fence or a full lane has refused is asked for again, fetchTries times in all.
 	fetchTries   = 20
 	fetchBackoff = 50 * time.Millisecond
 
-	// wholeMark begins a call's reply that was not parked. ticketMark begins a ticket, and no msgpack value.
-	wholeMark  = 0xc0
-	ticketMark = 0xc1
-	// pieceService answers [ticket number, offset] with a piece.
-	pieceService = ""
+	// inlineTag begins a call's reply that was not parked. ticketTag begins a ticket, and no msgpack value.
+	inlineTag = 0xc0
+	ticketTag = 0xc1
+	// chunkService answers [ticket number, offset] with a chunk.
+	chunkService = ""
 )
 
-type parking struct {
+type parkedReplies struct {
 	mu      sync.Mutex
 	replies map[uint64]*parkedReply
 	bytes   int
@@ -46,7 +46,7 @@ type parkedReply struct {
 	caller wire.NodeID
 	data   []byte
 	expiry *time.Timer
-	gone   func() // called under parking.mu
+	onDrop func() // called under parking.mu
 }
 
 // Park keeps reply for caller, and returns the ticket to send in its place.
@@ -62,36 +62,36 @@ func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
 }
 
 // ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply is refused for its sake.
-// gone is called when the reply is dropped, and must not block.
-func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, gone func()) []byte {
+// onDrop is called when the reply is dropped, and must not block.
+func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	p := &x.parked
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.add(caller, reply, gone)
+	return p.add(caller, reply, onDrop)
 }
 
 // add returns the ticket of a new reply; mu is held.
-func (p *parking) add(caller wire.NodeID, reply []byte, gone func()) []byte {
+func (p *parkedReplies) add(caller wire.NodeID, reply []byte, onDrop func()) []byte {
 	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
-	p.replies[number] = &parkedReply{caller, reply, time.AfterFunc(parkedFor, func() {
+	p.replies[number] = &parkedReply{caller, reply, time.AfterFunc(parkedTTL, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.drop(number)
-	}), gone}
-	return appendPair([]byte{ticketMark}, number, len(reply))
+	}), onDrop}
+	return appendPair([]byte{ticketTag}, number, len(reply))
 }
 
 // drop forgets a reply; mu is held.
-func (p *parking) drop(number uint64) {
+func (p *parkedReplies) drop(number uint64) {
 	if r := p.replies[number]; r != nil {
 		r.expiry.Stop()
-		r.gone()
+		r.onDrop()
 		delete(p.replies, number)
 	}
 }
 
-// piece serves pieceService. The last piece ends the ticket.
-func (p *parking) piece(from wire.NodeID, request []byte) ([]byte, error) {
+// chunk serves chunkService. The last chunk ends the ticket.
+func (p *parkedReplies) chunk(from wire.NodeID, request []byte) ([]byte, error) {
 	number, offset, err := readPair(request)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,16 +100,16 @@ func (p *parking) piece(from wire.NodeID, request []byte) ([]byte, error) {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "no such reply is kept"}
 	}
 	rest := r.data[offset:]
-	if len(rest) <= pieceBytes {
+	if len(rest) <= chunkBytes {
 		p.drop(number)
 		return rest, nil
 	}
-	r.expiry.Reset(parkedFor)
-	return rest[:pieceBytes], nil
+	r.expiry.Reset(parkedTTL)
+	return rest[:chunkBytes], nil
 }
 
 // IsTicket reports whether a reply is for Fetch.
-func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketMark }
+func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketTag }
 
 // Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome. If ctx carries a
 // reservation of a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
@@ -120,21 +120,21 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	number, size, err := readPair(ticket[1:])
 	var reply []byte // without a budget it grows with what arrives, not with what the ticket declares
 	if reservation := memory.From(ctx); reservation != nil && err == nil {
-		waiting, cancel := context.WithTimeout(ctx, parkedFor/2)
+		waiting, cancel := context.WithTimeout(ctx, parkedTTL/2)
 		defer cancel()
 		if err := reservation.Take(waiting, int64(size)); err != nil {
-			_, _ = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
+			_, _ = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
 			return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no memory for the reply", Cause: err}
 		}
 		reply = make([]byte, 0, size)
 	}
 	for err == nil && len(reply) < size {
-		var piece []byte
-		piece, err = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, len(reply))))
-		if err == nil && (len(piece) == 0 || len(piece) > size-len(reply)) {
+		var chunk []byte
+		chunk, err = x.fetchChunk(ctx, at, encode(chunkService, appendPair(nil, number, len(reply))))
+		if err == nil && (len(chunk) == 0 || len(chunk) > size-len(reply)) {
 			err = errors.New("a piece has the wrong size")
 		}
-		reply = append(reply, piece...)
+		reply = append(reply, chunk...)
 	}
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but the reply was lost: " + err.Error(), Cause: context.Cause(ctx)}
@@ -142,17 +142,17 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	return reply, nil
 }
 
-func (x *Exchange) fetchPiece(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
-	slots := x.budgetOf(at).pieces
+func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
+	slots := x.budgetOf(at).chunks
 	if slots.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
 	}
 	defer slots.Release(1)
 	for try := 1; ; try++ {
-		piece, err := x.forward(ctx, at, request)
+		chunk, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)
 		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded || try == fetchTries || syncutil.Sleep(ctx, fetchBackoff) != nil {
-			return piece, err
+			return chunk, err
 		}
 	}
 }

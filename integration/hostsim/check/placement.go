@@ -8,12 +8,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Placed checks a healed cluster: every group has its wanted members and the configured number of voters, all voters are active
+// Placement checks a healed cluster: every group has its wanted members and the configured number of voters, all voters are active
 // nodes and spread over the zones as well as can be, no node is still leaving, and exactly the members have replicas.
-type Placed struct{}
+type Placement struct{}
 
 // Healed checks the catalog against the replicas of each running node.
-func (Placed) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) error {
+func (Placement) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) error {
 	var active []wire.NodeID
 	for _, n := range v.Topology.Nodes {
 		switch n.State {
@@ -59,7 +59,7 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if want := min(int(v.Settings.Replication), len(active)); g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
-	if largest := maxInOneZone(v, g.Voters); largest > 1 && fit(v, active, largest-1) >= len(g.Voters) {
+	if largest := maxInOneZone(v, g.Voters); largest > 1 && countWithinZoneLimit(v, active, largest-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)
 	}
 	for _, n := range active {
@@ -70,12 +70,13 @@ func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	return nil
 }
 
-// fit returns how many of the nodes can be chosen with at most perZone from each zone. A node without a zone is one of its own.
-func fit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
-	taken := map[string]int{}
+// countWithinZoneLimit returns how many of the nodes can be chosen with at most perZone from each zone. A node without a zone is one of
+// its own.
+func countWithinZoneLimit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
+	perZoneCount := map[string]int{}
 	for _, id := range nodes {
 		n, _ := v.Topology.Find(id)
-		if taken[n.Zone]++; n.Zone == "" || taken[n.Zone] <= perZone {
+		if perZoneCount[n.Zone]++; n.Zone == "" || perZoneCount[n.Zone] <= perZone {
 			count++
 		}
 	}
@@ -84,7 +85,7 @@ func fit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
 
 func maxInOneZone(v *catalog.View, nodes []wire.NodeID) int {
 	largest := 1
-	for fit(v, nodes, largest) < len(nodes) {
+	for countWithinZoneLimit(v, nodes, largest) < len(nodes) {
 		largest++
 	}
 	return largest

@@ -1,0 +1,50 @@
+package link
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/internal/format/record"
+	"flotilla/internal/link/linkwire"
+)
+
+// leaderState is what a runner's successors must know, though the machine need not. It is stored in linkwire.Source.Options.
+type leaderState struct {
+	// Restored says how the source has contradicted the copy. Later writes and compactions there can erase the evidence.
+	Restored string `cut:"note"`
+	// Discard is the group of a diverged copy that an administrator wants replaced.
+	Discard flotilla.GroupID
+	// Flotilla says that the source is a keyspace, and not etcd.
+	Flotilla bool
+}
+
+var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
+
+func leaderStateOf(l linkwire.Link) (n leaderState) {
+	if len(l.Options) > 0 && leaderStateCodec.Unmarshal(l.Options, &n) != nil {
+		return leaderState{Restored: "what earlier leaders knew of the source cannot be read"}
+	}
+	return n
+}
+
+// configure commits what edit makes of the link's settings and its leaderState.
+func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *leaderState)) error {
+	r.configuring.Lock()
+	defer r.configuring.Unlock()
+	l := r.link()
+	state := leaderStateOf(l)
+	edit(&l.Source, &state)
+	if l.Options = nil; state != (leaderState{}) {
+		l.Options = leaderStateCodec.Marshal(&state)
+	}
+	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Configure, Source: l.Source})
+	return err
+}
+
+// recordRestored stores why the source counts as restored, or with "" that it no longer does. The first reason stays.
+func (r *runner) recordRestored(ctx context.Context, reason string) error {
+	if (leaderStateOf(r.link()).Restored == "") == (reason == "") {
+		return nil
+	}
+	return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Restored = reason })
+}

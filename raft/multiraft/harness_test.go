@@ -34,14 +34,13 @@ type transport struct {
 
 	mu struct {
 		sync.Mutex
-		sends    []sent
+		sends    []recordedSend
 		forwards int
 		record   bool
 	}
 }
 
-// sent is one recorded Send.
-type sent struct {
+type recordedSend struct {
 	to   wire.NodeID
 	lane wire.Lane
 	msgs []wire.Message
@@ -85,7 +84,7 @@ func (n *network) reachable(from, to wire.NodeID) *Engine {
 func (p *transport) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 	p.mu.Lock()
 	if p.mu.record {
-		p.mu.sends = append(p.mu.sends, sent{to: to, lane: lane, msgs: slices.Clone(msgs)})
+		p.mu.sends = append(p.mu.sends, recordedSend{to: to, lane: lane, msgs: slices.Clone(msgs)})
 	}
 	p.mu.Unlock()
 	if p.net.reachable(p.self, to) == nil {

@@ -147,8 +147,8 @@ func dropAbandoned(reads []*read) []*read {
 	})
 }
 
-// answer hands the reads of a confirmed round to the machine; those of a refused one wait for the next.
-func (b *readTracker) answer(g *group, a raft.Read) {
+// handleReadIndex hands the reads of a confirmed round to the machine; those of a refused one wait for the next.
+func (b *readTracker) handleReadIndex(g *group, a raft.Read) {
 	for i, round := range b.rounds {
 		if round.context != a.Context {
 			continue

@@ -170,7 +170,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 		t.Fatal("an old round is not asked again")
 	}
 	g.reads.startRound(g.core)
-	g.reads.answer(g, raft.Read{Context: first, Index: 1})
+	g.reads.handleReadIndex(g, raft.Read{Context: first, Index: 1})
 	if len(g.reads.rounds) != 1 {
 		t.Error("answered by an old round")
 	}

@@ -14,7 +14,7 @@ import (
 // left alone. If only its log exists, as after a crash or a call of LayGroup, the replica starts from that. If ctx ends, the work goes on,
 // and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) CreateGroup(ctx context.Context, cfg GroupConfig, origin wire.Membership) error {
-	return e.await(ctx, cfg.ID, func(then func(error)) { e.createGroup(cfg, origin, then) })
+	return e.await(ctx, cfg.ID, func(onDone func(error)) { e.createGroup(cfg, origin, onDone) })
 }
 
 // HasGroup reports whether a group has a replica here. While one is being created or removed, the error is CodeOverloaded.
@@ -26,8 +26,8 @@ func (e *Engine) HasGroup(id wire.GroupID) (bool, error) {
 }
 
 // createGroup is CreateGroup with a callback, which must not block.
-func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
-	made, ok := e.lockGroup(cfg.ID, then)
+func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone func(error)) {
+	made, ok := e.lockGroup(cfg.ID, onDone)
 	if !ok {
 		return
 	}
@@ -56,11 +56,11 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 // LayGroup durably creates a log that begins after snapshot s, with s.Membership in effect. s must be in the store. CreateGroup
 // then starts the replica. Errors are those of CreateGroup, and CodeConflict if a log exists.
 func (e *Engine) LayGroup(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	return e.await(ctx, id, func(then func(error)) { e.createLog(id, s, then) })
+	return e.await(ctx, id, func(onDone func(error)) { e.createLog(id, s, onDone) })
 }
 
-func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, then func(error)) {
-	done, ok := e.lockGroup(id, then)
+func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, onDone func(error)) {
+	done, ok := e.lockGroup(id, onDone)
 	if !ok {
 		return
 	}
@@ -73,16 +73,16 @@ func (e *Engine) createLog(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	e.enqueueTask(id, done, func(w *worker) { w.commitUpdates(func() { done(nil) }, made, reset) })
 }
 
-// lockGroup reserves group id for one creation or removal. If another is in progress, it calls then and returns false. Otherwise the
-// operation must end with done, which frees the group and calls then, even if its caller has cancelled.
-func (e *Engine) lockGroup(id wire.GroupID, then func(error)) (done func(error), ok bool) {
+// lockGroup reserves group id for one creation or removal. If another is in progress, it calls onDone and returns false. Otherwise the
+// operation must end with done, which frees the group and calls onDone, even if its caller has cancelled.
+func (e *Engine) lockGroup(id wire.GroupID, onDone func(error)) (done func(error), ok bool) {
 	if _, exists := e.lockedGroups.LoadOrStore(id, true); exists {
-		then(busyError(id))
+		onDone(busyError(id))
 		return nil, false
 	}
 	return func(err error) {
 		e.lockedGroups.Delete(id)
-		then(err)
+		onDone(err)
 	}, true
 }
 
@@ -102,12 +102,12 @@ func busyError(id wire.GroupID) *wire.Error {
 // Waiting commands that are in the log get CodeUnknownOutcome, other requests CodeUnknownGroup. Peers are told that the group is
 // unknown. If ctx ends, the work goes on, and further calls for the group get CodeOverloaded until it is done.
 func (e *Engine) RemoveGroup(ctx context.Context, id wire.GroupID) error {
-	return e.await(ctx, id, func(then func(error)) { e.removeGroup(id, then) })
+	return e.await(ctx, id, func(onDone func(error)) { e.removeGroup(id, onDone) })
 }
 
 // removeGroup is RemoveGroup with a callback, which must not block.
-func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
-	done, ok := e.lockGroup(id, then)
+func (e *Engine) removeGroup(id wire.GroupID, onDone func(error)) {
+	done, ok := e.lockGroup(id, onDone)
 	if !ok {
 		return
 	}
@@ -133,26 +133,26 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	// writes.
 	queued := e.appliers.submitLast(g, func() {
 		closed = g.closeMachine()
-		e.enqueueTask(id, then, remove)
+		e.enqueueTask(id, onDone, remove)
 	})
 	if !queued {
-		then(g.stoppedError())
+		onDone(g.stoppedError())
 	}
 }
 
 // removeLeftovers drops what a locked group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
-func (e *Engine) removeLeftovers(id wire.GroupID, then func(error)) {
+func (e *Engine) removeLeftovers(id wire.GroupID, onDone func(error)) {
 	if _, exists := e.cfg.Log.State(id); !exists {
-		e.dropSnapshots(id, then)
+		e.dropSnapshots(id, onDone)
 		return
 	}
-	e.enqueueTask(id, then, func(w *worker) { e.dropLog(w, id, then) })
+	e.enqueueTask(id, onDone, func(w *worker) { e.dropLog(w, id, onDone) })
 }
 
 // dropLog drops the log of a locked group, then its snapshots. In the other order, a crash between the two would look like
 // damage.
-func (e *Engine) dropLog(w *worker, id wire.GroupID, then func(error)) {
-	w.commitUpdates(func() { e.dropSnapshots(id, then) }, wire.LogUpdate{Group: id, Drop: true})
+func (e *Engine) dropLog(w *worker, id wire.GroupID, onDone func(error)) {
+	w.commitUpdates(func() { e.dropSnapshots(id, onDone) }, wire.LogUpdate{Group: id, Drop: true})
 }
 
 // closeMachine closes a machine that is an io.Closer.
@@ -167,7 +167,7 @@ func (g *group) closeMachine() error {
 }
 
 // await calls start and waits for its callback. If the wait ends early, the operation goes on.
-func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then func(error))) error {
+func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(onDone func(error))) error {
 	ended := make(chan error, 1)
 	start(func(err error) { ended <- err })
 	select {

@@ -101,40 +101,40 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	}
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // reads.next derives from the earlier seed, so no two salts are equal
 	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
-		return e.await(ctx, id, func(then func(error)) {
-			e.enqueueTask(id, then, func(w *worker) { w.commitUpdates(func() { then(nil) }, u) })
+		return e.await(ctx, id, func(onDone func(error)) {
+			e.enqueueTask(id, onDone, func(w *worker) { w.commitUpdates(func() { onDone(nil) }, u) })
 		})
 	}
 	g, err := e.newGroup(cfg)
 	if err != nil {
 		return fmt.Errorf("restart group %d: %w", id, err)
 	}
-	return e.await(context.WithoutCancel(ctx), id, func(then func(error)) {
-		e.enqueueTask(id, then, func(w *worker) {
+	return e.await(context.WithoutCancel(ctx), id, func(onDone func(error)) {
+		e.enqueueTask(id, onDone, func(w *worker) {
 			w.replace(old, g)
-			then(nil)
+			onDone(nil)
 		})
 	})
 }
 
-// quiesce calls then once the machine of g, which has a fault, is no longer called and its core's last updates are in the log.
+// quiesce calls onDone once the machine of g, which has a fault, is no longer called and its core's last updates are in the log.
 // Without that wait, the next core could start from a log that changes under it.
-func (g *group) quiesce(then func(error)) {
+func (g *group) quiesce(onDone func(error)) {
 	e := g.e
 	flushLog := func(w *worker) {
 		if state, _ := e.cfg.Log.State(g.id); state.Err != nil { // the store takes no update of a damaged log
-			then(nil)
+			onDone(nil)
 			return
 		}
-		w.commitUpdates(func() { then(nil) }, wire.LogUpdate{Group: g.id})
+		w.commitUpdates(func() { onDone(nil) }, wire.LogUpdate{Group: g.id})
 	}
 	queued := e.appliers.submitLast(g, func() {
 		g.excludeReaders()() // waits for the concurrent queries in progress; later ones see the fault
 		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next task.
-		e.enqueueTask(g.id, then, flushLog)
+		e.enqueueTask(g.id, onDone, flushLog)
 	})
 	if !queued {
-		then(g.stoppedError())
+		onDone(g.stoppedError())
 	}
 }
 

@@ -123,5 +123,5 @@ func (s *Sample) write(frozen Frozen) error {
 		counted, err = frozen.WriteTo(to)
 		return err
 	})
-	return errors.Join(to.finish(counted, err), g.e.closeFrozen(g, frozen), g.e.ended(g))
+	return errors.Join(to.finish(counted, err), g.e.closeFrozen(g, frozen), g.e.stopReason(g))
 }

@@ -57,9 +57,9 @@ type snapshots struct {
 
 // snapshotRequest is a caller of MakeSnapshot.
 type snapshotRequest struct {
-	from wire.Index // one of this index or later will do
-	file bool       // a reference will not do
-	then func(wire.Snapshot, error)
+	from   wire.Index // one of this index or later will do
+	file   bool       // a reference will not do
+	onDone func(wire.Snapshot, error)
 }
 
 // snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision
@@ -107,7 +107,7 @@ func (w *worker) takeSnapshot(g *group) {
 	s.refresh(w.e, g)
 	if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut { // made here, or sent by a peer
 		s.wanted = have.Index <= s.wantedAfter
-		s.serve(have, file)
+		s.completeRequests(have, file)
 		return
 	}
 	state, err := g.core.SnapshotAt(g.handedOut)
@@ -139,7 +139,7 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	s.refresh(w.e, g)
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
-	s.serve(state, !s.isReference)
+	s.completeRequests(state, !s.isReference)
 	w.activate(g)
 	if s.wanted || len(s.requests) > 0 {
 		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
@@ -167,24 +167,24 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	s.backoff, s.wanted = int32(snapshotRetryElections*w.e.cfg.electionTicks()), true
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
-	s.answer(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
+	s.failRequests(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
 }
 
-// serve answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
-func (s *snapshots) serve(state wire.Snapshot, isFile bool) {
+// completeRequests answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
+func (s *snapshots) completeRequests(state wire.Snapshot, isFile bool) {
 	s.requests = slices.DeleteFunc(s.requests, func(a snapshotRequest) bool {
 		served := state.Index >= a.from && (isFile || !a.file)
 		if served {
-			a.then(state, nil)
+			a.onDone(state, nil)
 		}
 		return served
 	})
 }
 
-// answer fails all callers of MakeSnapshot.
-func (s *snapshots) answer(why *wire.Error) {
+// failRequests fails all callers of MakeSnapshot.
+func (s *snapshots) failRequests(why *wire.Error) {
 	for _, a := range s.requests {
-		a.then(wire.Snapshot{}, why)
+		a.onDone(wire.Snapshot{}, why)
 	}
 	s.requests = nil
 }
@@ -217,13 +217,13 @@ func (s *snapshots) needsNoTicks() bool {
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
 func (s *snapshots) drop(why *wire.Error) {
-	s.answer(why)
+	s.failRequests(why)
 	for _, x := range s.sends {
 		x.cancel(why)
 	}
 	if t := s.installing; t != nil {
 		s.installing = nil
-		t.then(why)
+		t.onDone(why)
 	}
 }
 
@@ -254,38 +254,38 @@ func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) 
 }
 
 // makeSnapshot is awaitSnapshot with a callback, which must not block.
-func (e *Engine) makeSnapshot(id wire.GroupID, file bool, then func(wire.Snapshot, error)) {
+func (e *Engine) makeSnapshot(id wire.GroupID, file bool, onDone func(wire.Snapshot, error)) {
 	g, err := e.group(id)
 	if err != nil {
-		then(wire.Snapshot{}, err)
+		onDone(wire.Snapshot{}, err)
 		return
 	}
-	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, file, then) }) {
-		then(wire.Snapshot{}, g.stoppedError())
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, file, onDone) }) {
+		onDone(wire.Snapshot{}, g.stoppedError())
 	}
 }
 
-func (w *worker) requestSnapshot(g *group, file bool, then func(wire.Snapshot, error)) {
+func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot, error)) {
 	s := &g.snaps
 	switch {
 	case w.halted:
-		then(wire.Snapshot{}, g.haltedError())
+		onDone(wire.Snapshot{}, g.haltedError())
 	case g.core == nil:
-		then(wire.Snapshot{}, g.fault.Load())
+		onDone(wire.Snapshot{}, g.fault.Load())
 	case s.machine == nil:
-		then(wire.Snapshot{}, g.errorf(wire.CodeBadRequest, "its state machine makes no snapshots"))
+		onDone(wire.Snapshot{}, g.errorf(wire.CodeBadRequest, "its state machine makes no snapshots"))
 	case g.handedOut == 0:
-		then(wire.Snapshot{}, &wire.Error{Code: wire.CodeNoLeader, Group: g.id, Cause: fmt.Errorf("nothing is applied yet")})
+		onDone(wire.Snapshot{}, &wire.Error{Code: wire.CodeNoLeader, Group: g.id, Cause: fmt.Errorf("nothing is applied yet")})
 	default:
 		if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
-			then(have, nil)
+			onDone(have, nil)
 			return
 		}
 		if len(s.requests) >= maxSnapshotRequests {
-			then(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.requests)))
+			onDone(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.requests)))
 			return
 		}
-		s.requests = append(s.requests, snapshotRequest{from: g.handedOut, file: file, then: then})
+		s.requests = append(s.requests, snapshotRequest{from: g.handedOut, file: file, onDone: onDone})
 		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }

@@ -227,7 +227,7 @@ func TestInstallFailsIfTheCorePanics(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	var err error
-	g.snaps.installing = &installation{state: wire.Snapshot{Index: 9, Term: 1}, then: func(e error) { err = e }}
+	g.snaps.installing = &installation{state: wire.Snapshot{Index: 9, Term: 1}, onDone: func(e error) { err = e }}
 	g.w.finishInstall(g, g.snaps.installing, nil) // it panics: no install was begun
 	wantCode(t, err, wire.CodeQuarantined)
 	if reported := eventsOf[SnapshotInstalled](n.events); len(reported) > 0 {

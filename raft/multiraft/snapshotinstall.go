@@ -13,28 +13,28 @@ import (
 // installation is the install of a received and stored snapshot into this replica. snapshotstream/DESIGN.md has the steps.
 // Immutable.
 type installation struct {
-	state wire.Snapshot
-	then  func(error)
+	state  wire.Snapshot
+	onDone func(error)
 }
 
 // OfferSnapshot asks whether to receive the snapshot that a peer announces with the MsgSnapshot m. It returns nil to accept. It
 // returns a *wire.Error if the replica does not need the snapshot, is installing another one, or is out of service.
 func (e *Engine) OfferSnapshot(ctx context.Context, m wire.Message) error {
-	return e.await(ctx, m.Group, func(then func(error)) { e.offerSnapshot(m, then) })
+	return e.await(ctx, m.Group, func(onDone func(error)) { e.offerSnapshot(m, onDone) })
 }
 
 // offerSnapshot is OfferSnapshot with a callback, which must not block.
-func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
+func (e *Engine) offerSnapshot(m wire.Message, onDone func(error)) {
 	g, err := e.servingGroup(m.Group)
 	if err == nil && (m.Type != wire.MsgSnapshot || m.To != e.cfg.Self || m.From == e.cfg.Self) {
 		e.stats.foreign.Add(1)
 		err = g.errorf(wire.CodeBadRequest, "the message in front of a snapshot is not one for node %d", e.cfg.Self)
 	}
 	if err != nil {
-		then(err)
+		onDone(err)
 		return
 	}
-	e.enqueueTask(g.id, then, func(w *worker) { w.handleSnapshotOffer(g, m, then) })
+	e.enqueueTask(g.id, onDone, func(w *worker) { w.handleSnapshotOffer(g, m, onDone) })
 }
 
 // servingGroup returns group id if it is in service.
@@ -53,9 +53,9 @@ func (g *group) takesNoSnapshots() *wire.Error {
 	return g.errorf(wire.CodeBadRequest, "its state machine takes no snapshots")
 }
 
-func (w *worker) handleSnapshotOffer(g *group, m wire.Message, then func(error)) {
+func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error)) {
 	if w.halted || g.core == nil {
-		then(g.outOfService())
+		onDone(g.outOfService())
 		return
 	}
 	wanted := false
@@ -70,19 +70,19 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, then func(error))
 		if wanted { // it can never catch up
 			g.quarantine(errNoRestore)
 		}
-		then(g.takesNoSnapshots())
+		onDone(g.takesNoSnapshots())
 		return
 	}
 	if g.snaps.installing != nil { // on this code the sender keeps its log: see group.stillInstalling
-		then(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
+		onDone(g.errorf(wire.CodeOverloaded, "an earlier snapshot is being installed"))
 		return
 	}
 	if !wanted {
-		then(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
+		onDone(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
 	g.required.index = max(g.required.index, g.handedOut+1) // a leader of an older release does not say so
-	then(nil)
+	onDone(nil)
 }
 
 // outOfService returns the replica's fault, or else the error for a halted log.
@@ -97,36 +97,36 @@ func (g *group) outOfService() *wire.Error {
 // machine has restored it and the log is about to move, or if it is no longer needed. Errors are *wire.Error. A failed install
 // leaves the replica unchanged or quarantined. If ctx ends, the install goes on.
 func (e *Engine) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
-	return e.await(ctx, id, func(then func(error)) { e.installSnapshot(id, s, then) })
+	return e.await(ctx, id, func(onDone func(error)) { e.installSnapshot(id, s, onDone) })
 }
 
 // installSnapshot is InstallSnapshot with a callback, which must not block.
-func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(error)) {
+func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, onDone func(error)) {
 	g, err := e.servingGroup(id)
 	if err == nil && g.snaps.machine == nil { // safe to read: it never changes
 		err = g.takesNoSnapshots()
 	}
 	if err != nil {
-		then(err)
+		onDone(err)
 		return
 	}
-	e.enqueueTask(id, then, func(w *worker) { w.beginInstall(g, &installation{state: s, then: then}) })
+	e.enqueueTask(id, onDone, func(w *worker) { w.beginInstall(g, &installation{state: s, onDone: onDone}) })
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
 // (I18).
 func (w *worker) beginInstall(g *group, t *installation) {
 	if w.halted || g.core == nil {
-		t.then(g.outOfService())
+		t.onDone(g.outOfService())
 		return
 	}
 	err := error(g.errorf(wire.CodeQuarantined, "the core failed"))
 	w.withActiveCore(g, func(core *raft.Core) { err = core.BeginInstall(t.state) })
 	switch {
 	case errors.Is(err, raft.ErrSnapshotOld):
-		t.then(nil)
+		t.onDone(nil)
 	case err != nil:
-		t.then(&wire.Error{Code: wire.CodeNotApplied, Group: g.id, Cause: err})
+		t.onDone(&wire.Error{Code: wire.CodeNotApplied, Group: g.id, Cause: err})
 	default:
 		g.snaps.installing = t
 		w.e.appliers.submit(applyJob{g: g, install: t})
@@ -151,7 +151,7 @@ func (a *applier) install(g *group, t *installation) error {
 		}
 		err = a.e.load(g.snaps.machine, g.id, &t.state, func(bytes int) error {
 			duty.Record(a.e.ctx, bytes)
-			return a.e.ended(g)
+			return a.e.stopReason(g)
 		})
 	}
 	if _, broken := errors.AsType[*restoreError](err); broken {
@@ -178,7 +178,7 @@ func (w *worker) finishInstall(g *group, t *installation, err error) {
 	if err != nil {
 		w.withActiveCore(g, func(core *raft.Core) { core.AbandonInstall() })
 		w.e.emit(SnapshotFailed{Group: g.id, Err: err})
-		t.then(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "the snapshot was not installed"})
+		t.onDone(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "the snapshot was not installed"})
 		return
 	}
 	err = g.errorf(wire.CodeQuarantined, "the core failed")
@@ -189,7 +189,7 @@ func (w *worker) finishInstall(g *group, t *installation, err error) {
 			err = nil
 		}
 	})
-	t.then(err)
+	t.onDone(err)
 }
 
 // advanceToSnapshot advances the worker's state of g to the installed snapshot s.

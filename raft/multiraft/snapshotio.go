@@ -110,7 +110,7 @@ func (w *restoreReader) Read(p []byte) (n int, err error) {
 	}
 	w.call.pause()
 	defer w.call.resume()
-	if err = cmp.Or(w.e.ended(nil), w.onChunk(w.last)); err == nil {
+	if err = cmp.Or(w.e.stopReason(nil), w.onChunk(w.last)); err == nil {
 		n, err = w.from.Read(p)
 	}
 	w.last, w.bytes = n, w.bytes+int64(n)
@@ -171,7 +171,7 @@ func (w *snapshotWriter) Write(p []byte) (n int, err error) {
 	w.call.pause()
 	defer w.call.resume()
 	for len(p) > 0 && w.err == nil {
-		if w.err = w.g.e.ended(w.g); w.err == nil {
+		if w.err = w.g.e.stopReason(w.g); w.err == nil {
 			var written int
 			written, w.err = w.to.Write(p[:min(len(p), saveChunkBytes)])
 			n, p = n+written, p[written:]

@@ -84,7 +84,7 @@ func (e *Engine) saveReference(g *group, state wire.Snapshot, frozen Frozen) boo
 	}
 	e.remover.put(saverJob{
 		do: func() {
-			err := e.ended(g) // a removed replica must not get a snapshot after its others were dropped
+			err := e.stopReason(g) // a removed replica must not get a snapshot after its others were dropped
 			if err == nil {
 				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
 			}

@@ -187,12 +187,12 @@ func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 		if err := to.finish(counted, err); err != nil {
 			return err
 		}
-		return e.ended(g) // a removed replica must not get a snapshot after its others were dropped
+		return e.stopReason(g) // a removed replica must not get a snapshot after its others were dropped
 	})
 }
 
-// ended returns an error if the engine has stopped or g has a fault. g may be nil.
-func (e *Engine) ended(g *group) error {
+// stopReason returns an error if the engine has stopped or g has a fault. g may be nil.
+func (e *Engine) stopReason(g *group) error {
 	if e.ctx.Err() != nil {
 		return errStopped
 	}
@@ -202,15 +202,15 @@ func (e *Engine) ended(g *group) error {
 	return nil
 }
 
-// dropSnapshots has the remover drop the snapshots of a group and call then, so that no worker waits for the disk.
-func (e *Engine) dropSnapshots(id wire.GroupID, then func(error)) {
+// dropSnapshots has the remover drop the snapshots of a group and call onDone, so that no worker waits for the disk.
+func (e *Engine) dropSnapshots(id wire.GroupID, onDone func(error)) {
 	if e.cfg.Snapshots == nil {
-		then(nil)
+		onDone(nil)
 		return
 	}
 	e.remover.put(saverJob{
-		do:     func() { then(e.cfg.Snapshots.Drop(id)) },
-		refuse: func() { then(&wire.Error{Code: wire.CodeStopped, Group: id}) },
+		do:     func() { onDone(e.cfg.Snapshots.Drop(id)) },
+		refuse: func() { onDone(&wire.Error{Code: wire.CodeStopped, Group: id}) },
 	})
 }
 

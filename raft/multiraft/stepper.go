@@ -123,29 +123,29 @@ func (s *Stepper) Apply() bool { return s.e.appliers.runNext(&s.applier) }
 func (s *Stepper) Save() bool { return s.e.remover.run() || s.e.saver.run() }
 
 // CreateGroup is Engine.CreateGroup.
-func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, then func(error)) {
-	s.e.createGroup(cfg, origin, then)
+func (s *Stepper) CreateGroup(cfg GroupConfig, origin wire.Membership, onDone func(error)) {
+	s.e.createGroup(cfg, origin, onDone)
 }
 
 // LayGroup is Engine.LayGroup.
-func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, then func(error)) {
-	s.e.createLog(id, at, then)
+func (s *Stepper) LayGroup(id wire.GroupID, at wire.Snapshot, onDone func(error)) {
+	s.e.createLog(id, at, onDone)
 }
 
 // RemoveGroup is Engine.RemoveGroup.
-func (s *Stepper) RemoveGroup(id wire.GroupID, then func(error)) { s.e.removeGroup(id, then) }
+func (s *Stepper) RemoveGroup(id wire.GroupID, onDone func(error)) { s.e.removeGroup(id, onDone) }
 
 // OfferSnapshot is Engine.OfferSnapshot.
-func (s *Stepper) OfferSnapshot(m wire.Message, then func(error)) { s.e.offerSnapshot(m, then) }
+func (s *Stepper) OfferSnapshot(m wire.Message, onDone func(error)) { s.e.offerSnapshot(m, onDone) }
 
 // InstallSnapshot is Engine.InstallSnapshot.
-func (s *Stepper) InstallSnapshot(g wire.GroupID, state wire.Snapshot, then func(error)) {
-	s.e.installSnapshot(g, state, then)
+func (s *Stepper) InstallSnapshot(g wire.GroupID, state wire.Snapshot, onDone func(error)) {
+	s.e.installSnapshot(g, state, onDone)
 }
 
 // MakeSnapshot is Engine.MakeSnapshot.
-func (s *Stepper) MakeSnapshot(g wire.GroupID, then func(wire.Snapshot, error)) {
-	s.e.makeSnapshot(g, true, then)
+func (s *Stepper) MakeSnapshot(g wire.GroupID, onDone func(wire.Snapshot, error)) {
+	s.e.makeSnapshot(g, true, onDone)
 }
 
 // Kill is Engine.Kill. It also fails the calls that wait for another node.

@@ -204,7 +204,7 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 	if st, _ := leader.s.Engine().GroupStatus(1); !leader.s.Drained() || st.Role == raft.Leader {
 		t.Errorf("drained %v: %+v", leader.s.Drained(), st)
 	}
-	successor := c.nodes[st(c, 1).Leader-1]
+	successor := c.nodes[statusAtNode2(c, 1).Leader-1]
 	successor.s.Propose(1, []byte("b"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
 	successor.s.Turn()
 	if !successor.s.BeginCommit() || len(successor.s.Writing()) != 1 {
@@ -222,8 +222,8 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 	}
 }
 
-// st is what the second node says of group id.
-func st(c *steppedCluster, id wire.GroupID) GroupStatus {
+// statusAtNode2 is what the second node says of group id.
+func statusAtNode2(c *steppedCluster, id wire.GroupID) GroupStatus {
 	s, _ := c.nodes[1].s.Engine().GroupStatus(id)
 	return s
 }

@@ -369,7 +369,7 @@ func (w *worker) apply() {
 
 func (w *worker) handleReadIndexes() {
 	for _, a := range w.readResults {
-		a.g.reads.answer(a.g, a.read)
+		a.g.reads.handleReadIndex(a.g, a.read)
 	}
 	clear(w.readResults)
 	w.readResults = w.readResults[:0]

@@ -14,13 +14,13 @@ import (
 func start(n wire.NodeID) Event { return startAt(n, wire.HardState{}) }
 
 func startAt(n wire.NodeID, h wire.HardState) Event {
-	return Event{Kind: EventStart, Node: n, HardState: h, Membership: abc}
+	return Event{Kind: EventStart, Node: n, HardState: h, Membership: initial}
 }
 
-var abc = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}
+var initial = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4}}
 
 func state(n wire.NodeID, role raft.Role, term wire.Term, commit wire.Index) Event {
-	return Event{Kind: EventState, Node: n, Role: role, Term: term, Index: commit, Membership: abc}
+	return Event{Kind: EventState, Node: n, Role: role, Term: term, Index: commit, Membership: initial}
 }
 
 func crash(n wire.NodeID) Event { return Event{Kind: EventCrash, Node: n} }
@@ -58,7 +58,7 @@ func changes(i wire.Index, t wire.Term, set wire.ChangeSet) wire.LogUpdate {
 	return u
 }
 
-// joint is on the way from abc to 1 and 4.
+// joint is on the way from initial to 1 and 4.
 var joint = wire.Membership{Voters: []wire.NodeID{1, 4}, Outgoing: []wire.NodeID{1, 2, 3}}
 
 func since(i wire.Index, m wire.Membership) wire.Membership {
@@ -66,18 +66,18 @@ func since(i wire.Index, m wire.Membership) wire.Membership {
 	return m
 }
 
-// in is e with another membership.
-func in(m wire.Membership, e Event) Event {
+// withMembers is e with another membership.
+func withMembers(m wire.Membership, e Event) Event {
 	e.Membership = m
 	return e
 }
 
-// has is the event of a membership that takes effect on n.
-func has(n wire.NodeID, m wire.Membership) Event {
+// hasMembers is the event of a membership that takes effect on n.
+func hasMembers(n wire.NodeID, m wire.Membership) Event {
 	return Event{Kind: EventMembership, Node: n, Membership: m}
 }
 
-func other(u wire.LogUpdate) wire.LogUpdate {
+func withOtherData(u wire.LogUpdate) wire.LogUpdate {
 	u = cloneUpdate(u)
 	u.Entries[0].Data = []byte("another")
 	return u
@@ -95,7 +95,7 @@ var committed = history(writes(1, entries(1, 1, 1)), state(1, raft.Follower, 1, 
 // since2 is the membership after a change in entry 2.
 var since2 = wire.Membership{Index: 2, Voters: []wire.NodeID{1, 2}}
 
-func makes(n wire.NodeID, m wire.Membership) Event {
+func appliesChange(n wire.NodeID, m wire.Membership) Event {
 	return Event{Kind: EventMembership, Node: n, Membership: m}
 }
 
@@ -116,11 +116,11 @@ func wakes(n wire.NodeID) Event { return Event{Kind: EventAwake, Node: n} }
 // everywhere are two entries of term 1 on all disks.
 var everywhere = history(stored(1, entries(1, 1, 1)), stored(2, entries(1, 1, 1)), stored(3, entries(1, 1, 1)), stored(4, entries(1, 1, 1)))
 
-func asks(n wire.NodeID, context uint64) Event {
+func readRequested(n wire.NodeID, context uint64) Event {
 	return Event{Kind: EventRead, Node: n, Context: context}
 }
 
-func answers(n wire.NodeID, context uint64, i wire.Index) Event {
+func readDone(n wire.NodeID, context uint64, i wire.Index) Event {
 	return Event{Kind: EventReadDone, Node: n, Context: context, Index: i}
 }
 
@@ -161,7 +161,7 @@ func TestCheckersFindViolations(t *testing.T) {
 		name      string
 		checker   string
 		good, bad []Event
-		says      string
+		wantErr   string
 	}{
 		{
 			"two leaders of a term", "I1 election safety",
@@ -190,13 +190,13 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"leader with votes of the incoming half", "I1 election quorum",
-			history(all, durable(1, vote(1, 1)), durable(2, vote(1, 1)), durable(4, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))),
-			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))), "outgoing [1 2 3]",
+			history(all, durable(1, vote(1, 1)), durable(2, vote(1, 1)), durable(4, vote(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 0))),
+			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 0))), "outgoing [1 2 3]",
 		},
 		{
 			"leader with votes of the outgoing half", "I1 election quorum",
-			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), durable(3, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))),
-			history(all, durable(2, vote(1, 1)), durable(3, vote(1, 1)), in(joint, state(1, raft.Leader, 1, 0))), "2 durable votes of voters [1 4]",
+			history(all, durable(1, vote(1, 1)), durable(4, vote(1, 1)), durable(3, vote(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 0))),
+			history(all, durable(2, vote(1, 1)), durable(3, vote(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 0))), "2 durable votes of voters [1 4]",
 		},
 		{
 			"leader without a committed entry", "I6 leader completeness",
@@ -216,7 +216,7 @@ func TestCheckersFindViolations(t *testing.T) {
 		{
 			"same place, other data", "I4 log matching",
 			history(all, writes(1, entries(1, 1)), writes(2, entries(1, 1))),
-			history(all, writes(1, entries(1, 1)), writes(2, other(entries(1, 1)))), "differs between 1 and 2",
+			history(all, writes(1, entries(1, 1)), writes(2, withOtherData(entries(1, 1)))), "differs between 1 and 2",
 		},
 		{
 			"same place, other past", "I4 log matching",
@@ -226,7 +226,7 @@ func TestCheckersFindViolations(t *testing.T) {
 		{
 			"append that misplaces an entry", "I4 log matching",
 			history(all, writes(1, entries(1, 1)), sends(wire.Message{Type: wire.MsgAppend, From: 1, Entries: entries(1, 1).Entries})),
-			history(all, writes(1, entries(1, 1)), sends(wire.Message{Type: wire.MsgAppend, From: 1, Entries: other(entries(1, 1)).Entries})), "differs",
+			history(all, writes(1, entries(1, 1)), sends(wire.Message{Type: wire.MsgAppend, From: 1, Entries: withOtherData(entries(1, 1)).Entries})), "differs",
 		},
 		{
 			"term falls along a log", "I4 log matching",
@@ -296,8 +296,8 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"commit of the incoming half", "I9 commit quorum",
-			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), stored(2, entries(1, 1)), in(joint, state(1, raft.Leader, 1, 1))),
-			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), in(joint, state(1, raft.Leader, 1, 1))), "on 2 disks of voters [1 4] outgoing",
+			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), stored(2, entries(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 1))),
+			history(all, elected(1, 1), stored(1, entries(1, 1)), stored(4, entries(1, 1)), withMembers(joint, state(1, raft.Leader, 1, 1))), "on 2 disks of voters [1 4] outgoing",
 		},
 		{
 			"commit of an earlier term by counting", "I9 commit term",
@@ -331,18 +331,18 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"stale read", "I14 linearizable read",
-			history(all, writes(1, entries(1, 1)), asks(2, 7), state(1, raft.Leader, 1, 1), answers(2, 7, 0)),
-			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), asks(2, 7), answers(2, 7, 0)), "1 was committed when it was asked",
+			history(all, writes(1, entries(1, 1)), readRequested(2, 7), state(1, raft.Leader, 1, 1), readDone(2, 7, 0)),
+			history(all, writes(1, entries(1, 1)), state(1, raft.Leader, 1, 1), readRequested(2, 7), readDone(2, 7, 0)), "1 was committed when it was asked",
 		},
 		{
 			"read answered twice", "I14 linearizable read",
-			history(all, asks(2, 7), answers(2, 7, 0)),
-			history(all, asks(2, 7), answers(2, 7, 0), answers(2, 7, 0)), "nobody waits for",
+			history(all, readRequested(2, 7), readDone(2, 7, 0)),
+			history(all, readRequested(2, 7), readDone(2, 7, 0), readDone(2, 7, 0)), "nobody waits for",
 		},
 		{
 			"read of what is not committed", "I14 linearizable read",
-			history(all, asks(2, 7), answers(2, 7, 0)),
-			history(all, asks(2, 7), answers(2, 7, 5)), "only 0 is committed",
+			history(all, readRequested(2, 7), readDone(2, 7, 0)),
+			history(all, readRequested(2, 7), readDone(2, 7, 5)), "only 0 is committed",
 		},
 		{
 			"learner campaigns", "I13 only voters campaign",
@@ -361,18 +361,18 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"one index, two memberships", "I12 membership chain",
-			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, joint), start(2))),
-			history(all, has(1, since(2, joint)), has(2, since(2, joint)), crash(2), in(since(2, abc), start(2))), "another one had",
+			history(all, hasMembers(1, since(2, joint)), hasMembers(2, since(2, joint)), crash(2), withMembers(since(2, joint), start(2))),
+			history(all, hasMembers(1, since(2, joint)), hasMembers(2, since(2, joint)), crash(2), withMembers(since(2, initial), start(2))), "another one had",
 		},
 		{
 			"two voters in one simple step", "I12 membership chain",
-			history(all, has(1, since(2, joint)), has(1, since(3, wire.Membership{Voters: []wire.NodeID{1, 4}}))),
-			history(all, has(1, since(2, wire.Membership{Voters: []wire.NodeID{1, 4}}))), "not all that decide",
+			history(all, hasMembers(1, since(2, joint)), hasMembers(1, since(3, wire.Membership{Voters: []wire.NodeID{1, 4}}))),
+			history(all, hasMembers(1, since(2, wire.Membership{Voters: []wire.NodeID{1, 4}}))), "not all that decide",
 		},
 		{
 			"change of a joint configuration", "I12 joint is left",
-			history(all, elected(1, 1), has(1, since(2, joint)), writes(1, changes(3, 1, wire.ChangeSet{}))),
-			history(all, elected(1, 1), has(1, since(2, joint)), writes(1, changes(3, 1, wire.OneChange(wire.ChangeRemove, 2)))), "appends 3@1 remove 2",
+			history(all, elected(1, 1), hasMembers(1, since(2, joint)), writes(1, changes(3, 1, wire.ChangeSet{}))),
+			history(all, elected(1, 1), hasMembers(1, since(2, joint)), writes(1, changes(3, 1, wire.OneChange(wire.ChangeRemove, 2)))), "appends 3@1 remove 2",
 		},
 		{
 			"leave without a joint configuration", "I12 joint is left",
@@ -381,33 +381,33 @@ func TestCheckersFindViolations(t *testing.T) {
 		},
 		{
 			"snapshot with another state", "I18 snapshot safety",
-			history(all, committed, snapshot(1, EventSnapshot, 2, abc, sumOf(entries(1, 1, 1).Entries))),
-			history(all, committed, snapshot(1, EventSnapshot, 2, abc, sumOf(entries(1, 1).Entries))), "another state",
+			history(all, committed, snapshot(1, EventSnapshot, 2, initial, sumOf(entries(1, 1, 1).Entries))),
+			history(all, committed, snapshot(1, EventSnapshot, 2, initial, sumOf(entries(1, 1).Entries))), "another state",
 		},
 		{
 			"snapshot with the membership of later", "I18 snapshot safety",
-			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 2, since2, sumOf(entries(1, 1, 1).Entries))),
-			history(all, committed, makes(1, since2), snapshot(1, EventSnapshot, 1, since2, sumOf(entries(1, 1).Entries))), "in effect there",
+			history(all, committed, appliesChange(1, since2), snapshot(1, EventSnapshot, 2, since2, sumOf(entries(1, 1, 1).Entries))),
+			history(all, committed, appliesChange(1, since2), snapshot(1, EventSnapshot, 1, since2, sumOf(entries(1, 1).Entries))), "in effect there",
 		},
 		{
 			"snapshot taken over by another state", "I18 snapshot safety",
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))),
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventInstalled, 2, abc, 7)), "another state",
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), snapshot(2, EventInstalled, 2, initial, sumOf(entries(1, 1, 1).Entries))),
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), snapshot(2, EventInstalled, 2, initial, 7)), "another state",
 		},
 		{
 			"snapshot taken over backwards", "I18 snapshot safety",
-			history(all, committed, applies(2, 1, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))),
-			history(all, committed, applies(2, 1, 1), applies(2, 2, 1), snapshot(2, EventInstalled, 2, abc, sumOf(entries(1, 1, 1).Entries))), "goes back from 2",
+			history(all, committed, applies(2, 1, 1), snapshot(2, EventInstalled, 2, initial, sumOf(entries(1, 1, 1).Entries))),
+			history(all, committed, applies(2, 1, 1), applies(2, 2, 1), snapshot(2, EventInstalled, 2, initial, sumOf(entries(1, 1, 1).Entries))), "goes back from 2",
 		},
 		{
 			"applied while a snapshot is taken over", "I18 snapshot safety",
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), snapshot(2, EventAbandoned, 2, abc, 0), applies(2, 1, 1)),
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), applies(2, 1, 1)), "applies entry 1 while",
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), snapshot(2, EventAbandoned, 2, initial, 0), applies(2, 1, 1)),
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), applies(2, 1, 1)), "applies entry 1 while",
 		},
 		{
 			"campaign while a snapshot is taken over", "I18 snapshot safety",
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), crash(2), state(2, raft.PreCandidate, 1, 0)),
-			history(all, committed, snapshot(2, EventInstall, 2, abc, 0), state(2, raft.PreCandidate, 1, 0)), "is pre-candidate while",
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), crash(2), state(2, raft.PreCandidate, 1, 0)),
+			history(all, committed, snapshot(2, EventInstall, 2, initial, 0), state(2, raft.PreCandidate, 1, 0)), "is pre-candidate while",
 		},
 		{
 			"start with another state", "I18 snapshot safety",
@@ -435,12 +435,12 @@ func TestCheckersFindViolations(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			tried[c.checker] = true
-			if at, err := watch(fresh(t, c.checker), c.good); err != nil {
+			if at, err := firstViolation(fresh(t, c.checker), c.good); err != nil {
 				t.Errorf("good history, event %d %q: %v", at, &c.good[at], err)
 			}
-			at, err := watch(fresh(t, c.checker), c.bad)
-			if err == nil || !strings.Contains(err.Error(), c.says) || at != len(c.bad)-1 {
-				t.Errorf("bad history: got %v at event %d, want %q at the last of %d", err, at, c.says, len(c.bad))
+			at, err := firstViolation(fresh(t, c.checker), c.bad)
+			if err == nil || !strings.Contains(err.Error(), c.wantErr) || at != len(c.bad)-1 {
+				t.Errorf("bad history: got %v at event %d, want %q at the last of %d", err, at, c.wantErr, len(c.bad))
 			}
 		})
 	}
@@ -463,8 +463,8 @@ func fresh(t *testing.T, name string) Checker {
 	return Checker{}
 }
 
-// watch shows a history to a checker and returns the first violation and the event that caused it.
-func watch(c Checker, h []Event) (int, error) {
+// firstViolation shows a history to a checker and returns the first violation and the event that caused it.
+func firstViolation(c Checker, h []Event) (int, error) {
 	m := NewModel()
 	for i := range h {
 		m.Observe(&h[i])

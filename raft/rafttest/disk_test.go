@@ -10,7 +10,7 @@ import (
 )
 
 func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
-	d := NewDisk(abc)
+	d := NewDisk(initial)
 	for token, u := range []wire.LogUpdate{entries(1, 1, 1), entries(2, 2), vote(3, 1)} {
 		if err := d.Write(1+raft.Token(token), u); err != nil {
 			t.Fatal(err)
@@ -34,7 +34,7 @@ func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
 }
 
 func TestDiskReadsAsItsPortSays(t *testing.T) {
-	d := NewDisk(abc)
+	d := NewDisk(initial)
 	if err := d.Write(1, entries(1, 1, 1, 2, 2)); err != nil {
 		t.Fatal(err)
 	}
@@ -71,10 +71,10 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 	hole := entries(3, 3, 3)
 	hole.Entries[1].Index = 9
 	for _, c := range []struct {
-		name  string
-		token int
-		u     wire.LogUpdate
-		says  string
+		name    string
+		token   int
+		u       wire.LogUpdate
+		wantErr string
 	}{
 		{"token of the last write", 2, vote(2, 1), "token does not rise"},
 		{"gap after what is queued", 3, entries(5, 3), "from 5 on do not fit"},
@@ -86,7 +86,7 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 		{"commit goes back", 3, wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 2, Vote: 1}}, "commit goes back"},
 		{"what is committed is overwritten", 3, entries(1, 2), "overwrites what is committed"},
 	} {
-		d := NewDisk(abc)
+		d := NewDisk(initial)
 		first := entries(1, 1, 1)
 		first.HardState.Commit = 1
 		second := vote(2, 1)
@@ -94,15 +94,15 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 		if err := errors.Join(d.Write(1, first), d.Write(2, second)); err != nil {
 			t.Fatal(err)
 		}
-		if err := d.Write(raft.Token(c.token), c.u); err == nil || !strings.Contains(err.Error(), c.says) {
-			t.Errorf("%s: %v, want %q", c.name, err, c.says)
+		if err := d.Write(raft.Token(c.token), c.u); err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 }
 
 // The core must not touch entries that are on their way to the disk.
 func TestDiskSeesEntriesChangeUnderWay(t *testing.T) {
-	d := NewDisk(abc)
+	d := NewDisk(initial)
 	u := entries(1, 1)
 	if err := d.Write(1, u); err != nil {
 		t.Fatal(err)

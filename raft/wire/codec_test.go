@@ -336,9 +336,9 @@ func TestSmallValuesRefused(t *testing.T) {
 	for i := range NodeID(MaxMembers) {
 		many, others = append(many, i+1), append(others, i+MaxMembers)
 	}
-	crowd := make([]Change, MaxChanges+1)
-	for i := range crowd {
-		crowd[i] = Change{ChangeRemove, NodeID(i + 1)}
+	tooMany := make([]Change, MaxChanges+1)
+	for i := range tooMany {
+		tooMany[i] = Change{ChangeRemove, NodeID(i + 1)}
 	}
 	for _, c := range []struct {
 		name string
@@ -351,7 +351,7 @@ func TestSmallValuesRefused(t *testing.T) {
 		{"change of kind 5", set(Change{5, 1}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
 		{"change of nobody", set(Change{Kind: ChangeRemove}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
 		{"two changes of one node", set(Change{ChangeRemove, 3}, Change{ChangePromote, 2}, Change{ChangePromote, 3}), func(r *Reader) { ReadChangeSet(r) }, ErrInvalid},
-		{"too many changes", set(crowd...), func(r *Reader) { ReadChangeSet(r) }, ErrLimit},
+		{"too many changes", set(tooMany...), func(r *Reader) { ReadChangeSet(r) }, ErrLimit},
 		{"node 0", nodes(0), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
 		{"nodes unsorted", nodes(2, 1), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
 		{"node twice", nodes(2, 2), func(r *Reader) { ReadNodes(r) }, ErrInvalid},
@@ -373,14 +373,14 @@ func TestSmallValuesRefused(t *testing.T) {
 
 // A batch may hold MaxBatchMessages messages and no more.
 func TestBatchLimit(t *testing.T) {
-	beats := make([]Message, MaxBatchMessages+5)
-	for i := range beats {
-		beats[i] = Message{Type: MsgHeartbeat, From: 1, To: 2}
+	heartbeats := make([]Message, MaxBatchMessages+5)
+	for i := range heartbeats {
+		heartbeats[i] = Message{Type: MsgHeartbeat, From: 1, To: 2}
 	}
-	if _, err := ReadMessages(NewReader(AppendMessages(nil, beats[:MaxBatchMessages])), nil); err != nil {
+	if _, err := ReadMessages(NewReader(AppendMessages(nil, heartbeats[:MaxBatchMessages])), nil); err != nil {
 		t.Error(err)
 	}
-	if _, err := ReadMessages(NewReader(AppendMessages(nil, beats)), nil); !errors.Is(err, ErrLimit) {
+	if _, err := ReadMessages(NewReader(AppendMessages(nil, heartbeats)), nil); !errors.Is(err, ErrLimit) {
 		t.Errorf("got %v, want ErrLimit", err)
 	}
 }

@@ -51,7 +51,7 @@ func TestAdministrationOverQUIC(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if diff := cmp.Diff(&step.want, c.nodes[0].asked.Load(), cmpopts.EquateEmpty()); diff != "" {
+		if diff := cmp.Diff(&step.want, c.nodes[0].lastAdmin.Load(), cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 	}

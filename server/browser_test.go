@@ -101,8 +101,8 @@ func (b *browser) await(condition string) {
 	})
 }
 
-// sees waits until the element of an id shows a text.
-func (b *browser) sees(id, text string) {
+// awaitText waits until the element of an id shows a text.
+func (b *browser) awaitText(id, text string) {
 	b.t.Helper()
 	b.await(fmt.Sprintf("(e => e.checkVisibility() && e.innerText.includes(%q))(document.getElementById(%q))", text, id))
 }

@@ -48,8 +48,8 @@ func encodedOf(t testing.TB, g wire.GroupID, state []byte) []byte {
 	return b.Bytes()
 }
 
-// exporting has every node of c export what export writes.
-func (c *fakeCluster) exporting(export func(ctx context.Context, g wire.GroupID, w io.Writer) error) {
+// setExport has every node of c export what export writes.
+func (c *fakeCluster) setExport(export func(ctx context.Context, g wire.GroupID, w io.Writer) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, n := range c.nodes {
@@ -57,8 +57,8 @@ func (c *fakeCluster) exporting(export func(ctx context.Context, g wire.GroupID,
 	}
 }
 
-// exported fetches a group and returns its state.
-func exported(ctx context.Context, cl *client.Client, g wire.GroupID) (state []byte, err error) {
+// fetchExport fetches a group and returns its state.
+func fetchExport(ctx context.Context, cl *client.Client, g wire.GroupID) (state []byte, err error) {
 	err = cl.Export(ctx, g, func(r io.Reader) error {
 		d, err := snapshotstream.NewDecoder(r)
 		if err == nil {
@@ -69,20 +69,20 @@ func exported(ctx context.Context, cl *client.Client, g wire.GroupID) (state []b
 	return state, err
 }
 
-// TestExport: a client gets a group's whole state, whichever node leads the group, from the empty one to many pieces.
+// TestExport: a client gets a group's whole state, whichever node leads the group, from the empty one to many chunks.
 func TestExport(t *testing.T) {
 	c := newCluster(t, newBackend(4), 3, defaultLimits())
 	files, states := map[wire.GroupID][]byte{}, map[wire.GroupID][]byte{}
 	for g, n := range map[wire.GroupID]int{1: 0, 2: 100, 3: protocol.MaxPieceBytes, 4: 9<<20 + 5} {
 		files[g], states[g] = snapshotOf(t, g, n)
 	}
-	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
+	c.setExport(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		_, err := w.Write(files[g])
 		return err
 	})
 	cl := c.dial(t, c.nodes[0])
 	for g, want := range states {
-		if got, err := exported(t.Context(), cl, g); err != nil || !bytes.Equal(got, want) {
+		if got, err := fetchExport(t.Context(), cl, g); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("group %d: %d bytes of %d, %v", g, len(got), len(want), err)
 		}
 	}
@@ -96,7 +96,7 @@ func TestExportBreaksOff(t *testing.T) {
 	var tries atomic.Int64
 	broken := func(how func(try int64, w io.Writer) error) {
 		tries.Store(0)
-		c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) error { return how(tries.Add(1), w) })
+		c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { return how(tries.Add(1), w) })
 	}
 	write := func(w io.Writer, b []byte) error { _, err := w.Write(b); return err }
 	cl := c.dial(t)
@@ -129,31 +129,31 @@ func TestExportBreaksOff(t *testing.T) {
 		},
 	} {
 		broken(how)
-		if got, err := exported(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) || tries.Load() != 3 {
+		if got, err := fetchExport(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) || tries.Load() != 3 {
 			t.Errorf("%s: %d bytes of %d after %d tries, %v", name, len(got), len(state), tries.Load(), err)
 		}
 	}
 	broken(func(_ int64, w io.Writer) error { return write(w, file[:2<<20]) })
 	var e *client.Error
-	if _, err := exported(t.Context(), cl, 1); !errors.As(err, &e) || tries.Load() != 10 {
+	if _, err := fetchExport(t.Context(), cl, 1); !errors.As(err, &e) || tries.Load() != 10 {
 		t.Errorf("always cut off: %d tries, %v", tries.Load(), err)
 	}
 	broken(func(_ int64, w io.Writer) error { return write(w, file) })
 	full := errors.New("disk full")
-	takes := func(r io.Reader) error {
+	consume := func(r io.Reader) error {
 		_, _ = io.ReadFull(r, make([]byte, 1)) // its own failure counts, not the reader's
 		return full
 	}
-	if err := cl.Export(t.Context(), 1, takes); err != full || tries.Load() != 1 {
+	if err := cl.Export(t.Context(), 1, consume); err != full || tries.Load() != 1 {
 		t.Errorf("the taker's own: %d tries, %v", tries.Load(), err)
 	}
 	broken(func(int64, io.Writer) error { return &wire.Error{Code: wire.CodeBadRequest, Detail: "none"} })
-	if _, err := exported(t.Context(), cl, 1); !errors.Is(err, client.ErrUsage) || tries.Load() != 1 {
+	if _, err := fetchExport(t.Context(), cl, 1); !errors.Is(err, client.ErrUsage) || tries.Load() != 1 {
 		t.Errorf("refused for good: %d tries, %v", tries.Load(), err)
 	}
 }
 
-// TestExportWaitsForItsReader: the host writes no further ahead of the client than a few pieces and QUIC's buffers. A client that reads
+// TestExportWaitsForItsReader: the host writes no further ahead of the client than a few chunks and QUIC's buffers. A client that reads
 // nothing is disconnected, which frees its slot.
 func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
@@ -162,7 +162,7 @@ func TestExportWaitsForItsReader(t *testing.T) {
 	file, _ := snapshotOf(t, 1, 32<<20)
 	var written atomic.Int64
 	ended := make(chan error, 1)
-	c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) (err error) {
+	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) (err error) {
 		defer func() { ended <- err }()
 		for b := file; len(b) > 0; b = b[min(len(b), 64<<10):] {
 			n, err := w.Write(b[:min(len(b), 64<<10)])
@@ -194,8 +194,8 @@ func TestExportWaitsForItsReader(t *testing.T) {
 		t.Errorf("%d bytes were taken from the host for a client that reads nothing", n)
 	}
 	small, state := snapshotOf(t, 1, 10)
-	c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(small); return err })
-	if got, err := exported(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) {
+	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(small); return err })
+	if got, err := fetchExport(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) {
 		t.Errorf("the next one: %v", err)
 	}
 }
@@ -206,7 +206,7 @@ func TestExportSendsKeepAlives(t *testing.T) {
 	l.exportKeepAlive = time.Millisecond
 	c := newCluster(t, newBackend(1), 1, l)
 	left := make(chan struct{})
-	c.exporting(func(ctx context.Context, _ wire.GroupID, _ io.Writer) error {
+	c.setExport(func(ctx context.Context, _ wire.GroupID, _ io.Writer) error {
 		<-ctx.Done()
 		close(left)
 		return context.Cause(ctx)
@@ -264,7 +264,7 @@ func TestSave(t *testing.T) {
 	c.mu.Unlock()
 	tries := map[wire.GroupID]int{}
 	var mu sync.Mutex
-	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
+	c.setExport(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		mu.Lock()
 		tries[g]++
 		file := files[g]
@@ -321,7 +321,7 @@ func TestSaveOfManyGroups(t *testing.T) {
 	files[large], _ = snapshotOf(t, large, 100<<10)
 	var mu sync.Mutex
 	conns, exports, cut := map[*clientConn]bool{}, 0, false
-	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
+	c.setExport(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		mu.Lock()
 		defer mu.Unlock()
 		conns[w.(*chunkWriter).c] = true

@@ -25,7 +25,7 @@ func TestSilentLeaderIsLeft(t *testing.T) {
 	}
 }
 
-// failOver loses a leader, names another after 400 ms, and returns how long the writes under way took.
+// failOver loses a leader, names another after 400 ms, and returns how long the writes in progress took.
 func failOver(t *testing.T, silent bool) time.Duration {
 	b := newBackend(1)
 	b.strict = true

@@ -115,14 +115,14 @@ func (b *backend) stats(t testing.TB, g wire.GroupID) kv.Stats {
 
 // fakeHost is one node of the fake cluster.
 type fakeHost struct {
-	id      wire.NodeID
-	b       *backend
-	refusal atomic.Pointer[wire.Error] // why it does not serve; nil if it does
-	health  atomic.Pointer[Health]
-	asked   atomic.Pointer[protocol.Admin]
-	moves   atomic.Pointer[[]protocol.TransferStatus]                    // the snapshots in transfer; nil for none
-	exports func(ctx context.Context, g wire.GroupID, w io.Writer) error // nil exports nothing
-	behind  atomic.Pointer[protocol.Routes]                              // its last view, once it is cut off
+	id          wire.NodeID
+	b           *backend
+	refusal     atomic.Pointer[wire.Error] // why it does not serve; nil if it does
+	health      atomic.Pointer[Health]
+	lastAdmin   atomic.Pointer[protocol.Admin]
+	transfers   atomic.Pointer[[]protocol.TransferStatus]                    // the snapshots in transfer; nil for none
+	exports     func(ctx context.Context, g wire.GroupID, w io.Writer) error // nil exports nothing
+	staleRoutes atomic.Pointer[protocol.Routes]                              // its last view, once it is cut off
 }
 
 func (h *fakeHost) GroupOf(s wire.Shard) wire.GroupID {
@@ -211,7 +211,6 @@ func (h *fakeHost) Health() Health {
 	return Health{}
 }
 
-// Administer notes what it was asked; some operations fail in ways of their own.
 func (h *fakeHost) Export(ctx context.Context, g wire.GroupID, w io.Writer) error {
 	h.b.mu.Lock()
 	leader, export := h.b.mu.leaders[g], h.exports
@@ -225,8 +224,9 @@ func (h *fakeHost) Export(ctx context.Context, g wire.GroupID, w io.Writer) erro
 	return export(ctx, g, w)
 }
 
+// Administer records the request. Some operations fail in ways of their own.
 func (h *fakeHost) Administer(_ context.Context, a protocol.Admin) (wire.GroupID, string, error) {
-	h.asked.Store(&a)
+	h.lastAdmin.Store(&a)
 	switch {
 	case a.Op == protocol.OpRemoveNode && a.Node == 1:
 		return 0, "", &wire.Error{Code: wire.CodeUnsafe, Cause: &placement.QuorumError{Node: a.Node, Groups: []wire.GroupID{1}}}
@@ -240,8 +240,8 @@ func (h *fakeHost) Status() *protocol.Status {
 	h.b.mu.Lock()
 	defer h.b.mu.Unlock()
 	s := &protocol.Status{Cluster: "test", ClusterID: strings.Repeat("0", 32), Epoch: 7, Node: h.id}
-	if moves := h.moves.Load(); moves != nil {
-		s.Transfers = slices.Clone(*moves)
+	if transfers := h.transfers.Load(); transfers != nil {
+		s.Transfers = slices.Clone(*transfers)
 	}
 	s.Groups = append(s.Groups, protocol.GroupStatus{ID: 0, Term: 1, Voters: []wire.NodeID{1}})
 	for _, n := range h.b.mu.nodes {
@@ -254,7 +254,7 @@ func (h *fakeHost) Status() *protocol.Status {
 }
 
 func (h *fakeHost) Routes() *protocol.Routes {
-	if r := h.behind.Load(); r != nil {
+	if r := h.staleRoutes.Load(); r != nil {
 		return r
 	}
 	h.b.mu.Lock()

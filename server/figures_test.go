@@ -101,8 +101,8 @@ func TestOlderClientsGetNoKeyspaces(t *testing.T) {
 	s := withKeyspaces(t, 2)
 	for version, want := range map[protocol.Version]int64{protocol.VersionSurvey: 0, protocol.VersionKeyspaces: 2} {
 		for _, kind := range []protocol.Kind{protocol.KindReport, protocol.KindSurvey} {
-			asked := task{conn: &clientConn{server: s, version: version}, kind: kind}
-			if reply, err := asked.execute(t.Context()); err != nil || reply.Status.KeyspaceTotals.Count != want {
+			req := task{conn: &clientConn{server: s, version: version}, kind: kind}
+			if reply, err := req.execute(t.Context()); err != nil || reply.Status.KeyspaceTotals.Count != want {
 				t.Errorf("version %d, kind %d: %+v, %v", version, kind, reply.Status, err)
 			} else if want > 0 && reply.Status.Keyspaces[1].Backup != nil {
 				t.Errorf("version %d, kind %d: it cannot decode a backup", version, kind)
@@ -123,8 +123,8 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 
 func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 	view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 7, Kind: catalog.KeyspaceKind, Name: "team-a"}}}
-	asked := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
-	if e := asked.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
+	req := task{conn: &clientConn{server: &Server{view: func() *catalog.View { return view }}}, kind: protocol.KindAdmin}
+	if e := req.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"}); e.Detail != "too few in groups 7 (team-a): wait" {
 		t.Error(e)
 	}
 }

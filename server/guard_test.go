@@ -32,7 +32,7 @@ func status(t *testing.T, c *http.Client, url, host string) int {
 // Without a token, only local host names are accepted. A web page whose name was made to point at loopback (DNS rebinding) has the server's
 // own origin, and only its Host header reveals it.
 func TestForeignNamesAreRefused(t *testing.T) {
-	w := newWeb(t, Config{LocalNames: true})
+	w := newHTTPNode(t, Config{LocalNames: true})
 	for host, want := range map[string]int{
 		"": 404, "127.0.0.1:7480": 404, "[::1]:7480": 404, "localhost:7480": 404, "LOCALHOST": 404, "10.1.2.3": 404,
 		"evil.example": 401, "evil.example:7480": 401, "localhost.evil.example": 401, "127.0.0.1.evil.example:80": 401,
@@ -44,7 +44,7 @@ func TestForeignNamesAreRefused(t *testing.T) {
 			t.Errorf("health check by host %q: status %d", host, got)
 		}
 	}
-	guarded := newWeb(t, Config{LocalNames: true, Token: []byte("secret")})
+	guarded := newHTTPNode(t, Config{LocalNames: true, Token: []byte("secret")})
 	if code, _, _ := guarded.do(t, http.MethodGet, "/v1/kv/k", "", "Authorization", "Bearer secret"); code != 404 {
 		t.Errorf("with the token: status %d", code)
 	}
@@ -61,7 +61,7 @@ func TestClientCertificates(t *testing.T) {
 		}
 		return []tls.Certificate{must[*pki.Credentials](t)(b.Credentials()).Certificate}
 	}
-	w := newWeb(t, Config{ClientCerts: true})
+	w := newHTTPNode(t, Config{ClientCerts: true})
 	srv := httptest.NewUnstartedServer(w.server.Handler())
 	srv.TLS = pki.NewSource(must[*pki.Credentials](t)(own.Credentials())).HTTPConfig()
 	srv.Config.ErrorLog = log.New(io.Discard, "", 0)

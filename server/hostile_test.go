@@ -52,7 +52,7 @@ func (c *fakeCluster) connectRejected(t *testing.T, n *fakeNode) protocol.CloseC
 	qc, err := c.connect(t, n)
 	if err == nil {
 		r := &rawConn{qc: qc}
-		return r.ended(t)
+		return r.awaitCloseCode(t)
 	}
 	var app *quic.ApplicationError
 	if !errors.As(err, &app) || !app.Remote {
@@ -83,8 +83,8 @@ func request(q protocol.Request) []byte {
 	return protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendRequest(dst, &q) })
 }
 
-// ended waits for the server to close the connection and returns its code.
-func (r *rawConn) ended(t *testing.T) protocol.CloseCode {
+// awaitCloseCode waits for the server to close the connection and returns its code.
+func (r *rawConn) awaitCloseCode(t *testing.T) protocol.CloseCode {
 	t.Helper()
 	select {
 	case <-r.qc.Context().Done():
@@ -106,7 +106,7 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 	cl := c.dial(t)
 	l := defaultLimits()
 	l.helloTimeout = 500 * time.Millisecond // far more than it takes to open a stream
-	impatient := c.start(t, 2, "", l)
+	shortTimeout := c.start(t, 2, "", l)
 	length := func(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 	body := func(b ...byte) []byte { return append(length(uint32(len(b))), b...) }
 	for name, test := range map[string]struct {
@@ -136,7 +136,7 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			node := c.nodes[0]
 			if test.want == protocol.CloseTimeout {
-				node = impatient
+				node = shortTimeout
 			}
 			r := c.raw(t, node)
 			if test.hello {
@@ -148,7 +148,7 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 			if test.then != nil {
 				test.then(r)
 			}
-			if got := r.ended(t); got != test.want {
+			if got := r.awaitCloseCode(t); got != test.want {
 				t.Errorf("closed with %#x, want %#x", got, test.want)
 			}
 		})
@@ -192,7 +192,7 @@ func TestSlowReaderIsCutOff(t *testing.T) {
 			t.Errorf("a good client meanwhile: %v", err)
 		}
 	}
-	if got := r.ended(t); got != protocol.CloseOverload {
+	if got := r.awaitCloseCode(t); got != protocol.CloseOverload {
 		t.Errorf("closed with %#x", got)
 	}
 }
@@ -247,7 +247,7 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 			r.send(t, request(protocol.Request{Kind: protocol.KindPut, ID: uint64(i), Key: key(i)}))
 		}
 	}
-	answers := func(r *rawConn, n int) (served int) {
+	readReplies := func(r *rawConn, n int) (served int) {
 		t.Helper()
 		for range n {
 			var p protocol.Reply
@@ -266,19 +266,19 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	first.hello(t, anyVersion)
 	second.hello(t, anyVersion)
 	put(first, 25)
-	early := answers(first, 15) // the connection has capacity for 10
+	early := readReplies(first, 15) // the connection has capacity for 10
 	put(second, 12)
-	early += answers(second, 7) // the node has capacity for 5 more
+	early += readReplies(second, 7) // the node has capacity for 5 more
 	release()
-	if late := answers(first, 10) + answers(second, 5); early != 0 || late != 15 {
+	if late := readReplies(first, 10) + readReplies(second, 5); early != 0 || late != 15 {
 		t.Errorf("%d requests served beside those held, %d of 15 held ones afterwards", early, late)
 	}
-	for served := 0; served == 0; served = answers(second, 1) { // a worker is free only a moment after its reply
+	for served := 0; served == 0; served = readReplies(second, 1) { // a worker is free only a moment after its reply
 		put(second, 1)
 	}
 }
 
-// TestCloseWhileBusy: Close ends requests under way and tells clients why.
+// TestCloseWhileBusy: Close ends requests in progress and tells clients why.
 func TestCloseWhileBusy(t *testing.T) {
 	b := newBackend(1)
 	hung := make(chan struct{}, 100)
@@ -298,7 +298,7 @@ func TestCloseWhileBusy(t *testing.T) {
 	if err := c.nodes[0].server.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := r.ended(t); got != protocol.CloseShutdown {
+	if got := r.awaitCloseCode(t); got != protocol.CloseShutdown {
 		t.Errorf("closed with %#x", got)
 	}
 	if err := c.nodes[0].server.Close(t.Context()); err != nil {

@@ -19,27 +19,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// web is the HTTP side of a fake node.
-type web struct {
+// httpNode is the HTTP side of a fake node.
+type httpNode struct {
 	*fakeHost
 	server *Server
 	http   *httptest.Server
 }
 
-func newWeb(t *testing.T, cfg Config) *web {
+func newHTTPNode(t *testing.T, cfg Config) *httpNode {
 	t.Helper()
-	return newWebWith(t, &fakeHost{id: 1, b: newBackend(2)}, cfg)
+	return newHTTPNodeWith(t, &fakeHost{id: 1, b: newBackend(2)}, cfg)
 }
 
-// newWebOver is the HTTP side of a node there is.
-func newWebOver(t *testing.T, h *fakeHost) *web {
+// newHTTPNodeOver is the HTTP side of a node there is.
+func newHTTPNodeOver(t *testing.T, h *fakeHost) *httpNode {
 	t.Helper()
-	return newWebWith(t, h, Config{})
+	return newHTTPNodeWith(t, h, Config{})
 }
 
-func newWebWith(t *testing.T, h *fakeHost, cfg Config) *web {
+func newHTTPNodeWith(t *testing.T, h *fakeHost, cfg Config) *httpNode {
 	t.Helper()
-	w := &web{fakeHost: h}
+	w := &httpNode{fakeHost: h}
 	w.server = newServer(w.fakeHost, cfg, defaultLimits())
 	w.http = httptest.NewServer(w.server.Handler())
 	t.Cleanup(func() {
@@ -52,7 +52,7 @@ func newWebWith(t *testing.T, h *fakeHost, cfg Config) *web {
 }
 
 // do sends one request and returns status, body and headers.
-func (w *web) do(t *testing.T, method, path, body string, header ...string) (int, string, http.Header) {
+func (w *httpNode) do(t *testing.T, method, path, body string, header ...string) (int, string, http.Header) {
 	t.Helper()
 	r := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), method, w.http.URL+path, strings.NewReader(body)))
 	for i := 0; i < len(header); i += 2 {
@@ -79,7 +79,7 @@ func problem(t *testing.T, body string) protocol.Problem {
 }
 
 func TestHTTPKeys(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	long := strings.Repeat("k", protocol.MaxKeyBytes)
 	rev := ""
 	for i, test := range []struct {
@@ -137,7 +137,7 @@ func TestHTTPKeys(t *testing.T) {
 
 // TestHTTPAnswersAreInformative: a binary key comes back unchanged, and a mistake in a request names no group and has a next step.
 func TestHTTPAnswersAreInformative(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	_, body, _ := w.do(t, "PUT", "/v1/kv/%ff%fe", "x")
 	if !strings.Contains(body, `"key":"//4="`) || !strings.Contains(body, `"key_encoding":"base64"`) {
 		t.Errorf("key ff fe is told as %s", body)
@@ -152,7 +152,7 @@ func TestHTTPAnswersAreInformative(t *testing.T) {
 
 // TestHTTPErrors: each kind of failure has its status; only a write that may have been applied reports an unknown outcome.
 func TestHTTPErrors(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	w.server.limits.leaderWait = 50 * time.Millisecond
 	var f fault
 	w.b.fault = func(wire.NodeID, wire.GroupID) fault { return f }
@@ -191,7 +191,7 @@ func TestHTTPErrors(t *testing.T) {
 
 // TestHealth: liveness is about this process alone, readiness about serving.
 func TestHealth(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	check := func(path string, status int, contains string) {
 		t.Helper()
 		if got, body, _ := w.do(t, "GET", path, ""); got != status || !strings.Contains(body, contains) {
@@ -216,7 +216,7 @@ func TestHealth(t *testing.T) {
 
 func TestStatusVersionMetricsAndPage(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	w := newWeb(t, Config{Metrics: registry, Registerer: registry, Version: Version{Version: "v1", WireMin: 1, WireMax: 2}})
+	w := newHTTPNode(t, Config{Metrics: registry, Registerer: registry, Version: Version{Version: "v1", WireMin: 1, WireMax: 2}})
 	status, body, header := w.do(t, "GET", "/v1/status", "")
 	want := `{"cluster":"test","cluster_id":"00000000000000000000000000000000","epoch":7,"node":1,"nodes":[],"groups":[` +
 		`{"id":0,"leader":0,"term":1,"commit":0,"applied":0,"voters":[1],"learners":[],"kind":"","wanted_voters":[],"wanted_learners":[],"preferred":0,"moving":false},`
@@ -246,7 +246,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 	if status, _, _ := w.do(t, "GET", "/debug/pprof/", ""); status != 404 {
 		t.Errorf("profiles without debug: %d", status)
 	}
-	debug := newWeb(t, Config{Debug: true})
+	debug := newHTTPNode(t, Config{Debug: true})
 	if status, _, _ := debug.do(t, "GET", "/debug/pprof/", ""); status != 200 {
 		t.Errorf("profiles with debug: %d", status)
 	}
@@ -255,7 +255,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 // TestTokenGuardsEveryPath: without the token nothing but health and the empty page is shown, whatever the path looks like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true, Manual: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
+	w := newHTTPNode(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true, Manual: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
 	for _, p := range []struct{ method, path string }{
 		{"GET", "/v1/status"},
 		{"GET", "/v1/keys"},
@@ -296,7 +296,7 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 
 // TestOtherSitesCannotWrite: a page in a browser must not write to a node on the same machine.
 func TestOtherSitesCannotWrite(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	if status, _, _ := w.do(t, "PUT", "/v1/kv/a", "x", "Sec-Fetch-Site", "cross-site"); status != 403 {
 		t.Errorf("cross-site write: %d", status)
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestHTTPConditions(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	tag := ""
 	for _, c := range []struct {
 		request, header, value string
@@ -54,7 +54,7 @@ func TestHTTPConditions(t *testing.T) {
 // Another writer comes between the read that a condition needs and the write.
 func TestHTTPConditionHoldsAtTheWrite(t *testing.T) {
 	for op, want := range map[kv.Op]int{kv.OpPut: 200, kv.OpDelete: 412} {
-		w := newWeb(t, Config{})
+		w := newHTTPNode(t, Config{})
 		w.b.fault = func(_ wire.NodeID, g wire.GroupID) fault {
 			if w.b.proposals.Load() == 2 {
 				_, _ = w.Propose(t.Context(), g, kv.AppendCommand(nil, &kv.Command{Op: op, Key: []byte("a")}))
@@ -69,7 +69,7 @@ func TestHTTPConditionHoldsAtTheWrite(t *testing.T) {
 }
 
 func TestHTTPMethods(t *testing.T) {
-	w := newWeb(t, Config{Token: []byte("secret")})
+	w := newHTTPNode(t, Config{Token: []byte("secret")})
 	w.refusal.Store(&wire.Error{Code: wire.CodeNoLeader})
 	for request, want := range map[string]int{
 		"OPTIONS /": 200, "OPTIONS /livez": 200, "OPTIONS /readyz": 503, "HEAD /readyz": 503, "OPTIONS /v1/kv/a": 200,

@@ -13,7 +13,7 @@ import (
 
 // Pages end at the limit, at a group's bytes and at the bytes of their keys. No key is left out or repeated.
 func TestHTTPListsInPages(t *testing.T) {
-	w := newWebOver(t, &fakeHost{id: 1, b: newBackend(3)})
+	w := newHTTPNodeOver(t, &fakeHost{id: 1, b: newBackend(3)})
 	var want []string
 	for i := range 100 {
 		k, value := fmt.Sprintf("p/%03d +&\xff%s", i, strings.Repeat("k", 4000)), ""
@@ -50,7 +50,7 @@ func TestHTTPListsInPages(t *testing.T) {
 
 // The address of the next page can be copied as it stands. Other answers escape ampersands.
 func TestHTTPAmpersands(t *testing.T) {
-	w := newWeb(t, Config{})
+	w := newHTTPNode(t, Config{})
 	for _, key := range []string{"a&", "b&"} {
 		if _, body, _ := w.do(t, "PUT", kvPrefix+key, ""); !strings.Contains(body, `\u0026`) {
 			t.Error(body)

@@ -12,13 +12,13 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// trickle is a body that comes over a slow link.
-type trickle struct {
+// slowBody is a body that comes over a slow link.
+type slowBody struct {
 	left     int
-	interval time.Duration // a piece
+	interval time.Duration // per chunk
 }
 
-func (b *trickle) Read(p []byte) (int, error) {
+func (b *slowBody) Read(p []byte) (int, error) {
 	if b.left == 0 {
 		return 0, io.EOF
 	}
@@ -34,7 +34,7 @@ func TestSlowUpload(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
-		body := &trickle{left: protocol.MaxValueBytes, interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
+		body := &slowBody{left: protocol.MaxValueBytes, interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
 		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/v1/kv/a", body))
 		if w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)
@@ -58,23 +58,23 @@ func TestLargeBodiesShareOneBound(t *testing.T) {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
 		testenv.Bubble(t, func(t *testing.T) {
 			h := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits()).Handler()
-			ask := func(method, key string, size, want int) {
+			send := func(method, key string, size, want int) {
 				t.Helper()
 				w := httptest.NewRecorder()
-				if h.ServeHTTP(w, httptest.NewRequest(method, kvPrefix+key, &trickle{left: size})); w.Code != want {
+				if h.ServeHTTP(w, httptest.NewRequest(method, kvPrefix+key, &slowBody{left: size})); w.Code != want {
 					t.Errorf("%s %s: %d %.100q", method, key, w.Code, w.Body)
 				}
 			}
-			ask(http.MethodPut, "large", maxBody, 200)
+			send(http.MethodPut, "large", maxBody, 200)
 			for range bodyBytes / maxBody {
-				go h.ServeHTTP(slowReader{httptest.NewRecorder()}, httptest.NewRequest(method, kvPrefix+"large", &trickle{left: 2 * smallBody}))
+				go h.ServeHTTP(slowReader{httptest.NewRecorder()}, httptest.NewRequest(method, kvPrefix+"large", &slowBody{left: 2 * smallBody}))
 			}
 			synctest.Wait()
-			ask(http.MethodPut, "small", smallBody, 200)
-			ask(http.MethodGet, "small", 0, 200)
-			ask(method, "large", maxBody, 503)
+			send(http.MethodPut, "small", smallBody, 200)
+			send(http.MethodGet, "small", 0, 200)
+			send(method, "large", maxBody, 503)
 			time.Sleep(time.Minute - httpTimeout - time.Second)
-			ask(method, "large", maxBody, 200)
+			send(method, "large", maxBody, 200)
 		})
 	}
 }

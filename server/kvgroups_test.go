@@ -25,7 +25,7 @@ func (m countingMachine) Query([]byte) ([]byte, error) { return []byte("42"), ni
 
 func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 	const foreign, own = 1, 2
-	f := newFleet(t, 1)
+	f := newRealCluster(t, 1)
 	var commands atomic.Int64
 	host, err := flotilla.Open(t.Context(), flotilla.Config{
 		Dir: t.TempDir(), NodeID: 1, Cluster: "harbour", InitialCluster: f.peers, Groups: 2, Conn: f.nodes[1].socket,

@@ -27,7 +27,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 	if _, err := cl.Put(t.Context(), key(1), nil); err != nil { // its session is open
 		t.Fatal(err)
 	}
-	h := newWebOver(t, c.nodes[0].fakeHost)
+	h := newHTTPNodeOver(t, c.nodes[0].fakeHost)
 	for _, put := range []func() error{
 		func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // else the client would try forever
@@ -67,7 +67,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 func TestLeaderTimeoutEnds(t *testing.T) {
 	b := newBackend(1)
 	b.fault = func(wire.NodeID, wire.GroupID) fault { return faultNoLeader }
-	h := newWebOver(t, &fakeHost{id: 1, b: b})
+	h := newHTTPNodeOver(t, &fakeHost{id: 1, b: b})
 	h.server.limits.leaderWait = 500 * time.Millisecond
 	if status, body, _ := h.do(t, http.MethodPut, "/v1/kv/a", "x"); status != http.StatusServiceUnavailable || problem(t, body).Code != "no_leader" {
 		t.Errorf("%d %s", status, body)

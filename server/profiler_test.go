@@ -17,7 +17,7 @@ func TestProfilerIsOnlyAtTheNodesHandler(t *testing.T) {
 		t.Errorf("importing this package adds %q to the default mux", pattern)
 	}
 	const gzip = "\x1f\x8b"
-	w := newWeb(t, Config{Debug: true})
+	w := newHTTPNode(t, Config{Debug: true})
 	for path, want := range map[string]string{
 		"": "goroutine?debug=1", "heap": gzip, "goroutine?debug=1": "goroutine profile", "cmdline": "server.test", "symbol": "num_symbols",
 		"profile?seconds=0.01": gzip, "trace?seconds=0.01": " trace", "nothing": "Unknown profile", "heap?seconds=0.01": gzip,
@@ -42,18 +42,18 @@ func TestAGuardedNodeWarnsOfTheDefaultMux(t *testing.T) {
 		"no guard":     {Config{}, false, 0},
 		"its own mux":  {Config{ClientCerts: true}, true, 0},
 	} {
-		var said strings.Builder
-		log.SetOutput(&said)
+		var logged strings.Builder
+		log.SetOutput(&logged)
 		http.DefaultServeMux = http.NewServeMux()
 		mux := http.DefaultServeMux
 		if c.ownMux {
 			mux = http.NewServeMux()
 		}
-		mux.Handle("/", newWeb(t, c.cfg).server.Handler())
+		mux.Handle("/", newHTTPNode(t, c.cfg).server.Handler())
 		for range 2 {
 			mux.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/version", nil))
 		}
-		if got := strings.Count(said.String(), "/debug/vars"); got != c.warnings {
+		if got := strings.Count(logged.String(), "/debug/vars"); got != c.warnings {
 			t.Errorf("%s: %d warnings, want %d", name, got, c.warnings)
 		}
 	}
@@ -61,10 +61,10 @@ func TestAGuardedNodeWarnsOfTheDefaultMux(t *testing.T) {
 
 func TestProfilesOfContentionHaveSamples(t *testing.T) {
 	var mu sync.Mutex
-	var rivals sync.WaitGroup
-	t.Cleanup(rivals.Wait)
+	var contenders sync.WaitGroup
+	t.Cleanup(contenders.Wait)
 	for range 4 {
-		rivals.Go(func() {
+		contenders.Go(func() {
 			for t.Context().Err() == nil {
 				mu.Lock()
 				time.Sleep(time.Millisecond)
@@ -74,9 +74,9 @@ func TestProfilesOfContentionHaveSamples(t *testing.T) {
 	}
 	for _, name := range []string{"mutex", "block"} {
 		for try := 0; ; try++ {
-			answer := httptest.NewRecorder()
-			serveProfile(answer, httptest.NewRequest("GET", profilerPrefix+name+"?seconds=0.05", nil))
-			p, err := profile.Parse(answer.Body)
+			response := httptest.NewRecorder()
+			serveProfile(response, httptest.NewRequest("GET", profilerPrefix+name+"?seconds=0.05", nil))
+			p, err := profile.Parse(response.Body)
 			if err != nil || try == 100 {
 				t.Fatalf("%s has no samples: %v", name, err)
 			}

@@ -18,13 +18,13 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// diskOwner is a keyspaceHost that also reports its disk.
-type diskOwner struct {
+// hostWithDisk is a keyspaceHost that also reports its disk.
+type hostWithDisk struct {
 	keyspaceHost
 	disk protocol.NodeReport
 }
 
-func (d diskOwner) report() *protocol.Status {
+func (d hostWithDisk) report() *protocol.Status {
 	st := d.keyspaceHost.report()
 	st.Nodes[0].Report = &d.disk
 	return st
@@ -104,15 +104,15 @@ func TestStatusSaysWhenQuotasExceedTheDisk(t *testing.T) {
 		"what is used counts too": {2 << 30, 8 << 30, ""},
 		"of unknown size":         {1 << 30, -1, ""},
 	} {
-		host := diskOwner{keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
+		host := hostWithDisk{keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
 		s := Over(host, Config{Keyspaces: func() []protocol.KeyspaceStatus { return keyspaces }})
-		st, said := s.survey(), ""
+		st, text := s.survey(), ""
 		for _, f := range st.Findings {
 			if f.Code == "quotas_exceed_disk" && f.Node == 1 {
-				said = f.Text
+				text = f.Text
 			}
 		}
-		if st.Verdict != protocol.Healthy || (said == "") != (c.want == "") || !strings.Contains(said, c.want) {
+		if st.Verdict != protocol.Healthy || (text == "") != (c.want == "") || !strings.Contains(text, c.want) {
 			t.Errorf("a disk %s: %s, %v; want healthy and %q", name, st.Verdict, st.Findings, c.want)
 		}
 		orFatal(t, s.Close(context.Background()))

@@ -19,23 +19,23 @@ import (
 	"flotilla/raft/wire"
 )
 
-// holder has a certificate with all rights, and a connection to one node.
-type holder struct {
+// certClient has a certificate with all rights, and a connection to one node.
+type certClient struct {
 	*client.Client
 	cert *x509.Certificate
 	node *Server
 }
 
-func (f *fleet) holder(id wire.NodeID, validity time.Duration) holder {
+func (f *realCluster) certClient(id wire.NodeID, validity time.Duration) certClient {
 	b := must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity))
 	source := pki.NewSource(must[*pki.Credentials](f.t)(b.Credentials()))
 	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{Endpoints: []string{f.peers[id]}, TLS: source.DialNode(protocol.ALPN, wire.NoNode)}))
 	f.t.Cleanup(func() { _ = c.Close() })
-	return holder{c, b.Certificate, f.nodes[id].server}
+	return certClient{c, b.Certificate, f.nodes[id].server}
 }
 
 // connected is for until. It returns "" once the node has no connection with h's certificate.
-func (h holder) connected() string {
+func (h certClient) connected() string {
 	h.node.mu.Lock()
 	defer h.node.mu.Unlock()
 	for c := range h.node.mu.conns {
@@ -47,7 +47,7 @@ func (h holder) connected() string {
 }
 
 // get makes a request as over an HTTPS connection that has been open for a while.
-func (h holder) get(path string) string {
+func (h certClient) get(path string) string {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, path, nil)
 	r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{h.cert}}
 	h.node.Handler().ServeHTTP(w, r)
@@ -56,10 +56,10 @@ func (h holder) get(path string) string {
 
 func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	t.Parallel()
-	f, ctx := newFleet(t, 1, 2), t.Context()
+	f, ctx := newRealCluster(t, 1, 2), t.Context()
 	f.start(Config{CutOffAfter: 5 * time.Second}, 1, 2)
 	f.await(1, protocol.Healthy)
-	admin, leaked, brief := f.holder(1, time.Hour), f.holder(2, time.Hour), f.holder(2, 6*time.Second)
+	admin, leaked, brief := f.certClient(1, time.Hour), f.certClient(2, time.Hour), f.certClient(2, 6*time.Second)
 	wantText(t, leaked.connected()+leaked.get("/version"), "connected200")
 	orFatal(t, admin.RevokeCertificate(ctx, leaked.cert))
 	until(t, leaked.connected)

@@ -78,7 +78,7 @@ func TestUnlistedKindsAreForbidden(t *testing.T) {
 }
 
 func TestClientConnGetsNoRestrictedClientUnasked(t *testing.T) {
-	f := newFleet(t, 1)
+	f := newRealCluster(t, 1)
 	f.start(Config{}, 1)
 	_, err := client.StatusOf(t.Context(), restrictedClient(t, f.ca, readOnly, f.peers[1]))
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Code != "tls" {
@@ -94,7 +94,7 @@ func TestHTTPRights(t *testing.T) {
 		{"PUT /v1/kv/k", "DELETE /v1/kv/k", "GET /debug/pprof/cmdline", "GET /new", "POST /metrics", "GET /metrics/../v1/status"},
 	}
 	for _, cfg := range []Config{{Debug: true}, {ClientCerts: true}, {Token: []byte("secret")}} {
-		handler := newWeb(t, cfg).server.Handler()
+		handler := newHTTPNode(t, cfg).server.Handler()
 		for uri, own := range map[string]int{
 			"flotilla://test/client/keyspace/a": 0, "flotilla://test/client/keyspace/a/read-only": 0, "flotilla://test/client/newer": 0,
 			"flotilla://test/client/metrics": 1, "flotilla://test/client/read-only": 2,

@@ -23,7 +23,7 @@ import (
 
 // TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding to the loss of the quorum.
 func TestOneViewFromAnyNode(t *testing.T) {
-	f := newFleet(t, 1, 2, 3, 4, 5)
+	f := newRealCluster(t, 1, 2, 3, 4, 5)
 	f.start(Config{}, 1, 2, 3, 4)
 	f.await(1, protocol.Unavailable, "the first start waits for node 5")
 	f.start(Config{}, 5)
@@ -34,7 +34,7 @@ func TestOneViewFromAnyNode(t *testing.T) {
 		if awake > 1 {
 			return "data groups are awake"
 		}
-		f.agree()
+		f.awaitSameStatus()
 		return cmp.Diff(before, host.Stats().Engine.Wakes)
 	})
 	f.degrade()
@@ -42,7 +42,7 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
-	outsider := newFleet(t).credentials(5, 90)
+	outsider := newRealCluster(t).credentials(5, 90)
 	orFatal(t, f.nodes[5].host.TLS().Swap(outsider))
 	f.await(1, protocol.Degraded, "new connections to node 5 fail")
 	for id := range wire.NodeID(3) {
@@ -55,9 +55,9 @@ func TestOneViewFromAnyNode(t *testing.T) {
 func TestExportMemory(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	file, _ := snapshotOf(t, 1, 64<<20)
-	c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(file); return err })
+	c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(file); return err })
 	cl := c.dial(t)
-	var before, most runtime.MemStats
+	var before, peak runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	err := cl.Export(t.Context(), 1, func(r io.Reader) error {
@@ -66,8 +66,8 @@ func TestExportMemory(t *testing.T) {
 			_, err := io.ReadFull(r, buf)
 			var now runtime.MemStats
 			runtime.GC()
-			if runtime.ReadMemStats(&now); now.HeapAlloc > most.HeapAlloc {
-				most = now
+			if runtime.ReadMemStats(&now); now.HeapAlloc > peak.HeapAlloc {
+				peak = now
 			}
 			if err != nil {
 				return nil
@@ -77,7 +77,7 @@ func TestExportMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if grown := int64(most.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
+	if grown := int64(peak.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
 		t.Errorf("%d bytes of heap for a snapshot of %d", grown, len(file))
 	}
 }
@@ -106,10 +106,10 @@ func TestForeignNodeAmongEndpoints(t *testing.T) {
 
 func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1, 2, 3)
+	f := newRealCluster(t, 1, 2, 3)
 	f.start(Config{}, 1, 2, 3)
 	f.await(1, protocol.Healthy)
-	admin := f.holder(1, time.Hour)
+	admin := f.certClient(1, time.Hour)
 	eventuallyEquals := func(path, want string) {
 		until(t, func() string {
 			if got := admin.get(path); !strings.Contains(got, want) {
@@ -140,7 +140,7 @@ func TestClientFollowsMovedGroups(t *testing.T) {
 	b := newBackend(3)
 	b.strict = true
 	c := newCluster(t, b, 3, defaultLimits())
-	c.nodes[0].behind.Store(c.nodes[0].Routes())
+	c.nodes[0].staleRoutes.Store(c.nodes[0].Routes())
 	b.mu.version++ // it has missed a change already
 	cl := c.dial(t, c.nodes[0])
 	var stop atomic.Bool

@@ -11,7 +11,7 @@ import (
 
 // A client prefers the leader of group 0, which it may know only from the routes.
 func TestASurveyComesAlsoFromANodeThatIsNoEndpoint(t *testing.T) {
-	f := newFleet(t, 1, 2, 3)
+	f := newRealCluster(t, 1, 2, 3)
 	f.start(Config{}, 1, 2, 3)
 	f.await(1, protocol.Healthy)
 	clients := map[wire.NodeID]*client.Client{}

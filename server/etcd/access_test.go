@@ -47,8 +47,8 @@ const (
 	everything             = mayReach | mayLogIn | change | readKeys | writeKeys | inspect | administer
 )
 
-// attempts has a request for every method, and what it needs. Each targets what seedSecret has created. <x> stands for x in base64.
-var attempts = map[string]struct {
+// methodRequests has a request for every method, and what it needs. Each targets what seedSecret has created. <x> stands for x in base64.
+var methodRequests = map[string]struct {
 	needs permissions
 	body  string
 }{
@@ -153,7 +153,7 @@ type testCaller struct {
 	name            string
 	endpoint        endpoint
 	keyspace, token string
-	may             permissions
+	allowed         permissions
 }
 
 // overGRPC returns a function that makes a call, and returns its first message or its error as text.
@@ -319,12 +319,12 @@ func (v testCaller) tryAll(t *testing.T, transport string, call func(etcd.Method
 	return func(allowed bool) {
 		for _, m := range etcd.Methods() {
 			name := path.Ext(path.Dir(m.Name))[1:] + "/" + path.Base(m.Name)
-			a, found := attempts[name]
+			a, found := methodRequests[name]
 			if !found {
 				t.Fatalf("no attempt at %s", name)
 			}
 			switches := name == "Auth/AuthEnable" || name == "Auth/AuthDisable" // would change what the others may
-			if allowed != (v.may&a.needs == a.needs) || allowed && switches || name == "Auth/Authenticate" || transport == "JSON" && m.Path == "" {
+			if allowed != (v.allowed&a.needs == a.needs) || allowed && switches || name == "Auth/Authenticate" || transport == "JSON" && m.Path == "" {
 				continue
 			}
 			got := call(m, inBase64.ReplaceAllStringFunc(a.body, func(s string) string { return base64.StdEncoding.EncodeToString([]byte(s[1 : len(s)-1])) }))

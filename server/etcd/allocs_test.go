@@ -18,20 +18,20 @@ func TestAllocationsPerRequest(t *testing.T) {
 	put, get := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 256)}, &pb.RangeRequest{Key: []byte("k")}
 	stream, renewal := mustValue(c.LeaseKeepAlive(ctx)), &pb.LeaseKeepAliveRequest{ID: 1}
 	for _, request := range []struct {
-		name string
-		most float64
-		make func()
+		name      string
+		maxAllocs float64
+		make      func()
 	}{
 		{"put", 180, func() { mustValue(c.Put(ctx, put)) }},
 		{"range", 181, func() { mustValue(c.Range(ctx, get)) }},
 		{"keep-alive", 78, func() { mustValue(0, stream.Send(renewal)); mustValue(stream.Recv()) }},
 	} {
 		minimum := testing.AllocsPerRun(200, request.make)
-		for try := 0; try < 50 && minimum > request.most; try++ { // on a starved machine, the node's own work adds to a round
+		for try := 0; try < 50 && minimum > request.maxAllocs; try++ { // on a starved machine, the node's own work adds to a round
 			minimum = min(minimum, testing.AllocsPerRun(20, request.make))
 		}
-		if t.Logf("%s: %.0f", request.name, minimum); minimum > request.most {
-			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, minimum, request.most)
+		if t.Logf("%s: %.0f", request.name, minimum); minimum > request.maxAllocs {
+			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, minimum, request.maxAllocs)
 		}
 	}
 }

@@ -44,21 +44,21 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
 }
 
-// wantLanding checks where a new client lands. An empty host is the node's address, and an empty keyspace is a refusal.
-func (c namedKeyspaces) wantLanding(conf *tls.Config, host, login, keyspace string) {
+// wantKeyspace checks which keyspace a new client reaches. An empty host is the node's address, and an empty keyspace is a refusal.
+func (c namedKeyspaces) wantKeyspace(conf *tls.Config, host, login, keyspace string) {
 	c.t.Helper()
 	var got access
 	l := grpcConn(c.t, endpoint{c.Cluster, c.Node(1).Addr, conf}, host)
 	err := l.logIn(login)
 	if err == nil {
-		got, err = l.explore()
+		got, err = l.probeAccess()
 	}
 	if got.keyspace != keyspace {
 		c.t.Errorf("host %q and login %q lead to %q, want %q (%v)", host, login, got.keyspace, keyspace, err)
 	}
 }
 
-func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
+func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c, ca := t.Context(), startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
 		addHostNames(t, c.Cluster, 1, "staging.test")
@@ -66,7 +66,7 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 		c.Trust("prod", ca)
 		c.Trust("staging", ca)
 		foreign, all := c.ForeignTLS(ca, "app"), c.ClientTLS(pki.AllRights())
-		c.wantLanding(foreign, "staging.etcd.test", "app@prod", "")
+		c.wantKeyspace(foreign, "staging.etcd.test", "app@prod", "")
 		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "staging"}
 		for _, step := range []func() error{
 			func() error { return c.admin.DeleteKeyspace(ctx, "staging") },
@@ -74,10 +74,10 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 			func() error { return c.admin.Unrevoke(ctx, revocation) },
 		} {
 			wantError(t, step(), nil)
-			c.wantLanding(foreign, "staging.etcd.test", "", "")
-			c.wantLanding(foreign, "staging.etcd.test", "app@prod", "")
-			c.wantLanding(all, "staging.test", "", "")
-			c.wantLanding(foreign, "service.etcd.test", "", "prod")
+			c.wantKeyspace(foreign, "staging.etcd.test", "", "")
+			c.wantKeyspace(foreign, "staging.etcd.test", "app@prod", "")
+			c.wantKeyspace(all, "staging.test", "", "")
+			c.wantKeyspace(foreign, "service.etcd.test", "", "prod")
 		}
 		r := mustValue(httpRequest(c.Cluster, "GET /metrics", ""))
 		r.SetBasicAuth("app@staging", "any")
@@ -86,14 +86,14 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 		wantError(t, equal(response.StatusCode, http.StatusForbidden), nil)
 
 		wantError(t, c.admin.ForgetKeyspaceName(ctx, "staging"), nil)
-		c.wantLanding(all, "staging.test", "", "default")
+		c.wantKeyspace(all, "staging.test", "", "default")
 		c.Create("staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
 		wantError(t, c.admin.ForgetKeyspaceName(ctx, "staging"), nil)
 		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
 		c.Create("staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
-		c.wantLanding(all, "staging.test", "", "")
+		c.wantKeyspace(all, "staging.test", "", "")
 		wantError(t, equal(len(mustValue(c.admin.Revocations(ctx))), 0), nil)
 	})
 }
@@ -113,18 +113,18 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 		_, withDefault := inherit("a", "default")
 		_, ambiguous := inherit("a", "b")
 		c.Trust("default", ca)
-		c.wantLanding(sole, "", "", "a")
-		c.wantLanding(withDefault, "", "", "default")
-		c.wantLanding(ambiguous, "", "", "")
+		c.wantKeyspace(sole, "", "", "a")
+		c.wantKeyspace(withDefault, "", "", "default")
+		c.wantKeyspace(ambiguous, "", "", "")
 
 		// A client that syncs its endpoints must not be given the address, which leads to a.
 		members := mustValue(pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test")).MemberList(t.Context(), &pb.MemberListRequest{})).Members
-		c.wantLanding(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
+		c.wantKeyspace(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
 
 		c.Distrust("default")
 		wantError(t, c.admin.ForceDeleteKeyspace(t.Context(), "b"), nil)
-		c.wantLanding(withDefault, "", "", "")
-		c.wantLanding(ambiguous, "", "", "")
+		c.wantKeyspace(withDefault, "", "", "")
+		c.wantKeyspace(ambiguous, "", "", "")
 	})
 }
 
@@ -139,11 +139,11 @@ func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
 			client := c.ForeignTLS(cas[1], "app")
 			c.Trust(first, cas[older])
 			c.Trust(second, cas[1-older])
-			c.wantLanding(client, "", "", first)
+			c.wantKeyspace(client, "", "", first)
 			c.Distrust(first)
-			c.wantLanding(client, "", "", "")
+			c.wantKeyspace(client, "", "", "")
 			wantError(t, c.admin.MoveClients(t.Context(), second, cas[1-older].Certificate), nil)
-			c.wantLanding(client, "", "", second)
+			c.wantKeyspace(client, "", "", second)
 		}
 	})
 }
@@ -152,7 +152,7 @@ func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := startNamed(t, "a", "a-events")
 		for _, host := range []string{"", "a.etcd.test", "service.etcd.test", "a-events.etcd.test", "a-events.etcd.test"} {
-			c.wantLanding(c.ClientTLS(tenantOf("a")), host, "", "a")
+			c.wantKeyspace(c.ClientTLS(tenantOf("a")), host, "", "a")
 		}
 		s := c.Node(1).Server
 		if found := s.Findings(); len(found) != 1 || !strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
@@ -166,7 +166,7 @@ func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
 
 func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var link severable
+		var link lossySocket
 		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true, Host: func(cfg *flotilla.Config) {
 			if cfg.NodeID == 3 {
@@ -174,12 +174,12 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 			}
 		}})
 		c.Trust("default", ca)
-		link.severed.Store(true)
+		link.dropAll.Store(true)
 		time.Sleep(5 * time.Second) // for elections
 		admin := c.Node(1).Host.Admin()
 		mustValue(admin.CreateKeyspace(ctx, "staging"))
 		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
-		link.severed.Store(false)
+		link.dropAll.Store(false)
 		client := c.Dial(3, "staging", etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
 		wantValue(t, c.Dial(1, "default"), "k", "")
@@ -193,11 +193,11 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 		c.Trust("staging", ca)
 		wantError(t, c.admin.DeleteKeyspace(t.Context(), "staging"), nil)
 		c.Trust("prod", ca)
-		c.wantLanding(client, "", "", "")
-		c.wantLanding(client, "service.etcd.test", "", "")
-		c.wantLanding(client, "prod.etcd.test", "", "prod")
+		c.wantKeyspace(client, "", "", "")
+		c.wantKeyspace(client, "service.etcd.test", "", "")
+		c.wantKeyspace(client, "prod.etcd.test", "", "prod")
 		wantError(t, c.admin.MoveClients(t.Context(), "prod", ca.Certificate), nil)
-		c.wantLanding(client, "", "", "prod")
+		c.wantKeyspace(client, "", "", "prod")
 	})
 }
 

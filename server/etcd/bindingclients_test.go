@@ -27,7 +27,7 @@ import (
 // nameKey holds the name of its keyspace, and the user app may read it.
 const nameKey = "app/name"
 
-// access is where a client lands, and what it may do there. The zero value is a refusal.
+// access is the keyspace that a client reaches, and what it may do there. The zero value is a refusal.
 type access struct {
 	keyspace         string
 	writes, readsAll bool
@@ -121,16 +121,16 @@ func (l *clientConn) logIn(name string) error {
 	if name == "" {
 		return nil
 	}
-	var answer pb.AuthenticateResponse
-	err := l.call(loginMethod, "", &pb.AuthenticateRequest{Name: name, Password: passwordOf("app")}, &answer)
-	if l.token = answer.Token; strings.Contains(fmt.Sprint(err), "authentication is not enabled") {
+	var response pb.AuthenticateResponse
+	err := l.call(loginMethod, "", &pb.AuthenticateRequest{Name: name, Password: passwordOf("app")}, &response)
+	if l.token = response.Token; strings.Contains(fmt.Sprint(err), "authentication is not enabled") {
 		return nil
 	}
 	return err
 }
 
-// explore finds out where the connection leads, and returns the refusals that it has met.
-func (l *clientConn) explore() (r access, _ error) {
+// probeAccess finds out where the connection leads, and returns the refusals that it has met.
+func (l *clientConn) probeAccess() (r access, _ error) {
 	var name pb.RangeResponse
 	read := l.call(rangeMethod, l.token, &pb.RangeRequest{Key: []byte(nameKey)}, &name)
 	if read != nil {

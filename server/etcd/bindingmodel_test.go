@@ -41,23 +41,23 @@ type modelKeyspace struct {
 	trusts                                  [2]bool
 }
 
-type credentialOf string
+type clientCredential string
 
 const (
-	ofAdministrator credentialOf = "an administrator's certificate"
-	ofTenant        credentialOf = "a keyspace's certificate"
-	ofReader        credentialOf = "a read-only certificate"
-	ofProxy         credentialOf = "a proxy's certificate"
-	ofTrustedCA     credentialOf = "a foreign certificate"
-	ofNobody        credentialOf = "no certificate"
-	ofPlainText     credentialOf = "plain text"
-	ofLoopback      credentialOf = "loopback"
+	ofAdministrator clientCredential = "an administrator's certificate"
+	ofTenant        clientCredential = "a keyspace's certificate"
+	ofReader        clientCredential = "a read-only certificate"
+	ofProxy         clientCredential = "a proxy's certificate"
+	ofTrustedCA     clientCredential = "a foreign certificate"
+	ofNobody        clientCredential = "no certificate"
+	ofPlainText     clientCredential = "plain text"
+	ofLoopback      clientCredential = "loopback"
 )
 
-func (c credentialOf) namesKeyspace() bool { return c == ofTenant || c == ofReader || c == ofProxy }
+func (c clientCredential) namesKeyspace() bool { return c == ofTenant || c == ofReader || c == ofProxy }
 
 type modelClient struct {
-	credential            credentialOf
+	credential            clientCredential
 	ca                    int
 	keyspace, host, login string
 	// namesNone says that only the CA of its certificate leads it to its keyspace.
@@ -65,7 +65,7 @@ type modelClient struct {
 	revoked, nameRevoked bool
 
 	tls   *tls.Config
-	lines [len(protocols)]*clientConn
+	conns [len(protocols)]*clientConn
 }
 
 // expected is the model's rule: the first table of docs/reference/access.md.
@@ -80,20 +80,20 @@ func (c *modelClient) expected(k modelKeyspace) access {
 	return access{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !k.auth || ours && c.login == ""}
 }
 
-// tenancy is a cluster of two nodes and its model. Each keyspace has a replica at only one of them.
-type tenancy struct {
+// bindingModel is a cluster of two nodes and its model. Each keyspace has a replica at only one of them.
+type bindingModel struct {
 	t       *testing.T
 	random  *rand.Rand
 	cluster *etcdtest.Cluster
 	cas     [2]*etcdtest.Authority
 	// plain are the ports without TLS. They are at node 1, and only node 2 restarts.
-	plain        map[credentialOf]endpoint
-	plainServers map[credentialOf]*etcd.Server
+	plain        map[clientCredential]endpoint
+	plainServers map[clientCredential]*etcd.Server
 
-	keyspaces map[string]*modelKeyspace
-	homes     [2]string
-	clients   []*modelClient
-	history   []string
+	keyspaces      map[string]*modelKeyspace
+	boundKeyspaces [2]string
+	clients        []*modelClient
+	history        []string
 }
 
 // unfinalized makes a cluster that stays at the upgrade level of version 0.3.
@@ -103,15 +103,15 @@ func (u unfinalized) Context() context.Context {
 	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
 }
 
-func newTenancy(t *testing.T, seed uint64) *tenancy {
-	w := &tenancy{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[credentialOf]endpoint{}}
+func newBindingModel(t *testing.T, seed uint64) *bindingModel {
+	w := &bindingModel{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[clientCredential]endpoint{}}
 	w.cluster = etcdtest.Simulate([]testing.TB{t, unfinalized{t}}[seed%2], etcdtest.Options{
 		Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
 	})
 	w.prepare(1)
 	w.prepare(2)
-	w.plainServers = map[credentialOf]*etcd.Server{}
-	for credential, cfg := range map[credentialOf]etcd.Config{ofLoopback: {Plain: true}, ofPlainText: {UnsafePlain: true}} {
+	w.plainServers = map[clientCredential]*etcd.Server{}
+	for credential, cfg := range map[clientCredential]etcd.Config{ofLoopback: {Plain: true}, ofPlainText: {UnsafePlain: true}} {
 		s := mustValue(etcd.Serve(w.cluster.Listen(), w.cluster.Node(1).Keyspaces, cfg))
 		s.SkipDecoyHashes()
 		t.Cleanup(func() { _ = s.Close(t.Context()) })
@@ -120,7 +120,7 @@ func newTenancy(t *testing.T, seed uint64) *tenancy {
 	}
 	for _, name := range tenantNames {
 		w.cluster.Create(name)
-		w.noteCreated(name, modelKeyspace{})
+		w.recordCreated(name, modelKeyspace{})
 	}
 	for ca := range w.cas { // the faults of interest need a shared CA, so both begin that way
 		w.cas[ca] = etcdtest.NewAuthority(t, "etcd-ca")
@@ -128,7 +128,7 @@ func newTenancy(t *testing.T, seed uint64) *tenancy {
 			w.trust(tenantNames[i], ca, false)
 			w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: tenantNames[i], host: tenantNames[i] + ".etcd.test"})
 		}
-		w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.homes[ca], namesNone: true})
+		w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.boundKeyspaces[ca], namesNone: true})
 	}
 	return w
 }
@@ -140,40 +140,42 @@ func addHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts .
 	wantError(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())), nil)
 }
 
-func (w *tenancy) prepare(id flotilla.NodeID) {
+func (w *bindingModel) prepare(id flotilla.NodeID) {
 	addHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
 	w.cluster.Node(id).Server.SkipDecoyHashes()
 }
 
-func oneOf[T any](w *tenancy, all ...T) T { return all[w.random.IntN(len(all))] }
+func oneOf[T any](w *bindingModel, all ...T) T { return all[w.random.IntN(len(all))] }
 
-func (w *tenancy) anyNode() *etcdtest.Node { return w.cluster.Node(oneOf[flotilla.NodeID](w, 1, 2)) }
+func (w *bindingModel) anyNode() *etcdtest.Node {
+	return w.cluster.Node(oneOf[flotilla.NodeID](w, 1, 2))
+}
 
-func (w *tenancy) must(err error) {
+func (w *bindingModel) must(err error) {
 	if w.t.Helper(); err != nil {
 		w.t.Fatalf("%v\nafter: %s", err, strings.Join(w.history, "; "))
 	}
 }
 
-// settle waits until both nodes know of every change.
-func (w *tenancy) settle() {
+// awaitCatalog waits until both nodes know of every change.
+func (w *bindingModel) awaitCatalog() {
 	for id := range flotilla.NodeID(2) {
 		eventuallyEquals(w.t, nil, func() error { return errOf(w.cluster.Node(id + 1).Host.Admin().Revocations(w.t.Context())) })
 	}
 	time.Sleep(10 * time.Millisecond)
 }
 
-// noteCreated notes a new keyspace, and marks it with its name and its quota.
-func (w *tenancy) noteCreated(name string, k modelKeyspace) {
+// recordCreated records a new keyspace, and labels it with its name and its quota.
+func (w *bindingModel) recordCreated(name string, k modelKeyspace) {
 	k.exists, w.keyspaces[name] = true, &k
-	w.settle()
+	w.awaitCatalog()
 	owner := w.cluster.Dial(1, name)
 	defer owner.Close()
 	eventuallyEquals(w.t, nil, func() error { return tryPut(w.t.Context(), owner, nameKey, name) })
 	w.must(w.cluster.Node(1).Host.Admin().SetKeyspaceQuota(w.t.Context(), name, quotaOf(name)))
 }
 
-func (w *tenancy) add(c *modelClient) {
+func (w *bindingModel) add(c *modelClient) {
 	switch c.credential {
 	case ofAdministrator:
 		c.tls = w.cluster.ClientTLS(pki.AllRights())
@@ -193,8 +195,8 @@ func (w *tenancy) add(c *modelClient) {
 }
 
 // addAny makes a client with the next kind of credential, and a random way to choose its keyspace.
-func (w *tenancy) addAny() {
-	kinds := []credentialOf{ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy}
+func (w *bindingModel) addAny() {
+	kinds := []clientCredential{ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy}
 	c := &modelClient{
 		credential: kinds[len(w.clients)%len(kinds)], ca: oneOf(w, 0, 1), keyspace: oneOf(w, tenantNames...),
 		host: oneOf(w, "", "etcd.test", "balancer.test"), login: oneOf(w, "", "app"),
@@ -207,23 +209,23 @@ func (w *tenancy) addAny() {
 	case by == "host":
 		c.host = c.keyspace + oneOf(w, ".etcd.test", ".test")
 	case c.credential == ofTrustedCA:
-		c.keyspace, c.namesNone = w.homes[c.ca], true
+		c.keyspace, c.namesNone = w.boundKeyspaces[c.ca], true
 	default:
 		c.keyspace = "default"
 	}
 	w.add(c)
 }
 
-func (w *tenancy) play() {
+func (w *bindingModel) run() {
 	steps := slices.Repeat([]string{
 		"create", "delete", "delete", "delete --revoke", "copy", "restore", "trust", "trust", "trust", "move", "distrust", "open", "close",
 		"suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on", "auth off", "restart", "inherit", "create",
 	}, *bindingRounds)
 	w.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	w.check(func(*modelClient) bool { return false })
-	for waiting := 0; waiting < len(steps); { // a step that fits no keyspace waits until it does
+	for waiting := 0; waiting < len(steps); { // a step that applies to no keyspace waits until it does
 		step := steps[waiting]
-		names := slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool { return !w.fits(step, *w.keyspaces[name]) })
+		names := slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool { return !w.applies(step, *w.keyspaces[name]) })
 		if len(names) == 0 {
 			waiting++
 			continue
@@ -236,20 +238,20 @@ func (w *tenancy) play() {
 		trusted := w.keyspaces[name].trusts
 		w.do(step, name)
 		w.check(func(c *modelClient) bool {
-			// A connection may have streams in every keyspace that trusts its certificate, so it is cut when any of them stops.
+			// A connection may have streams in every keyspace that trusts its certificate, so it is closed when any of them stops.
 			return c.keyspace == name || step == "restart" ||
 				c.credential == ofTrustedCA && (step == "move" || trusted[c.ca] && (step == "distrust" || step == "restore"))
 		})
 	}
 }
 
-func (w *tenancy) where(is func(*modelKeyspace) bool) []string {
+func (w *bindingModel) where(is func(*modelKeyspace) bool) []string {
 	return slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool { return !is(w.keyspaces[name]) })
 }
 
 func (k *modelKeyspace) serves() bool { return k.exists && !k.suspended }
 
-func (w *tenancy) fits(step string, k modelKeyspace) bool {
+func (w *bindingModel) applies(step string, k modelKeyspace) bool {
 	switch step {
 	case "create":
 		return !k.exists
@@ -269,12 +271,12 @@ func (w *tenancy) fits(step string, k modelKeyspace) bool {
 	return k.exists
 }
 
-func (w *tenancy) do(step, name string) {
+func (w *bindingModel) do(step, name string) {
 	ctx, admin, k, ca := w.t.Context(), w.anyNode().Host.Admin(), w.keyspaces[name], oneOf(w, 0, 1)
 	switch step {
 	case "create":
 		w.must(errOf(admin.CreateKeyspace(ctx, name)))
-		w.noteCreated(name, modelKeyspace{})
+		w.recordCreated(name, modelKeyspace{})
 	case "delete", "delete --revoke":
 		w.must(admin.DeleteKeyspace(ctx, name))
 		if *k = (modelKeyspace{}); step != "delete" {
@@ -286,10 +288,10 @@ func (w *tenancy) do(step, name string) {
 			w.must(errOf(admin.CopyKeyspace(ctx, from, name, 0)))
 		} else {
 			saved := savedState(w.t, w.cluster.Node(w.cluster.Leader(from)), w.cluster.Create(from))
-			w.must(errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)))
+			w.must(errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions)))
 		}
 		k.hasUsers, k.auth = w.keyspaces[from].hasUsers, w.keyspaces[from].auth
-		w.noteCreated(name, *k)
+		w.recordCreated(name, *k)
 	case "trust", "move":
 		w.trust(name, ca, step == "move")
 	case "distrust":
@@ -314,21 +316,21 @@ func (w *tenancy) do(step, name string) {
 		w.cluster.Restart(2)
 		w.prepare(2)
 		time.Sleep(5 * time.Second)
-	case "inherit": // where the rule of version 0.3 gives the same home, the catalog becomes as that version would have left it
+	case "inherit": // where the rule of version 0.3 gives the same binding, the catalog becomes as that version would have left it
 		trusting := w.where(func(k *modelKeyspace) bool { return k.trusts[ca] })
-		if slices.Contains(trusting, w.homes[ca]) && (len(trusting) == 1 || w.homes[ca] == "default") {
+		if slices.Contains(trusting, w.boundKeyspaces[ca]) && (len(trusting) == 1 || w.boundKeyspaces[ca] == "default") {
 			dropBinding(w.t, w.cluster, w.cas[ca])
 		}
 	}
 }
 
-func (w *tenancy) trust(name string, ca int, move bool) {
-	w.settle()
+func (w *bindingModel) trust(name string, ca int, move bool) {
+	w.awaitCatalog()
 	host, cert := w.anyNode().Host, w.cas[ca].Certificate
-	said := strings.Join(certauth.Warnings(host.View(), name, cert, move), "\n")
-	moves := w.homes[ca] != name && (move || w.homes[ca] == "")
-	if warned := strings.Contains(said, "were bound to "+w.homes[ca]+", and then read and write "+name); warned != (moves && w.homes[ca] != "") {
-		w.must(fmt.Errorf("the clients of %q move: %t, but trust says %q", w.homes[ca], moves, said))
+	warnings := strings.Join(certauth.Warnings(host.View(), name, cert, move), "\n")
+	moves := w.boundKeyspaces[ca] != name && (move || w.boundKeyspaces[ca] == "")
+	if warned := strings.Contains(warnings, "were bound to "+w.boundKeyspaces[ca]+", and then read and write "+name); warned != (moves && w.boundKeyspaces[ca] != "") {
+		w.must(fmt.Errorf("the clients of %q move: %t, but trust says %q", w.boundKeyspaces[ca], moves, warnings))
 	}
 	if w.keyspaces[name].trusts[ca] = true; move {
 		w.must(host.Admin().MoveClients(w.t.Context(), name, cert))
@@ -338,17 +340,17 @@ func (w *tenancy) trust(name string, ca int, move bool) {
 	if !moves {
 		return
 	}
-	w.homes[ca] = name
+	w.boundKeyspaces[ca] = name
 	for _, c := range w.clients {
 		if c.namesNone && c.ca == ca {
 			if c.keyspace = name; c.login != "" { // a token names its keyspace, so such a client moves at its next login
-				clear(c.lines[:])
+				clear(c.conns[:])
 			}
 		}
 	}
 }
 
-func (w *tenancy) revokeName(name string, revoked bool) {
+func (w *bindingModel) revokeName(name string, revoked bool) {
 	change := w.anyNode().Host.Admin().Unrevoke
 	if revoked {
 		change = w.anyNode().Host.Admin().Revoke
@@ -361,7 +363,7 @@ func (w *tenancy) revokeName(name string, revoked bool) {
 	}
 }
 
-func (w *tenancy) switchAuth(name string) {
+func (w *bindingModel) switchAuth(name string) {
 	k, auth := w.keyspaces[name], pb.NewAuthClient(w.cluster.Dial(1, name))
 	switch {
 	case k.auth:
@@ -376,8 +378,8 @@ func (w *tenancy) switchAuth(name string) {
 
 // check tries every client over every protocol. It first uses the connection and the token that the client has. Those must never
 // give more than is due, and may give less only if the step may interrupt the client. A new connection must give exactly what is due.
-func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
-	w.settle()
+func (w *bindingModel) check(mayInterrupt func(*modelClient) bool) {
+	w.awaitCatalog()
 	for _, c := range w.clients {
 		want := c.expected(*w.keyspaces[c.keyspace])
 		for i, protocol := range protocols {
@@ -385,8 +387,8 @@ func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
 				w.must(fmt.Errorf("a client of %s with %s, host %q and login %q, on %s connection of %s: got %+v, want %+v (%v)",
 					c.keyspace, c.credential, c.host, c.login, connection, protocol.name, got, want, err))
 			}
-			if old := c.lines[i]; old != nil {
-				got, err := old.explore()
+			if old := c.conns[i]; old != nil {
+				got, err := old.probeAccess()
 				if got == want && (c.login == "" || want != access{}) { // a client with a password logs in again when it is refused
 					continue
 				} else if got != want && (!got.within(want) || !mayInterrupt(c)) {
@@ -401,9 +403,9 @@ func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
 			var got access
 			l := protocol.connect(w.t, d, c.host)
 			err := l.logIn(c.login)
-			if c.lines[i] = nil; err == nil {
-				c.lines[i] = l
-				got, err = l.explore()
+			if c.conns[i] = nil; err == nil {
+				c.conns[i] = l
+				got, err = l.probeAccess()
 			} else {
 				l.close()
 			}

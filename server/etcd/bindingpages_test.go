@@ -19,16 +19,16 @@ import (
 // quotaOf returns a quota that no other keyspace has. /metrics shows no name, so the quota tells whose figures they are.
 func quotaOf(name string) int64 { return int64(1+slices.Index(tenantNames, name)) << 30 }
 
-// nodeInTurn alternates between the nodes from step to step.
-func (w *tenancy) nodeInTurn() *etcdtest.Node {
+// alternatingNode alternates between the nodes from step to step.
+func (w *bindingModel) alternatingNode() *etcdtest.Node {
 	return w.cluster.Node(flotilla.NodeID(1 + len(w.history)%2))
 }
 
 // checkMetrics checks that a scrape shows the client's keyspace if that lets it in, and is refused otherwise.
-func (w *tenancy) checkMetrics(c *modelClient) {
+func (w *bindingModel) checkMetrics(c *modelClient) {
 	d, isPlain := w.plain[c.credential]
 	if !isPlain {
-		d = endpoint{w.cluster, w.nodeInTurn().Addr, c.tls}
+		d = endpoint{w.cluster, w.alternatingNode().Addr, c.tls}
 	}
 	r := mustValue(http.NewRequest(http.MethodGet, "http://"+cmp.Or(c.host, d.addr)+"/metrics", nil))
 	if c.login != "" {
@@ -36,10 +36,10 @@ func (w *tenancy) checkMetrics(c *modelClient) {
 	}
 	transport := &http.Transport{DialContext: d.dialHTTP1(c.host), DisableKeepAlives: true, DisableCompression: true}
 	var text string
-	answer, err := transport.RoundTrip(r)
+	response, err := transport.RoundTrip(r)
 	if err == nil {
-		defer answer.Body.Close()
-		text = string(mustValue(io.ReadAll(answer.Body)))
+		defer response.Body.Close()
+		text = string(mustValue(io.ReadAll(response.Body)))
 	}
 	k := *w.keyspaces[c.keyspace]
 	k.auth = k.auth && (c.credential == ofNobody || c.credential == ofPlainText) // as in etcd, the others need no login here
@@ -53,8 +53,8 @@ func (w *tenancy) checkMetrics(c *modelClient) {
 }
 
 // checkBrowser opens every keyspace in the browser of keys. The path names the keyspace there, as the host name does at the etcd port.
-func (w *tenancy) checkBrowser(c *modelClient) {
-	s := cmp.Or(w.plainServers[c.credential], w.nodeInTurn().Server)
+func (w *bindingModel) checkBrowser(c *modelClient) {
+	s := cmp.Or(w.plainServers[c.credential], w.alternatingNode().Server)
 	for _, name := range tenantNames {
 		var token string
 		asClient := func(r *http.Request) {

@@ -24,13 +24,13 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// What one answer of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
+// What one response of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
 const (
 	browsedKeys       = 50
 	browsedVersions   = 10
 	browsedKeyBytes   = 4 << 10
 	browsedValueBytes = 32 << 10
-	// maxBrowsing bounds the requests in progress. Each decodes one answer outside the memory budget.
+	// maxBrowsing bounds the requests in progress. Each decodes one response outside the memory budget.
 	maxBrowsing = 4
 	// tokenHeader has the token of a login. Authorization is taken by the token of the node's HTTP port.
 	tokenHeader = "Keyspace-Token"

@@ -25,8 +25,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// browsed has the fields of all answers of the browser of keys.
-type browsed struct {
+// browserResponse has the fields of all answers of the browser of keys.
+type browserResponse struct {
 	Keys []struct {
 		Key, Value []byte
 		ValueBytes int `json:"value_bytes"`
@@ -39,7 +39,7 @@ type browsed struct {
 }
 
 // browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the request a POST.
-func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (answer browsed) {
+func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (response browserResponse) {
 	r := httptest.NewRequest(map[bool]string{true: "GET", false: "POST"}[body == ""], "http://localhost/"+path, strings.NewReader(body))
 	r.RemoteAddr = "127.0.0.1:1"
 	for _, edit := range edits {
@@ -48,8 +48,8 @@ func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (an
 	mux, w := http.NewServeMux(), httptest.NewRecorder()
 	mux.HandleFunc("/{keyspace}/{what}", s.Browse)
 	mux.ServeHTTP(w, r)
-	mustValue(0, json.Unmarshal(w.Body.Bytes(), &answer))
-	return answer
+	mustValue(0, json.Unmarshal(w.Body.Bytes(), &response))
+	return response
 }
 
 func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
@@ -67,15 +67,15 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		}
 		certs, passwords, plain, unsafe := c.Node(1).Server, serve(etcd.Config{Passwords: true}), serve(etcd.Config{Plain: true}), serve(etcd.Config{UnsafePlain: true})
 		type edit = func(*http.Request)
-		showing := func(cert tls.Certificate) edit {
+		presenting := func(cert tls.Certificate) edit {
 			return func(r *http.Request) {
 				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{mustValue(x509.ParseCertificate(cert.Certificate[0]))}}
 			}
 		}
-		holding := func(rights pki.Rights) edit { return showing(c.ClientTLS(rights).Certificates[0]) }
+		withRights := func(rights pki.Rights) edit { return presenting(c.ClientTLS(rights).Certificates[0]) }
 		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
 		local, remote := func(*http.Request) {}, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
-		forged := showing(mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
+		forged := presenting(mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
 		ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
 		for i, row := range []struct {
 			port    *etcd.Server
@@ -85,10 +85,10 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		}{
 			{certs, local, "default/keys", "needs a client certificate"},
 			{certs, ann, "locked/keys?prefix=ann/", "needs a client certificate"},
-			{certs, holding(pki.AllRights()), "locked/keys", ""},
-			{certs, holding(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "default/history?key=ann/k", ""},
-			{certs, holding(pki.Rights{Scope: pki.ScopeMetrics}), "default/keys", "may not"},
-			{certs, holding(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"}), "locked/keys", "different keyspaces"},
+			{certs, withRights(pki.AllRights()), "locked/keys", ""},
+			{certs, withRights(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "default/history?key=ann/k", ""},
+			{certs, withRights(pki.Rights{Scope: pki.ScopeMetrics}), "default/keys", "may not"},
+			{certs, withRights(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"}), "locked/keys", "different keyspaces"},
 			{certs, forged, "default/keys", "flotilla: "},
 			{passwords, local, "default/keys", "user name is empty"},
 			{passwords, local, "locked/history?key=ann/k", "user name is empty"},
@@ -100,7 +100,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 			{plain, local, "default/keys", ""},
 			{plain, local, "locked/keys", "user name is empty"},
 			{plain, remote, "default/keys", "only its own machine"},
-			{plain, holding(pki.AllRights()), "default/keys", "only its own machine"},
+			{plain, withRights(pki.AllRights()), "default/keys", "only its own machine"},
 			{plain, header("X-Forwarded-For", "192.0.2.1"), "default/keys", "only its own machine"},
 			{plain, func(r *http.Request) { r.Host = "rebound.example" }, "default/keys", "only its own machine"},
 			{unsafe, local, "default/keys", "user name is empty"},
@@ -163,8 +163,8 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 		s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
 		c.Create("a")
 		leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
-		holder := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
-		refused := func(got browsed, want string) {
+		withCertificate := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
+		refused := func(got browserResponse, want string) {
 			t.Helper()
 			if !strings.Contains(got.Message, want) {
 				t.Errorf("got %+v, want %q", got, want)
@@ -173,10 +173,10 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 		refused(browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
 		refused(browse(s, "a/keys", "", func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }), "plain HTTP")
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
-		refused(browse(s, "a/keys", "", holder), "suspended")
-		refused(browse(s, "a/history?key=secret", "", holder), "suspended")
+		refused(browse(s, "a/keys", "", withCertificate), "suspended")
+		refused(browse(s, "a/history?key=secret", "", withCertificate), "suspended")
 		wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
-		refused(browse(s, "default/keys", "", holder), "was revoked")
+		refused(browse(s, "default/keys", "", withCertificate), "was revoked")
 		wantError(t, log.Close(), nil)
 		want := []string{
 			`"login","action":"Authenticate","keyspace":"a","port":"http"`,

@@ -37,7 +37,7 @@ type transport interface {
 	send(message encoded, released func()) error
 }
 
-// call is one request or stream of a client, over gRPC or JSON. The transport makes it, and serve admits it and runs its handler.
+// call is one request or stream of a client, over gRPC or JSON. The transport creates it, and serve admits it and runs its handler.
 type call struct {
 	// What the transport knows when the call arrives.
 
@@ -86,7 +86,7 @@ type call struct {
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
-	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on with an answer.
+	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on with a response.
 
 	// memory has the client's current message. responseMemory has what the latest read or write has returned.
 	memory         *budget.Reservation
@@ -95,7 +95,7 @@ type call struct {
 	received int
 	// untrackedBytes is the memory of the messages that send has not counted yet.
 	untrackedBytes int
-	// isScan says that the call has read many keys, so its answer counts in usage.unreadLists.
+	// isScan says that the call has read many keys, so its response counts in usage.unreadLists.
 	isScan atomic.Bool
 	// refusedBy is the limit behind an error of tooMany.
 	refusedBy atomic.Pointer[activity.Limit]
@@ -110,7 +110,7 @@ func (c *call) withContext(ctx context.Context) *call {
 	}
 }
 
-// releaseResponse gives back the memory of the latest answer, unless that was sent.
+// releaseResponse gives back the memory of the latest response, unless that was sent.
 func (c *call) releaseResponse() { c.responseMemory.Swap(nil).Close() }
 
 // recv returns the client's next message, or io.EOF if it sends no more.

@@ -16,7 +16,7 @@ import (
 // client that has come back with the old certificate.
 
 const (
-	// idleTime is how long a connection must have had no request, so that its last answer has left.
+	// idleTime is how long a connection must have had no request, so that its last response has left.
 	idleTime = 250 * time.Millisecond
 	// recheckDivisor places the disconnect: it precedes the warning by at most this part of the warning's length. That is still after the
 	// usual renewal at two thirds of the lifetime.

@@ -25,9 +25,9 @@ func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
 		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
 
 		time.Sleep(26 * time.Second)
-		held, resume := holdMachine(c.Node(1), c.Create("default"))
-		go func() { // this put is under way when the connection is due to be cut
-			<-held
+		blocked, resume := blockMachine(c.Node(1), c.Create("default"))
+		go func() { // this put is in progress when the connection is due to be closed
+			<-blocked
 			time.Sleep(4 * time.Second)
 			resume()
 		}()

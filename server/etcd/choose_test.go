@@ -98,7 +98,7 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 		eventuallyEquals(t, nil, func() (err error) {
 			config := c.ClientTLS(pki.AllRights())
 			brief, err := mustValue(c.CA.IssueClient("test", 20*time.Second)).Credentials()
-			time.Sleep(16 * time.Second) // an earlier connection would be cut to check for a renewal
+			time.Sleep(16 * time.Second) // an earlier connection would be closed to check for a renewal
 			if err == nil {
 				config.Certificates[0] = brief.Certificate
 				stream, err = idleStream(t.Context(), dialAs(c, config, etcdtest.Domain))

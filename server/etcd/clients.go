@@ -143,7 +143,7 @@ func (t *countingTransport) threshold() time.Duration {
 	return t.call.server.cfg.SlowRequest
 }
 
-// recordAfter decides whether a request was slow once its client has taken the answer.
+// recordAfter decides whether a request was slow once its client has taken the response.
 func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
 	r.Detach()
 	d.then(func() {
@@ -186,14 +186,14 @@ func (c *call) failureOf(err error) string {
 	}
 }
 
-// download is a large answer on its way to the client. gRPC only queues an answer, so it may leave before or after its call ends.
+// download is a large response on its way to the client. gRPC only queues a response, so it may leave before or after its call ends.
 type download struct {
 	mu       sync.Mutex
 	finished bool
 	after    func()
 }
 
-// finish says that the answer is written or lost. It may be called more than once.
+// finish says that the response is written or lost. It may be called more than once.
 func (d *download) finish() {
 	d.mu.Lock()
 	after := d.after
@@ -204,7 +204,7 @@ func (d *download) finish() {
 	}
 }
 
-// then calls f once the answer is written or lost.
+// then calls f once the response is written or lost.
 func (d *download) then(f func()) {
 	d.mu.Lock()
 	finished := d.finished

@@ -57,8 +57,8 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		if strings.Contains(fmt.Sprint(r.Slow), "Authenticate") {
 			t.Errorf("an ordinary login counts as slow: %+v", r.Slow)
 		}
-		bare := 3 - c.Leader("default")
-		if slow := reportOn(t, c, bare).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
+		noReplica := 3 - c.Leader("default")
+		if slow := reportOn(t, c, noReplica).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)
 		}
 		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Query{Group: c.Create("default")})
@@ -82,10 +82,10 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 		watching, stop := context.WithCancel(ctx)
 		watchFrom(watching, client("watcher"), 0)
 
-		held, resume := holdMachine(c.Node(1), c.Create("default"))
+		blocked, resume := blockMachine(c.Node(1), c.Create("default"))
 		first := client("first")
 		go func() { wantError(t, tryPut(ctx, first, "a", "v"), nil) }()
-		<-held
+		<-blocked
 		shortDeadline, cancel := context.WithTimeout(ctx, etcd.DefaultSlowRequest/2)
 		defer cancel()
 		_ = tryPut(shortDeadline, client("hasty"), "b", "v") // its error is in the report
@@ -128,7 +128,7 @@ func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 		wantNotice(t, c, "")
 		time.Sleep(16 * time.Second)
 		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
-		wantError(t, tryPut(t.Context(), old, "k", "v"), nil) // it comes back with the same certificate, and is not cut again
+		wantError(t, tryPut(t.Context(), old, "k", "v"), nil) // it comes back with the same certificate, and is not disconnected again
 		time.Sleep(time.Second)
 		if got := reportOn(t, c, 1).Certificates; len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {
 			t.Errorf("certificates %+v", got)

@@ -78,7 +78,7 @@ type Limits struct {
 	Connections int
 	// Calls is the number of all requests in progress, and again of all streams.
 	Calls int
-	// Bytes is the size of all requests in progress, and again of all unread answers.
+	// Bytes is the size of all requests in progress, and again of all unread responses.
 	Bytes int
 	// KeyspaceConnections is the number of connections of one keyspace: those with its certificates, and those that it has let in otherwise.
 	KeyspaceConnections int
@@ -88,7 +88,7 @@ type Limits struct {
 	KeyspaceStreams int
 	// KeyspaceWatches is the number of one keyspace's watches. Each KiB of a watch's keys counts as one more.
 	KeyspaceWatches int
-	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the answers that its clients have yet to read.
+	// KeyspaceBytes is the size of one keyspace's requests in progress. It also bounds the responses that its clients have yet to read.
 	KeyspaceBytes int
 	// KeyspaceWrites is the number of one keyspace's puts, deletes and writing transactions that this node proposes at a time.
 	// Further ones wait in order.

@@ -25,7 +25,7 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 		node := cluster.Node(1)
 		var mu sync.Mutex
 		goroutines := map[string]bool{}
-		node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		node.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 			name, _, _ := bytes.Cut(debug.Stack(), []byte("["))
 			mu.Lock()
 			goroutines[string(name)] = true
@@ -41,7 +41,7 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last answer
+		if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last response
 			t.Errorf("%d keep-alives ran in %d goroutines", renewals, len(goroutines))
 		}
 	})
@@ -74,7 +74,7 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 	for range reads {
 		mustValue(kv.Range(ctx, get))
 	}
-	// An acknowledgement that follows an answer in the same write is not held, and so causes one more ping.
+	// An acknowledgement that follows a response in the same write is not held, and so causes one more ping.
 	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
 		t.Errorf("%d small answers caused %d pings", reads, pings)
 	}

@@ -166,7 +166,7 @@ func refusePlainHTTP(raw net.Conn) {
 	linger(raw)
 }
 
-// linger reads what the client still sends, because a close with unread bytes resets the connection, which can lose the answer.
+// linger reads what the client still sends, because a close with unread bytes resets the connection, which can lose the response.
 func linger(raw net.Conn) {
 	_ = raw.SetDeadline(time.Now().Add(time.Second))
 	_, _ = io.CopyN(io.Discard, raw, 1<<20)

@@ -22,14 +22,14 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// showing returns a client that presents cert, whatever the server asks for.
-func showing(c *etcdtest.Cluster, cert tls.Certificate) *tls.Config {
+// presenting returns a client that presents cert, whatever the server asks for.
+func presenting(c *etcdtest.Cluster, cert tls.Certificate) *tls.Config {
 	conf := c.AnonymousTLS()
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
 	return conf
 }
 
-func named(uri string) func(*x509.Certificate) {
+func withURI(uri string) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.URIs = []*url.URL{mustValue(url.Parse(uri))} }
 }
 
@@ -58,18 +58,18 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 		for range 8 {
 			long.Certificate = append(long.Certificate, ca.Certificate.Raw)
 		}
-		ended, dir := mustValue(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
-		wantError(t, ended.WriteDir(dir), nil)
+		expired, dir := mustValue(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
+		wantError(t, expired.WriteDir(dir), nil)
 		for why, conf := range map[string]*tls.Config{
 			"no client certificate was shown": c.AnonymousTLS(),
 			"CN=etcd-ca":                      c.ForeignTLS(etcdtest.NewAuthority(t, "etcd-ca"), "app"),
-			"intermediate":                    showing(c, bare),
-			"more than 7":                     showing(c, long),
+			"intermediate":                    presenting(c, bare),
+			"more than 7":                     presenting(c, long),
 			"expired on":                      c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }),
 			"not valid before":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Hour) }),
 			"lacks clientAuth":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
-			"flotilla://test/client":          showing(c, mustValue(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
-			"another cluster":                 showing(c, mustValue(mustValue(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
+			"flotilla://test/client":          presenting(c, mustValue(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
+			"another cluster":                 presenting(c, mustValue(mustValue(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
 		} {
 			wantCode(t, tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v"), codes.Unauthenticated, why)
 			client := c.HTTPClient(conf)
@@ -82,7 +82,7 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 		}
 		// Another node may know this CA already, so the client must not take this one for a working connection.
 		rotated := mustValue(mustValue(mustValue(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
-		wantCode(t, tryPut(t.Context(), dialAs(c, showing(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
+		wantCode(t, tryPut(t.Context(), dialAs(c, presenting(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
 	})
 }
 
@@ -102,9 +102,9 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 			"no common name":       c.ForeignTLS(ca, "", func(x *x509.Certificate) { x.Subject.Organization = []string{"proxy"} }),
 			"through intermediate": c.ForeignTLS(ca.Intermediate("one").Intermediate("two"), "app"),
 			"trusted intermediate": c.ForeignTLS(between, "app"),
-			"imitated role":        c.ForeignTLS(ca, "app", named("flotilla://test/client")),
-			"imitated tenant":      c.ForeignTLS(ca, "app", named("flotilla://test/client/keyspace/b")),
-			"imitated node":        c.ForeignTLS(ca, "app", named("flotilla://test/node/1")),
+			"imitated role":        c.ForeignTLS(ca, "app", withURI("flotilla://test/client")),
+			"imitated tenant":      c.ForeignTLS(ca, "app", withURI("flotilla://test/client/keyspace/b")),
+			"imitated node":        c.ForeignTLS(ca, "app", withURI("flotilla://test/node/1")),
 		} {
 			for _, host := range []string{c.Node(1).Addr, "a.etcd.test", "b.etcd.test"} {
 				got, err := pb.NewKVClient(dialAs(c, conf, host)).Range(ctx, everyKey())
@@ -119,21 +119,21 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 	})
 }
 
-func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
+func TestRevokingAccessClosesItsConnections(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "shared")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		stream := func(keyspace string, conf *tls.Config) pb.Lease_LeaseKeepAliveClient {
 			return mustValue(idleStream(ctx, c.Dial(1, keyspace, etcdtest.WithTLS(conf))))
 		}
-		goesOn := func(s pb.Lease_LeaseKeepAliveClient) error {
+		keepAlive := func(s pb.Lease_LeaseKeepAliveClient) error {
 			_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
 			return errOf(s.Recv())
 		}
-		wantCut := func(s pb.Lease_LeaseKeepAliveClient) {
+		wantDisconnected := func(s pb.Lease_LeaseKeepAliveClient) {
 			t.Helper()
 			eventuallyEquals(t, io.EOF, func() error {
-				if goesOn(s) != nil {
+				if keepAlive(s) != nil {
 					return io.EOF
 				}
 				return nil
@@ -147,11 +147,11 @@ func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
 		trusted, open, otherOpen := stream("a", c.ForeignTLS(ca, "app")), stream("a", c.AnonymousTLS()), stream("b", c.AnonymousTLS())
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
 		c.SetOpen("a", false)
-		wantCut(open)
-		wantError(t, goesOn(trusted), nil)
+		wantDisconnected(open)
+		wantError(t, keepAlive(trusted), nil)
 		c.Distrust("a")
-		wantCut(trusted)
-		wantError(t, goesOn(otherOpen), nil)
+		wantDisconnected(trusted)
+		wantError(t, keepAlive(otherOpen), nil)
 		c.Create("gone")
 		for _, name := range []string{"a", "gone", "default"} {
 			for _, conf := range []*tls.Config{c.AnonymousTLS(), c.ForeignTLS(ca, "app")} {
@@ -202,19 +202,19 @@ func TestAnonymousConnectionsKeepNoTenantOut(t *testing.T) {
 	}
 	c.SetOpen("a", true)
 	tenant := mustValue(idleStream(ctx, c.Dial(1, "a")))
-	ended := make(chan struct{}, 3*poolSize)
+	expired := make(chan struct{}, 3*poolSize)
 	for range 3 * poolSize {
 		anonymous := mustValue(net.Dial("tcp", c.Node(1).Addr))
 		defer anonymous.Close()
 		mustValue(io.WriteString(anonymous, "GET /version HTTP/1.1\r\nHost: a\r\n\r\n"))
 		go func() {
 			_, _ = io.Copy(io.Discard, anonymous)
-			ended <- struct{}{}
+			expired <- struct{}{}
 		}()
 	}
 	for range 2 * poolSize {
 		select {
-		case <-ended:
+		case <-expired:
 		case <-time.After(time.Minute):
 			t.Fatal("more anonymous connections stay than the pool holds")
 		}

@@ -19,8 +19,8 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 			wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "hot", "value"), nil)
 		}
 		time.Sleep(time.Minute)
-		placed, _ := c.Node(1).Host.View().FindGroup(id)
-		voters, outsider := placed.Members.Voters, flotilla.NodeID(1)
+		entry, _ := c.Node(1).Host.View().FindGroup(id)
+		voters, outsider := entry.Members.Voters, flotilla.NodeID(1)
 		for slices.Contains(voters, outsider) {
 			outsider++
 		}

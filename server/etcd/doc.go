@@ -2,7 +2,7 @@
 //
 // A connection is authenticated and handed to gRPC or HTTP (listener.go). Either one finds the request's method (method.go) and
 // keyspace (choose.go), and begins a call within that keyspace's limits (call.go). The method's handler takes and returns protobuf
-// bytes, whatever the transport. The keyspace's machine does too, so an answer reaches a gRPC client without being decoded.
+// bytes, whatever the transport. The keyspace's machine does too, so a response reaches a gRPC client without being decoded.
 //
 // # The path of a Put
 //
@@ -18,7 +18,7 @@
 //     (logWriter.commit in raft/multiraft/logwriter.go). It is committed once a majority of the voters has it on disk
 //     (advanceCommit in raft/commit.go). From here on it is durable.
 //  5. Every replica applies it in memory: machine.Apply (server/keyspaces/machine.go), Machine.applyBatch (mvcc/apply.go),
-//     draft.applyPut (mvcc/put.go). The leader's answer returns through call.write, and the client has it.
+//     draft.applyPut (mvcc/put.go). The leader's response returns through call.write, and the client has it.
 //  6. Later, as a rule within 90 seconds, Store.Tick (mvcc/tick.go) has Machine.flush (mvcc/flush.go) write it to the keyspace's own
 //     file. The package comment of mvcc says what a crash does before that.
 //
@@ -54,12 +54,12 @@
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
 //     Calls have a reserve, which connections, streams and watches cannot use up (internal/tenant/budget/purpose.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
-//   - A query waits for the memory of its answer at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
-//     for five seconds at a time. If that replica is at another node, a large answer waits again at the client's node before it is
+//   - A query waits for the memory of its response at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
+//     for five seconds at a time. If that replica is at another node, a large response waits again at the client's node before it is
 //     fetched, in Exchange.Fetch (internal/cluster/peerrpc/chunks.go).
 //   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and
 //     may go a little beyond its keyspace's share.
-//   - A committed command never waits for the budget. If its answer finds no memory, it takes effect and the answer is dropped.
+//   - A committed command never waits for the budget. If its response finds no memory, it takes effect and the response is dropped.
 //
 // # Files
 //
@@ -114,7 +114,7 @@
 //
 //	usage.go          counting requests, streams and bytes for each connection and keyspace
 //	unassigned.go     the limit on calls that have no keyspace yet
-//	memory.go         counting requests and answers in the memory budget
+//	memory.go         counting requests and responses in the memory budget
 //	window.go         counting what gRPC buffers of a client's stream
 //	watchqueue.go     counting the events that wait for a watcher
 //	slowwork.go       sharing the processors among checks of passwords and signatures

@@ -11,11 +11,11 @@ import (
 	"flotilla"
 )
 
-// Proposer is the way of a command into a keyspace's log.
+// Proposer proposes a command to a keyspace's log.
 type Proposer = func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
 
-// ProposeThrough replaces that way. Call it before the first request.
-func (s *Server) ProposeThrough(p Proposer) { s.propose = p }
+// SetProposer replaces the server's Proposer. Call it before the first request.
+func (s *Server) SetProposer(p Proposer) { s.propose = p }
 
 // BeforeEachHash has f called before a password is compared with its hash. Call it before the first login.
 func (s *Server) BeforeEachHash(f func()) {
@@ -36,8 +36,8 @@ func (s *Server) SkipDecoyHashes() {
 	}
 }
 
-// Held adds up the requests, streams and bytes that clients hold.
-func (s *Server) Held() int64 {
+// InFlight adds up the requests, streams and bytes that clients hold.
+func (s *Server) InFlight() int64 {
 	u := &s.usage
 	return u.requests.amount.Load() + u.streams.amount.Load() + u.requestBytes.amount.Load() + u.unread.amount.Load() + u.unreadLists.amount.Load()
 }
@@ -45,8 +45,8 @@ func (s *Server) Held() int64 {
 // EndStranded does what a node does that stays behind the cluster's epoch.
 func (s *Server) EndStranded() { s.endStranded() }
 
-// AskForEpoch has the server call f in place of Host.Administrable.
-func (s *Server) AskForEpoch(f func() error) {
+// SetEpochCheck has the server call f in place of Host.Administrable.
+func (s *Server) SetEpochCheck(f func() error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.administrable = f

@@ -40,7 +40,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
-	flushes := m.stream != nil || r.ProtoMajor == 2 // an answer must leave while its call counts; see limitUnread
+	flushes := m.stream != nil || r.ProtoMajor == 2 // a response must leave while its call counts; see limitUnread
 	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {

@@ -18,20 +18,20 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.Replication = 2 }})
 		group, key := c.Create("default"), []byte("k")
-		placed, _ := c.Node(1).Host.View().FindGroup(group)
+		entry, _ := c.Node(1).Host.View().FindGroup(group)
 		// moveLeader raises the term, and returns it once both replicas know it.
 		moveLeader := func() uint64 {
-			to := placed.Voters[0] + placed.Voters[1] - c.Leader("default")
+			to := entry.Voters[0] + entry.Voters[1] - c.Leader("default")
 			eventuallyEquals(t, nil, func() error { return c.Node(to).Host.Group(group).TransferLeader(ctx, to) })
 			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(to, "default"), "other", "") })
 			return uint64(c.Node(to).Host.Group(group).Term())
 		}
-		for _, node := range []flotilla.NodeID{placed.Voters[0], 1 + 2 + 3 - placed.Voters[0] - placed.Voters[1]} {
+		for _, node := range []flotilla.NodeID{entry.Voters[0], 1 + 2 + 3 - entry.Voters[0] - entry.Voters[1]} {
 			conn := c.Dial(node, "default")
 			kv, watch := pb.NewKVClient(conn), mustValue(pb.NewWatchClient(conn).Watch(ctx))
 			for _, x := range []struct {
 				name string
-				ask  func() *pb.ResponseHeader
+				call func() *pb.ResponseHeader
 			}{
 				{"new watch", func() *pb.ResponseHeader {
 					create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}
@@ -45,7 +45,7 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 					return mustValue(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})).Header
 				}},
 			} {
-				if want, got := moveLeader(), x.ask().RaftTerm; got < want || want < 2 {
+				if want, got := moveLeader(), x.call().RaftTerm; got < want || want < 2 {
 					t.Errorf("node %d, %s: term %d, want %d", node, x.name, got, want)
 				}
 			}
@@ -84,15 +84,15 @@ func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
 		id, leader := c.Create("default"), c.Leader("default")
 		follower := leader%3 + 1
-		if placed, _ := c.Node(leader).Host.View().FindGroup(id); placed.Leader == follower { // it would take over
+		if entry, _ := c.Node(leader).Host.View().FindGroup(id); entry.Leader == follower { // it would take over
 			follower = follower%3 + 1
 		}
 		writer, read := c.Dial(follower, "default"), &pb.RangeRequest{Key: []byte("k"), Serializable: true}
 		eventuallyEquals(t, nil, func() error { return errOf(pb.NewKVClient(writer).Range(ctx, everyKey())) })
-		held, resume := holdMachine(c.Node(follower), id)
+		blocked, resume := blockMachine(c.Node(follower), id)
 		defer resume()
 		wantError(t, tryPut(ctx, writer, "other", ""), nil)
-		<-held
+		<-blocked
 		written := mustValue(pb.NewKVClient(writer).Put(ctx, &pb.PutRequest{Key: read.Key})).Header.Revision // does not wait for the follower
 		if got := mustValue(pb.NewKVClient(writer).Range(ctx, read)); got.Count != 1 {
 			t.Errorf("a read after the put at %d: %v", written, got)

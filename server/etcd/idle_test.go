@@ -102,20 +102,20 @@ func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 		// Waits that began before the profile must end first. The count then starts just before a shared tick.
 		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(ticks.Interval)) - time.Microsecond)
 
-		const answered = 10 * time.Millisecond // by then the answers to a shared tick's messages have come
+		const replyDelay = 10 * time.Millisecond // by then the responses to a shared tick's messages have come
 		on, off := wakeUps{}, wakeUps{}
 		sent.Store(0)
 		for range sharedTicks {
-			on.during(answered)
-			off.during(ticks.Interval - answered)
+			on.during(replyDelay)
+			off.during(ticks.Interval - replyDelay)
 		}
 		t.Logf("%d datagrams; %d wake-ups on the ticks: %v; between them: %v", sent.Load(), on.total(), on, off)
 		if off.total() > nodes { // work that is done once a minute needs no shared tick
 			t.Errorf("%d wake-ups between the ticks: use package ticks", off.total())
 		}
 		workers := int64(min(runtime.GOMAXPROCS(0), 8))
-		if got, most := on.total()/(nodes*sharedTicks), 11+workers; got > most || got == 0 {
-			t.Errorf("%d wake-ups per node and tick, want 1 to %d", got, most)
+		if got, limit := on.total()/(nodes*sharedTicks), 11+workers; got > limit || got == 0 {
+			t.Errorf("%d wake-ups per node and tick, want 1 to %d", got, limit)
 		}
 		// There are six beacons, two heartbeats and two answers. At worst each travels alone, and eight datagrams acknowledge them.
 		if got := sent.Load() / sharedTicks; got > 18 {

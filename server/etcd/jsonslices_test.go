@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// longestWrite notes the size of the longest write.
+// longestWrite records the size of the longest write.
 type longestWrite struct {
 	text    []byte
 	longest int

@@ -40,13 +40,13 @@ func TestAKeyspacesOwnServerCertificateLeadsOnlyToIt(t *testing.T) {
 		unchanged.RootCAs = x509.NewCertPool()
 		unchanged.RootCAs.AddCert(ca.Certificate)
 		c.Trust("a", ca)
-		c.wantLanding(unchanged, "unborn.example", "", "")
-		c.wantLanding(unchanged, "a.other.example", "", "")
+		c.wantKeyspace(unchanged, "unborn.example", "", "")
+		c.wantKeyspace(unchanged, "a.other.example", "", "")
 		c.Trust("b", ca)
 		for host, keyspace := range map[string]string{"old.example": "a", "etcd-0.pods.example": "a", "a.etcd.test": "a", "a.other.example": "b", "shared.example": ""} {
-			c.wantLanding(unchanged, host, "", keyspace)
+			c.wantKeyspace(unchanged, host, "", keyspace)
 		}
-		c.wantLanding(c.ClientTLS(pki.AllRights()), "b.etcd.test", "", "b")
+		c.wantKeyspace(c.ClientTLS(pki.AllRights()), "b.etcd.test", "", "b")
 		wantFinding(`clients dial "shared.example"`)
 
 		wantError(t, os.WriteFile(filepath.Join(dir, "a.key"), []byte("half a key"), 0o600), nil)
@@ -55,7 +55,7 @@ func TestAKeyspacesOwnServerCertificateLeadsOnlyToIt(t *testing.T) {
 		}))
 		wantError(t, server.ReloadCertificateDir(), nil)
 		for host, keyspace := range map[string]string{"shared.example": "a", "new.example": "b", "a.other.example": ""} {
-			c.wantLanding(unchanged, host, "", keyspace)
+			c.wantKeyspace(unchanged, host, "", keyspace)
 		}
 		wantFinding("a.key")
 		wantFinding("has expired, for keyspace b")

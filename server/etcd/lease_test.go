@@ -65,12 +65,12 @@ func (c leaseClient) grant(id, ttl int64) {
 }
 
 // awaitTTL waits until a lease has at most so many seconds left, and returns how many.
-func (c leaseClient) awaitTTL(id, most int64) (left int64) {
+func (c leaseClient) awaitTTL(id, maxSeconds int64) (left int64) {
 	c.t.Helper()
 	c.until("a lease to age", func() (bool, error) {
 		r, err := c.LeaseTimeToLive(c.t.Context(), &pb.LeaseTimeToLiveRequest{ID: id})
 		left = r.GetTTL()
-		return left <= most, err
+		return left <= maxSeconds, err
 	})
 	return left
 }
@@ -178,11 +178,11 @@ func TestLeasesGoOnUnderANewLeader(t *testing.T) {
 		survivors := []leaseClient{newLeaseClient(t, cluster, old%3+1), newLeaseClient(t, cluster, (old+1)%3+1)}
 		const short, long = 1, 2
 		survivors[0].grant(long, 3600)
-		asked := time.Now()
+		grantedAt := time.Now()
 		survivors[0].grant(short, 2)
 		cluster.Kill(old)
-		if survivors[0].awaitTTL(short, -1); time.Since(asked) < 2*time.Second {
-			t.Errorf("a lease of 2s is gone after %v", time.Since(asked))
+		if survivors[0].awaitTTL(short, -1); time.Since(grantedAt) < 2*time.Second {
+			t.Errorf("a lease of 2s is gone after %v", time.Since(grantedAt))
 		}
 		for _, c := range survivors {
 			if left := c.awaitTTL(long, 3598); left < 3000 {
@@ -286,7 +286,7 @@ func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ElectionTimeout = 200 * time.Millisecond }})
 		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
 		var replaced atomic.Bool
-		node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		node.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 			if mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew || replaced.Swap(true) {
 				return node.Keyspaces.Propose(ctx, g, command)
 			}

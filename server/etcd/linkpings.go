@@ -21,10 +21,10 @@ const (
 // linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether we are alive have other content.
 var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
 
-// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every answer.
+// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every response.
 //
 // Go's gRPC client sizes its windows by how much arrives between a ping and its acknowledgement. It sends such a link ping whenever
-// data arrives and none is outstanding. With one small answer at a time, that doubles the system calls at both ends. The client sets
+// data arrives and none is outstanding. With one small response at a time, that doubles the system calls at both ends. The client sets
 // no deadline for the acknowledgement, so that can wait until there is something to measure.
 //
 // Invariant: the client gets gRPC's frames whole and in their order, except that one acknowledgement may come later. gRPC writes

@@ -46,8 +46,8 @@ func randomUnit(rng *rand.Rand) []byte {
 	return frameOf(http2.FrameData, 0, payload)
 }
 
-// writeInPieces cuts a unit anywhere, and often before the bytes that look like an acknowledgement or after them.
-func writeInPieces(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
+// writeInChunks cuts a unit anywhere, and often before the bytes that look like an acknowledgement or after them.
+func writeInChunks(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
 	for len(unit) > 0 {
 		n := 1 + rng.IntN(len(unit))
 		if at := bytes.Index(unit, linkPingAck); at == 0 && rng.IntN(4) > 0 {
@@ -69,25 +69,25 @@ func TestOnlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, client := rand.New(rand.NewPCG(seed, 0)), &recordingConn{}
-		c, owed, maxOwed := &linkPings{Conn: client}, 0, 0
+		c, pending, maxPending := &linkPings{Conn: client}, 0, 0
 		for i := range 300 {
 			unit := randomUnit(rng)
-			writeInPieces(t, c, rng, unit)
+			writeInChunks(t, c, rng, unit)
 			got := client.sent.Next(client.sent.Len())
 			switch {
 			case bytes.Equal(got, unit):
 			case len(got) == 0 && bytes.Equal(unit, linkPingAck):
-				owed++
+				pending++
 			case bytes.Equal(got, slices.Concat(linkPingAck, unit)):
-				owed--
+				pending--
 			default:
 				t.Fatalf("seed %d, unit %d: its %d bytes arrived as %d others", seed, i, len(unit), len(got))
 			}
-			if maxOwed = max(maxOwed, owed); owed < 0 || owed > 1 {
-				t.Fatalf("seed %d, unit %d: %d acknowledgements are owed", seed, i, owed)
+			if maxPending = max(maxPending, pending); pending < 0 || pending > 1 {
+				t.Fatalf("seed %d, unit %d: %d acknowledgements are owed", seed, i, pending)
 			}
 		}
-		if maxOwed == 0 {
+		if maxPending == 0 {
 			t.Fatalf("seed %d: no acknowledgement was held", seed)
 		}
 	}

@@ -25,8 +25,8 @@ type lockReply struct {
 	Message string // of an error
 }
 
-// begin posts a request to the gateway and returns its replies.
-func (c leaseClient) begin(ctx context.Context, path, format string, args ...any) <-chan lockReply {
+// postAsync posts a request to the gateway and returns its replies.
+func (c leaseClient) postAsync(ctx context.Context, path, format string, args ...any) <-chan lockReply {
 	replies := make(chan lockReply, 16)
 	go func() {
 		defer close(replies)
@@ -63,7 +63,7 @@ func (c leaseClient) expect(message string, replies <-chan lockReply) lockReply 
 func (c leaseClient) lock(ctx context.Context, lease, revision int64) <-chan lockReply {
 	c.t.Helper()
 	c.grant(lease, 3600)
-	replies := c.begin(ctx, "lock/lock", `{"name": "YQ==", "lease": %d}`, lease)
+	replies := c.postAsync(ctx, "lock/lock", `{"name": "YQ==", "lease": %d}`, lease)
 	c.until("a claim", func() (bool, error) {
 		r, err := c.Range(c.t.Context(), &pb.RangeRequest{Key: []byte("a")})
 		return r.GetHeader().GetRevision() >= revision, err
@@ -74,29 +74,29 @@ func (c leaseClient) lock(ctx context.Context, lease, revision int64) <-chan loc
 func TestLockPassesInOrder(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
-		c.expect("etcdserver: requested lease not found", c.begin(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
+		c.expect("etcdserver: requested lease not found", c.postAsync(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
 		if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
 			t.Fatalf("the lock's key is %q", r.Key)
 		}
-		abandoned, leave := context.WithCancel(ctx)
+		abandoned, cancel := context.WithCancel(ctx)
 		c.lock(abandoned, 5, 3)
 		lost := c.lock(ctx, 4, 4)
 		c.lock(abandoned, 3, 5)
 		last := c.lock(ctx, 2, 6)
-		repeated := c.lock(ctx, 3, 7) // it keeps its place although the first request is withdrawn
-		c.lock(abandoned, 5, 8)       // it is withdrawn, because both requests are given up
-		leave()
-		c.expect("", c.begin(ctx, "lease/revoke", `{"ID": 4}`))
+		repeated := c.lock(ctx, 3, 7) // it keeps its position in the queue although the first request is withdrawn
+		c.lock(abandoned, 5, 8)       // it is withdrawn, because both requests are cancelled
+		cancel()
+		c.expect("", c.postAsync(ctx, "lease/revoke", `{"ID": 4}`))
 		if c.awaitKeys(3); len(repeated)+len(last) > 0 {
 			t.Fatal("a waiter was answered while the lock is held")
 		}
-		c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
+		c.expect("", c.postAsync(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
 		c.expect("mutex: session is expired", lost)
 		c.expect("", repeated)
 		if c.awaitKeys(2); len(last) > 0 {
 			t.Fatal("two hold the lock")
 		}
-		c.expect("", c.begin(ctx, "kv/lease/revoke", `{"ID": 3}`))
+		c.expect("", c.postAsync(ctx, "kv/lease/revoke", `{"ID": 3}`))
 		c.expect("", last)
 	})
 }
@@ -104,34 +104,34 @@ func TestLockPassesInOrder(t *testing.T) {
 func TestElectionIsObserved(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
-		observed := c.begin(ctx, "election/observe", `{"name": "YQ=="}`)
-		leads := func(want string) {
+		observed := c.postAsync(ctx, "election/observe", `{"name": "YQ=="}`)
+		wantLeader := func(want string) {
 			t.Helper()
-			asked, seen := c.expect("", c.begin(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
+			asked, seen := c.expect("", c.postAsync(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
 			if string(asked.KV.Value) != want || string(seen.KV.Value) != want {
 				t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, seen.KV.Value, want)
 			}
 		}
-		c.expect("election: no leader", c.begin(ctx, "election/leader", `{"name": "YQ=="}`))
-		c.expect(`"leader" field must be provided`, c.begin(ctx, "election/resign", `{}`))
+		c.expect("election: no leader", c.postAsync(ctx, "election/leader", `{"name": "YQ=="}`))
+		c.expect(`"leader" field must be provided`, c.postAsync(ctx, "election/resign", `{}`))
 		c.grant(1, 3600)
-		first := c.expect("", c.begin(ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`)).Leader
+		first := c.expect("", c.postAsync(ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`)).Leader
 		if want := `{"name":"YQ==","key":"YS8x","rev":"2","lease":"1"}`; string(first) != want {
 			t.Fatalf("leader key %s, want %s", first, want)
 		}
-		leads("1")
-		second := c.begin(ctx, "election/campaign", `{"name": "YQ==", "value": "Mw=="}`)
+		wantLeader("1")
+		second := c.postAsync(ctx, "election/campaign", `{"name": "YQ==", "value": "Mw=="}`)
 		c.awaitKeys(2)
-		c.expect("", c.begin(ctx, "election/proclaim", `{"leader": %s, "value": "Mg=="}`, first))
-		leads("2")
-		c.expect("", c.begin(ctx, "election/resign", `{"leader": %s}`, first))
+		c.expect("", c.postAsync(ctx, "election/proclaim", `{"leader": %s, "value": "Mg=="}`, first))
+		wantLeader("2")
+		c.expect("", c.postAsync(ctx, "election/resign", `{"leader": %s}`, first))
 		c.expect("", second)
-		leads("3")
-		c.expect("election: not leader", c.begin(ctx, "election/proclaim", `{"leader": %s}`, first))
+		wantLeader("3")
+		c.expect("election: not leader", c.postAsync(ctx, "election/proclaim", `{"leader": %s}`, first))
 	})
 }
 
-// A request that its client gave up may reach the log after the client's next try.
+// A request that its client has cancelled may reach the log after the client's next try.
 // This runs on the real clock, because a simulated one stands still while a goroutine waits for the feed's mutex.
 func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	t.Parallel()
@@ -141,15 +141,15 @@ func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	c.expect("", c.lock(ctx, 0xff, 2))
 	c.grant(3, 3600)
 	mustValue(c.Put(ctx, &pb.PutRequest{Key: []byte("a/3"), Lease: 3})) // the next try
-	givenUp, leave := context.WithCancel(ctx)
-	defer leave()
-	c.lock(givenUp, 3, 4)
+	cancelled, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c.lock(cancelled, 3, 4)
 	c.until("the late request to wait", func() (bool, error) { return node.Watches(g) == 1, nil })
 	feed := mustValue(node.Feed(ctx, g))
 	defer feed.Release()
 	feed.Do(func(*watch.Hub) { // the late request sees the cancellation first
-		c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
-		leave()
+		c.expect("", c.postAsync(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
+		cancel()
 		time.Sleep(200 * time.Millisecond)
 	})
 	time.Sleep(200 * time.Millisecond) // on a slow machine the test passes without showing anything

@@ -145,7 +145,7 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 
 func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var link severable
+		var link lossySocket
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			if cfg.NodeID == 3 {
 				link.PacketConn, cfg.Conn = cfg.Conn, &link
@@ -157,7 +157,7 @@ func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 		owner := c.Dial(1, "default")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
 		eventuallyEquals(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
-		link.severed.Store(true)
+		link.dropAll.Store(true)
 		enableAuth(t, c, "default", "app")
 		app, cancel := context.WithTimeout(withToken(ctx, mustValue(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
 		defer cancel()
@@ -184,7 +184,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 		anonymous, foreign, inC := endpoint{c, addr, c.AnonymousTLS()}, endpoint{c, addr, c.ForeignTLS(ca, "u")}, endpoint{c, addr, c.ClientTLS(tenantOf("c"))}
 		const failed = "authentication failed, invalid user ID or password"
 		for _, x := range []struct {
-			door                    endpoint
+			endpoint                endpoint
 			host, login, user, want string
 		}{
 			{anonymous, "", "u@a", "u", "a"},
@@ -209,7 +209,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 			{inC, "", "u@example.com", "u", "c"},
 			{inC, "", "u@b", "u", "different keyspaces"},
 		} {
-			conn := x.door.dial(t, x.host)
+			conn := x.endpoint.dial(t, x.host)
 			got, err := logIn(ctx, conn, x.login, passwordOf(x.user))
 			if err == nil {
 				got, err = valueAt(withToken(ctx, got), conn, x.user+"/name")
@@ -243,7 +243,7 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
-		c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		c.Node(1).Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 			if strings.Contains(string(command), "password of") {
 				t.Errorf("proposed %q", command)
 			}

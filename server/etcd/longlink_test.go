@@ -61,17 +61,17 @@ func (l wrappingListener) Accept() (net.Conn, error) {
 	return l.wrap(c), nil
 }
 
-// sizedAnswers answers a range with as many bytes as its limit says.
-type sizedAnswers struct{ pb.UnimplementedKVServer }
+// sizedResponses answers a range with as many bytes as its limit says.
+type sizedResponses struct{ pb.UnimplementedKVServer }
 
-func (sizedAnswers) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (sizedResponses) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, r.Limit)}}}, nil
 }
 
-// roundTrips asks for bursts of answers over a long link, with a minute's pause before each. It returns how long each burst took.
+// roundTrips asks for bursts of responses over a long link, with a minute's pause before each. It returns how long each burst took.
 func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (took []int) {
 	socket, server := bufconn.Listen(1<<20), grpc.NewServer(grpc.StaticConnWindowSize(1<<20))
-	pb.RegisterKVServer(server, &sizedAnswers{})
+	pb.RegisterKVServer(server, &sizedResponses{})
 	go func() {
 		_ = server.Serve(wrappingListener{socket, func(c net.Conn) net.Conn { return wrap(slow(t.Context(), c)) }})
 	}()
@@ -83,7 +83,7 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer time.Sleep(time.Second) // for the writes that are under way
+	defer time.Sleep(time.Second) // for the writes that are in progress
 	defer client.Close()
 	defer server.GracefulStop()
 	for _, burst := range sizes {

@@ -30,7 +30,7 @@ const (
 	queuedMemory = 256
 	// maxUntrackedBytes is how much of a stream's messages may wait in gRPC as a part of streamMemory.
 	maxUntrackedBytes = 8 << 10
-	// slowReaderTimeout is how long a client may take to read a large answer before it must free its memory for other keyspaces.
+	// slowReaderTimeout is how long a client may take to read a large response before it must free its memory for other keyspaces.
 	slowReaderTimeout = 30 * time.Second
 )
 
@@ -82,8 +82,8 @@ func countParts(txn []byte, depth int) (n int64) {
 	return n
 }
 
-// withResponseMemory calls fetch with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
-// memory until it sends the answer, gets another, or ends.
+// withResponseMemory calls fetch with a context in which the response's memory is taken before it is built or fetched. The call keeps that
+// memory until it sends the response, gets another, or ends.
 func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Context) ([]byte, error)) ([]byte, error) {
 	reservation := c.keyspace.tenant.Memory.Reservation()
 	defer func() { reservation.Close() }()
@@ -95,7 +95,7 @@ func (c *call) withResponseMemory(ctx context.Context, fetch func(context.Contex
 	return answer, err
 }
 
-// sendResponse sends an answer. It counts in the budget and in unread until it is written.
+// sendResponse sends a response. It counts in the budget and in unread until it is written.
 func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	size, reservation := message.size(), c.responseMemory.Swap(nil)
 	if size < minCounted {
@@ -105,7 +105,7 @@ func (c *call) sendResponse(message encoded, unread gaugePair) error {
 	if reservation == nil {
 		reservation = c.keyspace.tenant.Memory.Reservation()
 	}
-	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the answer to a write
+	reservation.Count(max(int64(size)-reservation.Size(), 0)) // the response to a write
 	counted := min(size, unread.conn.limit/2)                 // so that one long download stops nothing else
 	unread.add(counted)
 	return c.sendReserved(message, reservation, func() { unread.add(-counted) })
@@ -155,7 +155,7 @@ func (c *call) sendReserved(message encoded, reservation *budget.Reservation, re
 	}))
 }
 
-// disconnectIfStarving guards against a client that does not read a large answer, and so would keep its memory forever. Once timeout has passed
+// disconnectIfStarving guards against a client that does not read a large response, and so would keep its memory forever. Once timeout has passed
 // without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing else takes an
 // answer back from gRPC.
 func (c *conn) disconnectIfStarving(memory *budget.Account, timeout time.Duration) (stop func()) {

@@ -165,7 +165,7 @@ func malformed(err error) error {
 	return status.Errorf(codes.InvalidArgument, "flotilla: malformed message: %v", err)
 }
 
-// reply puts the header before an answer.
+// reply puts the header before a response.
 func (c *call) reply(answer mvccwire.Answer, err error) (encoded, error) {
 	if err != nil {
 		return nil, err

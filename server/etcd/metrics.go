@@ -17,7 +17,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scrapeMemory is about what one answer of /metrics takes while it is built and compressed.
+// scrapeMemory is about what one response of /metrics takes while it is built and compressed.
 const scrapeMemory = 2 << 20
 
 // metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts and dashboards made for etcd work.

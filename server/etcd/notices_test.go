@@ -44,8 +44,8 @@ func TestLockedOutPasswordsAreReported(t *testing.T) {
 			wantError(t, errOf(logIn(ctx, tenant, "root", passwordOf("root"))), rpctypes.ErrGRPCAuthFailed)
 		}
 		wantNotice(t, c, "keyspace default had Auth off")
-		if said := string(mustValue(os.ReadFile(log.Name()))); strings.Count(said, "etcdctl auth enable") != 2 {
-			t.Errorf("want one line for the auth disable and one for both logins: %s", said)
+		if logged := string(mustValue(os.ReadFile(log.Name()))); strings.Count(logged, "etcdctl auth enable") != 2 {
+			t.Errorf("want one line for the auth disable and one for both logins: %s", logged)
 		}
 		mustValue(owner.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 		mustValue(logIn(ctx, tenant, "root", passwordOf("root")))

@@ -24,7 +24,7 @@ func passwordCluster(t *testing.T) (*etcdtest.Cluster, func() *grpc.ClientConn) 
 	return c, func() *grpc.ClientConn { return endpoint{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "") }
 }
 
-func TestCloseCutsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
+func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, dial := passwordCluster(t)
 		ctx, owner := t.Context(), c.Dial(1, "default")

@@ -30,10 +30,10 @@ func wantRetried(t *testing.T, err error) {
 	}
 }
 
-func TestNodesShareTheHashesOfACrowd(t *testing.T) {
+func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const users = 12
-		var link severable
+		var link lossySocket
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			if cfg.NodeID == 3 {
 				link.PacketConn, cfg.Conn = cfg.Conn, &link
@@ -45,11 +45,11 @@ func TestNodesShareTheHashesOfACrowd(t *testing.T) {
 			c.Node(id + 1).Server.BeforeEachHash(func() {
 				hashes.Add(1)
 				time.Sleep(100 * time.Millisecond)
-				link.severed.Store(failing.Load())
+				link.dropAll.Store(failing.Load())
 			})
 		}
 		enableAuth(t, c, "default")
-		crowd := func(prefix string, nodes ...flotilla.NodeID) {
+		logInAll := func(prefix string, nodes ...flotilla.NodeID) {
 			for i := range users {
 				addUser(t, c.Node(1), c.Create("default"), fmt.Sprint(prefix, i))
 			}
@@ -63,11 +63,11 @@ func TestNodesShareTheHashesOfACrowd(t *testing.T) {
 				}
 			}
 		}
-		if crowd("a", 1, 2, 3); hashes.Load() >= 2*users { // a node that is still idle hashes for itself
+		if logInAll("a", 1, 2, 3); hashes.Load() >= 2*users { // a node that is still idle hashes for itself
 			t.Errorf("three nodes computed %d hashes for %d users", hashes.Load(), users)
 		}
-		failing.Store(true) // node 3 falls silent while it has been asked
-		crowd("b", 1, 2)
+		failing.Store(true) // node 3 stops responding while it checks a password
+		logInAll("b", 1, 2)
 	})
 }
 
@@ -123,7 +123,7 @@ func TestALoginWithoutALeaderEndsNoWatch(t *testing.T) {
 	})
 }
 
-func TestACrowdedNodeCancelsNoWatch(t *testing.T) {
+func TestAnOverloadedNodeCancelsNoWatch(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.Calls = 2 }})
 		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(t.Context()))

@@ -38,7 +38,7 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Panics: true})
 		n, id := c.Node(1), c.Create("default")
-		n.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		n.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 			if bytes.Contains(command, []byte("plant")) {
 				panic("planted")
 			}
@@ -58,7 +58,7 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 		defer feed.Release() // so the failed feed still has a user when the next one begins
 		fault := guard.Catch(func() error { feed.Do(func(*watch.Hub) { panic("planted") }); return nil })
 		wantCode(t, errOf(stream.Recv()), codes.Internal, "keyspace default: the watch feed panicked")
-		if held := n.Server.Held(); held != 0 {
+		if held := n.Server.InFlight(); held != 0 {
 			t.Errorf("the failed calls still hold %d", held)
 		}
 		stream = watchFrom(3)

@@ -22,8 +22,8 @@ type countedChecks struct {
 }
 
 func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeout time.Duration) bool {
-	ctx, leave := context.WithTimeout(c.ctx, timeout)
-	defer leave()
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
+	defer cancel()
 	q := passwordRequest{Group: group, Hash: []byte(hash), Password: []byte(password)}
 	matches, _ := c.verify(ctx, q, checkPlan{compare: func(ctx context.Context) (bool, error) {
 		if err := syncutil.Sleep(ctx, time.Second); err != nil {
@@ -38,17 +38,17 @@ func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeo
 func TestAPasswordIsHashedOnce(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := countedChecks{passwordChecks: newPasswordChecks(t.Context())}
-		var crowd sync.WaitGroup
-		crowd.Go(func() { c.try(1, "right", "right", time.Second/2) }) // the login that begins the check leaves early
+		var logins sync.WaitGroup
+		logins.Go(func() { c.try(1, "right", "right", time.Second/2) }) // the login that begins the check leaves early
 		time.Sleep(time.Millisecond)
 		for i := range 100 {
-			crowd.Go(func() {
+			logins.Go(func() {
 				if password := []string{"right", "outdated"}[i%2]; c.try(1, "right", password, time.Hour) != (password == "right") {
 					t.Errorf("the %s password got the other's answer", password)
 				}
 			})
 		}
-		crowd.Wait()
+		logins.Wait()
 		for range 3 {
 			if time.Sleep(verifiedTTL - time.Second); !c.try(1, "right", "right", time.Hour) || c.hashes.Load() != 2 {
 				t.Errorf("%d hashes for two passwords", c.hashes.Load())

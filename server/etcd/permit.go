@@ -80,7 +80,7 @@ func forAdmins(handle func(*call, []byte) (encoded, error)) func(*call, []byte) 
 	}
 }
 
-// authState is the answer to OpPermit or OpCredentials.
+// authState is the response to OpPermit or OpCredentials.
 type authState struct {
 	mvccwire.Credentials
 	// keyRevision is the keyspace's revision, for a header.

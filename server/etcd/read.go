@@ -61,7 +61,7 @@ func (c *call) queryInLane(ctx context.Context, lane *fair.Lane, query []byte, r
 	return c.withResponseMemory(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return run(ctx, query) })
 }
 
-// scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download delays only further lists.
+// scan is read for a query that may visit many keys. Its response counts as a list, so a slow download delays only further lists.
 func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	c.isScan.Store(true)
 	if err := c.awaitReaders(c.unreadLists()); err != nil {

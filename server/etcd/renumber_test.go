@@ -21,22 +21,22 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		admin, kv := node.Host.Admin(), pb.NewKVClient(conn)
 		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
 			t.Helper()
-			made := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
-			if id = made.Group; (made.Revision >= 1e14) != long || slices.Contains(made.Notes, revisions.Warning) != long {
-				t.Fatalf("%+v gives %+v", o, made)
+			restored := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
+			if id = restored.Group; (restored.Revision >= 1e14) != long || slices.Contains(restored.Notes, revisions.Warning) != long {
+				t.Fatalf("%+v gives %+v", o, restored)
 			}
-			return made.Revision
+			return restored.Revision
 		}
 		put := func(key string) { eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, key, key) }) }
 		bumping := flotilla.RestoreOptions{State: true, Replace: true, Bump: 1e15}
 		put("a")
-		short := restore(savedState(t, node, id), replacing, false)
+		short := restore(savedState(t, node, id), replaceOptions, false)
 		restore(savedState(t, node, id), bumping, true)
 		put("b")
 		put("c")
 		restore(savedState(t, node, id), bumping, true)
 		put("b")
-		restore(savedState(t, node, id), replacing, true) // it drops the record that created b
+		restore(savedState(t, node, id), replaceOptions, true) // it drops the record that created b
 		put("deleted")
 		mustValue(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")}))
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
@@ -63,8 +63,8 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantRenumbered(short)
 
-		wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replacing)), flotilla.ErrBadFile)
-		restore(old, replacing, false)
+		wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replaceOptions)), flotilla.ErrBadFile)
+		restore(old, replaceOptions, false)
 		wantRenumbered(lowered)
 	})
 }
@@ -80,12 +80,12 @@ func TestARevisionFallsOnlyOnRequestAndWithANote(t *testing.T) {
 		wantError(t, tryPut(t.Context(), c.Dial(1, "fresh"), "k", "v"), nil)
 		short := savedState(t, node, id)
 		lost := restore("lost", short, flotilla.RestoreOptions{State: true, Bump: 1e15})
-		if made := restore("fresh", savedState(t, node, lost.Group), replacing); made.Revision <= lost.Revision {
-			t.Errorf("a restore over a new keyspace falls from %d to %d", lost.Revision, made.Revision)
+		if restored := restore("fresh", savedState(t, node, lost.Group), replaceOptions); restored.Revision <= lost.Revision {
+			t.Errorf("a restore over a new keyspace falls from %d to %d", lost.Revision, restored.Revision)
 		}
-		made := restore("lost", short, flotilla.RestoreOptions{State: true, Replace: true, Renumber: true})
-		if revisions.Long(made.Revision) || !strings.Contains(strings.Join(made.Notes, " "), "restart") {
-			t.Errorf("a short state over a long one gives %+v", made)
+		restored := restore("lost", short, flotilla.RestoreOptions{State: true, Replace: true, Renumber: true})
+		if revisions.Long(restored.Revision) || !strings.Contains(strings.Join(restored.Notes, " "), "restart") {
+			t.Errorf("a short state over a long one gives %+v", restored)
 		}
 	})
 }

@@ -19,7 +19,7 @@ type leaderCheck struct {
 	end context.CancelCauseFunc
 }
 
-// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.led.leave.
+// leaderContext returns a context that ends with k, or when k has been leaderless for a while. The caller must call k.requireLeaderStream.leave.
 func (s *Server) leaderContext(k *keyspace) context.Context {
 	l := &k.leaderCheck
 	l.mu.Lock()

@@ -19,7 +19,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-var replacing = flotilla.RestoreOptions{State: true, Replace: true}
+var replaceOptions = flotilla.RestoreOptions{State: true, Replace: true}
 
 func savedState(t *testing.T, n *etcdtest.Node, id flotilla.GroupID) []byte {
 	t.Helper()
@@ -59,22 +59,22 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		last := mustValue(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
 		watch := watchFrom(ctx, conn, last+1)
 
-		wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replacing)), flotilla.ErrBadFile)
+		wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replaceOptions)), flotilla.ErrBadFile)
 		wantValue(t, conn, "k", "later")
-		made := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
+		restored := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions))
 		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
-		wantError(t, equal(mustValue(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
+		wantError(t, equal(mustValue(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, restored.Revision), nil)
 		wantValue(t, conn, "k", "saved")
 		wantValue(t, foreign, "k", "saved")
-		wantError(t, equal(node.Keyspaces.Store().Lookup(made.Group).Summary().Quota, 5<<20), nil)
+		wantError(t, equal(node.Keyspaces.Store().Lookup(restored.Group).Summary().Quota, 5<<20), nil)
 		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
 		wantValue(t, conn, "k", "")
 
 		kept := node.Host.View().NameOf(old)
 		wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
 		wantValue(t, c.Dial(1, kept), "k", "later")
-		if again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
-			t.Errorf("revision %d comes after %d", again.Revision, made.Revision+1)
+		if again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions)); again.Revision <= restored.Revision+1 {
+			t.Errorf("revision %d comes after %d", again.Revision, restored.Revision+1)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 		saved := savedState(t, node, id)
 		for range 8 {
 			watch := watchFrom(ctx, conn, 0)
-			mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
+			mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replaceOptions))
 			wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
 		}
 	})
@@ -101,7 +101,7 @@ func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 		node, old, anonymous := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
 		enableAuth(t, c, "a")
 		before := mustValue(logIn(ctx, anonymous, "root@a", passwordOf("root")))
-		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions))
 		kept := fmt.Sprint("a-replaced-", old)
 		token, err := logIn(ctx, anonymous, "root@"+kept, passwordOf("root"))
 		if err == nil {
@@ -120,7 +120,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
 		enableAuth(t, c, "a")
 		mustValue(logIn(ctx, conn, "root@a", passwordOf("root")))
-		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		mustValue(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions))
 		kept := node.Host.View().NameOf(old)
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
 		wantError(t, tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
@@ -141,23 +141,23 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 			return fmt.Errorf("not yet on two nodes: %v", admin.SetKeyspace(ctx, "a", "replication", "2"))
 		})
 		g, _ := c.Node(1).Host.View().FindGroup(id)
-		left := g.Voters[0]
-		eventually(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
+		survivor := g.Voters[0]
+		eventually(t, func() bool { return c.Node(survivor).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
 		c.Kill(g.Voters[1])
-		admin = c.Node(6 - left - g.Voters[1]).Host.Admin()
+		admin = c.Node(6 - survivor - g.Voters[1]).Host.Admin()
 		var file bytes.Buffer
 		mustValue(admin.ExportRemains(ctx, "a", &file))
 		eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
 		time.Sleep(100 * time.Millisecond) // a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
-		made := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
-		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
+		restored := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+		if notes := strings.Join(restored.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)
 		}
-		conn = c.Dial(left, "a")
+		conn = c.Dial(survivor, "a")
 		wantValue(t, conn, "k", "v")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
-		mustValue(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
-		wantValue(t, c.Dial(left, "default"), "k", "v")
+		mustValue(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(survivor), id)), replaceOptions)) // one of its three voters is down
+		wantValue(t, c.Dial(survivor, "default"), "k", "v")
 	})
 }
 

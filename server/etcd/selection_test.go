@@ -20,8 +20,8 @@ func TestSelectKeyspace(t *testing.T) {
 	}
 	admin, tenant, metrics := pki.AllRights(), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, pki.Rights{Scope: pki.ScopeMetrics}
 	errMetrics := status.Error(codes.PermissionDenied, "flotilla: "+metrics.Refusal("use a keyspace"))
-	foreign := func(host, login, home string, trustedBy ...flotilla.GroupID) selectors {
-		return selectors{foreign: true, host: host, login: login, boundKeyspace: home, trustedBy: trustedBy}
+	foreign := func(host, login, bound string, trustedBy ...flotilla.GroupID) selectors {
+		return selectors{foreign: true, host: host, login: login, boundKeyspace: bound, trustedBy: trustedBy}
 	}
 	for name, c := range map[string]struct {
 		in   selectors

@@ -19,7 +19,7 @@ func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	}
 	for seed := *firstBindingSeed; seed < *firstBindingSeed+seeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) { newTenancy(t, seed).play() })
+			testenv.Bubble(t, func(t *testing.T) { newBindingModel(t, seed).run() })
 		})
 	}
 }

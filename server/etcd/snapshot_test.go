@@ -96,8 +96,8 @@ func TestAFailedImportLeavesNothing(t *testing.T) {
 			t.Errorf("space for an empty keyspace, but not for this one: %v", err)
 		}
 		headroom.Store(3 * size)
-		if made, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || made.Revision != 2 || made.Notes != nil {
-			t.Errorf("%+v, %v", made, err)
+		if imported, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || imported.Revision != 2 || imported.Notes != nil {
+			t.Errorf("%+v, %v", imported, err)
 		}
 	})
 }

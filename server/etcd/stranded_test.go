@@ -27,9 +27,9 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 		wantError(t, errOf(stream.Recv()), nil)
 		requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-		led := mustValue(pb.NewWatchClient(conn).Watch(requiring))
-		wantError(t, led.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
-		wantError(t, errOf(led.Recv()), nil)
+		requireLeaderStream := mustValue(pb.NewWatchClient(conn).Watch(requiring))
+		wantError(t, requireLeaderStream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
+		wantError(t, errOf(requireLeaderStream.Recv()), nil)
 
 		n.Server.EndStranded() // a replica that serves needs no other node
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
@@ -39,20 +39,20 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 		n.Host.ReportDamage(id, errors.New("a bad read"))
 		n.Server.EndStranded()
 		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
-		wantError(t, errOf(led.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
+		wantError(t, errOf(requireLeaderStream.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
 	})
 }
 
 // The node has no replica, and no other node answers it. That is all that a stranded node sees of the fence.
-func TestNodeThatStaysBehindSendsItsClientsAway(t *testing.T) {
+func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 },
 			Server: func(c *etcd.Config) { c.ElectionTimeout = 100 * time.Millisecond },
 		})
 		c.Create("default")
-		inside := c.Leader("default")
-		conn := c.Dial(3-inside, "default")
+		replicaNode := c.Leader("default")
+		conn := c.Dial(3-replicaNode, "default")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		stream := mustValue(pb.NewWatchClient(conn).Watch(ctx))
 		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
@@ -60,15 +60,15 @@ func TestNodeThatStaysBehindSendsItsClientsAway(t *testing.T) {
 
 		// A node that is behind at every check, but makes progress, is not stranded.
 		var checks atomic.Uint64
-		server := c.Node(3 - inside).Server
-		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: epoch.Epoch(checks.Add(1)), Observed: 1 << 19} })
+		server := c.Node(3 - replicaNode).Server
+		server.SetEpochCheck(func() error { return &epoch.BehindError{Applied: epoch.Epoch(checks.Add(1)), Observed: 1 << 19} })
 		eventuallyEquals(t, nil, func() error { return equal(min(checks.Load(), 3), 3) })
 		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
 		wantError(t, errOf(stream.Recv()), nil)
 
-		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: 8, Observed: 9} })
+		server.SetEpochCheck(func() error { return &epoch.BehindError{Applied: 8, Observed: 9} })
 		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
-		c.Kill(inside)
+		c.Kill(replicaNode)
 		wantCode(t, errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), codes.Unavailable, "fallen behind")
 	})
 }

@@ -25,15 +25,15 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-func renews(s pb.Lease_LeaseKeepAliveClient) error {
+func sendKeepAlive(s pb.Lease_LeaseKeepAliveClient) error {
 	_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
 	return errOf(s.Recv())
 }
 
-func eventually(t *testing.T, holds func() bool) {
+func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
 	eventuallyEquals(t, nil, func() error {
-		if holds() {
+		if condition() {
 			return nil
 		}
 		return errors.New("not yet")
@@ -59,10 +59,10 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		for _, conf := range []*tls.Config{c.ClientTLS(tenant), c.ForeignTLS(ca, "app")} {
 			stream := mustValue(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
 			wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
-			eventually(t, func() bool { return renews(stream) != nil })
+			eventually(t, func() bool { return sendKeepAlive(stream) != nil })
 			wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"), codes.Unauthenticated, "was revoked")
 		}
-		wantError(t, renews(unaffected), nil)
+		wantError(t, sendKeepAlive(unaffected), nil)
 
 		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
 		next := c.ClientTLS(tenant)
@@ -84,7 +84,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
 		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // an anonymous caller learns nothing
-		wantError(t, renews(unaffected), nil)
+		wantError(t, sendKeepAlive(unaffected), nil)
 
 		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
 		clock := mustValue(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
@@ -94,7 +94,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		}
 		resumed := time.Now()
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
-		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), renews(mustValue(idleStream(ctx, conn)))), nil)
+		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), sendKeepAlive(mustValue(idleStream(ctx, conn)))), nil)
 		awaitExpiry(t, conn, short.ID)
 		if left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
 			t.Errorf("%v after the resumption, a lease of 1000 s has %v left", time.Since(resumed), left)

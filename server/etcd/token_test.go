@@ -34,11 +34,11 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	another, _ := pki.CreateCA("test")
 	own, peer, cluster := load(ca.IssueNode("test", 1, nil, time.Hour)), load(ca.IssueNode("test", 2, nil, time.Hour)), wire.ClusterID{1}
 	signedBy := func(signer *pki.Credentials) token {
-		made := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
-		if err := made.sign(signer, cluster, 7); err != nil {
+		issued := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
+		if err := issued.sign(signer, cluster, 7); err != nil {
 			t.Fatal(err)
 		}
-		parsed, _ := parseToken(made.text())
+		parsed, _ := parseToken(issued.text())
 		return parsed
 	}
 	view := new(catalog.View)

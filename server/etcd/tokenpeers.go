@@ -213,7 +213,7 @@ func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	q := &k.tokenLookup
 	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.finished, id) })
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
+	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.ElectionTimeout) // the responses also serve the calls that wait behind this one
 	defer cancel()
 	complete = true
 	for answer := range tokenListService.Each(ctx, s.host, nodes, k.id) {

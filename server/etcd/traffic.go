@@ -46,7 +46,7 @@ type countingTransport struct {
 	hasRequest atomic.Bool
 	// sent are the bytes that are not recorded yet.
 	sent atomic.Int64
-	// download is set if a method that is not long-lived has sent a large answer.
+	// download is set if a method that is not long-lived has sent a large response.
 	download *download
 }
 

@@ -48,7 +48,7 @@ type trustState struct {
 
 // trust finds the keyspaces that accept a foreign certificate.
 //
-// Every call asks, so a connection keeps its answer for as long as the index is the same. When the index changes, the connection
+// Every call asks, so a connection keeps its response for as long as the index is the same. When the index changes, the connection
 // checks signatures only against the CAs that are new, which it recognizes by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]

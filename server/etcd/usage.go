@@ -23,7 +23,7 @@ type usage struct {
 	// lookups are the calls that wait to learn whether their keyspace exists. Anybody can make them, so they must not use up the
 	// requests that the logins of all tenants share.
 	lookups gauge
-	// unreadLists are the bytes of answers to scans that wait for their clients, and unread those of other answers.
+	// unreadLists are the bytes of responses to scans that wait for their clients, and unread those of other responses.
 	unread, unreadLists gauge
 	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
 	watches, stalled gauge
@@ -143,7 +143,7 @@ func (a gaugePair) take(n int) bool {
 	return true
 }
 
-// awaitReaders waits a while for clients to read their answers, if too many bytes are unread.
+// awaitReaders waits a while for clients to read their responses, if too many bytes are unread.
 func (c *call) awaitReaders(unread gaugePair) error {
 	const step = 20 * time.Millisecond
 	for left := c.server.cfg.leaderWait(); !unread.conn.fits(0) || !unread.keyspace.fits(0); left -= step {

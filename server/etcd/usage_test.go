@@ -57,7 +57,7 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 		c.Create("other")
 		conn := c.Dial(1, "default")
 		fillMiB(t, conn, 2)
-		for _, relief := range []string{"read", "cancel", "close"} {
+		for _, release := range []string{"read", "cancel", "close"} {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			list := func(conn *grpc.ClientConn) error { return errOf(pb.NewKVClient(conn).Range(t.Context(), everyKey())) }
@@ -70,7 +70,7 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 				slow = append(slow, c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10)))
 				requests = append(requests, unreadList(ctx, slow[i]))
 			}
-			switch relief {
+			switch release {
 			case "read":
 				wantError(t, list(conn), errBusy)
 				wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), tryPut(ctx, slow[0], "k", "v"), list(c.Dial(1, "other"))), nil)
@@ -84,7 +84,7 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 					wantError(t, conn.Close(), nil)
 				}
 			}
-			eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+			eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.InFlight(), 0) })
 			wantError(t, list(conn), nil)
 		}
 	})
@@ -145,16 +145,16 @@ func equal[T comparable](got, want T) error {
 	return nil
 }
 
-// holdMachine stops a keyspace's machine at its next write. It closes held then, and continues after resume.
-func holdMachine(n *etcdtest.Node, id flotilla.GroupID) (held chan struct{}, resume func()) {
-	held, release := make(chan struct{}), make(chan struct{})
-	reservation := sync.OnceFunc(func() { close(held); <-release })
+// blockMachine stops a keyspace's machine at its next write. It closes blocked then, and continues after resume.
+func blockMachine(n *etcdtest.Node, id flotilla.GroupID) (blocked chan struct{}, resume func()) {
+	blocked, release := make(chan struct{}), make(chan struct{})
+	block := sync.OnceFunc(func() { close(blocked); <-release })
 	n.Keyspaces.Store().Observe(mvcc.Observer{Advanced: func(g flotilla.GroupID, _ int64) {
 		if g == id {
-			reservation()
+			block()
 		}
 	}})
-	return held, sync.OnceFunc(func() { close(release) })
+	return blocked, sync.OnceFunc(func() { close(release) })
 }
 
 func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
@@ -163,13 +163,13 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 		id := c.Create("busy")
 		conn, other, done := c.Dial(1, "busy"), c.Dial(1, "default"), make(chan error, 4)
 		wantError(t, tryPut(ctx, conn, "warm", "v"), nil)
-		held, resume := holdMachine(c.Node(1), id)
+		blocked, resume := blockMachine(c.Node(1), id)
 		defer resume()
 		first, leave := context.WithCancel(ctx)
 		defer leave()
 		go func() { done <- tryPut(first, conn, "first", "v") }()
 		select {
-		case <-held:
+		case <-blocked:
 		case err := <-done:
 			t.Fatalf("the first write ended early: %v", err)
 		}

@@ -51,7 +51,7 @@ type watchCall struct {
 	watches *budget.Reservation
 	// weight is what they count in the keyspace's limit.
 	weight int
-	// lastPosition is the answer to the last linearizable read, which came at lastPositionAt. Both belong to the goroutine that receives.
+	// lastPosition is the response to the last linearizable read, which came at lastPositionAt. Both belong to the goroutine that receives.
 	lastPosition   watch.Position
 	lastPositionAt time.Time
 	// authOffAt is when the keyspace last said that it has Auth off. It belongs to that goroutine too.
@@ -90,7 +90,7 @@ func (c *call) watch() error {
 var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
 
 // refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is cancelled with the reason, and the
-// stream does not fail: jetcd logs in again after the former, and gives up after the latter. The answers say nothing about any keyspace.
+// stream does not fail: jetcd logs in again after the former, and gives up after the latter. The responses say nothing about any keyspace.
 //
 // The stream shares its limits with logins, so it must not stay. It ends after the client's last request, or else after
 // unassignedTimeout, with a code after which clients open a new one.
@@ -265,7 +265,7 @@ func (w *watchCall) run() error {
 				return err
 			}
 		case request := <-w.requests:
-			if err := w.ctx.Err(); err != nil { // after a request that got no answer, the client would take the next answer for it
+			if err := w.ctx.Err(); err != nil { // after a request that got no answer, the client would take the next response for it
 				return err
 			}
 			w.change(request)

@@ -24,18 +24,18 @@ import (
 // watchClient is one watch stream on the default keyspace, and a KV client at the same node.
 type watchClient struct {
 	*testing.T
-	ctx    context.Context
-	leave  context.CancelFunc
-	kv     pb.KVClient
-	stream pb.Watch_WatchClient
+	ctx          context.Context
+	cancelStream context.CancelFunc
+	kv           pb.KVClient
+	stream       pb.Watch_WatchClient
 }
 
 func newWatchClient(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID) *watchClient {
 	t.Helper()
 	conn := c.Dial(node, etcd.DefaultKeyspace, grpc.WithStaticStreamWindowSize(64<<10))
 	w := &watchClient{T: t, kv: pb.NewKVClient(conn)}
-	w.ctx, w.leave = context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(w.leave)
+	w.ctx, w.cancelStream = context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(w.cancelStream)
 	w.retry(func() (err error) {
 		if _, err = w.kv.Range(w.ctx, &pb.RangeRequest{Key: []byte("k")}); err == nil {
 			w.stream, err = pb.NewWatchClient(conn).Watch(w.ctx)
@@ -122,21 +122,21 @@ func (w *watchClient) expect(revision int64, want *pb.WatchResponse) {
 }
 
 // expectRun reads one event of each revision after had, with the previous record. It returns through.
-func (w *watchClient) expectRun(had, through int64) int64 {
+func (w *watchClient) expectRun(seen, through int64) int64 {
 	w.Helper()
-	for had < through {
+	for seen < through {
 		r := w.next()
 		if len(r.Events) == 0 {
-			w.Fatalf("after revision %d came %v", had, r)
+			w.Fatalf("after revision %d came %v", seen, r)
 		}
 		for _, e := range r.Events {
-			if e.Kv.ModRevision != had+1 || e.PrevKv.GetModRevision() != had {
-				w.Fatalf("after revision %d came %d with previous %d", had, e.Kv.ModRevision, e.PrevKv.GetModRevision())
+			if e.Kv.ModRevision != seen+1 || e.PrevKv.GetModRevision() != seen {
+				w.Fatalf("after revision %d came %d with previous %d", seen, e.Kv.ModRevision, e.PrevKv.GetModRevision())
 			}
-			had++
+			seen++
 		}
 	}
-	return had
+	return seen
 }
 
 func (w *watchClient) awaitWatches(n *etcdtest.Node, want int) {
@@ -212,7 +212,7 @@ func TestWatchLimitAndPeriodicProgress(t *testing.T) {
 		if r := second.create(&pb.WatchCreateRequest{}); !r.Canceled || r.WatchId != -1 || !strings.Contains(r.CancelReason, "too many watches") {
 			t.Fatalf("beyond the limit: %v", r)
 		}
-		first.leave()
+		first.cancelStream()
 		second.awaitWatches(c.Node(1), 0)
 		revision := second.put("k", "")
 		second.create(&pb.WatchCreateRequest{WatchId: 3, ProgressNotify: true})
@@ -224,27 +224,27 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		slow, slower := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
-		had, last := slow.put("k", ""), int64(0)
+		seen, last := slow.put("k", ""), int64(0)
 		slow.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
 		slower.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
 		for range 20 {
 			last = slow.put("k", strings.Repeat("v", 300<<10))
 		}
 		slow.requestProgress()
-		slow.expect(slow.expectRun(had, last), &pb.WatchResponse{WatchId: -1})
+		slow.expect(slow.expectRun(seen, last), &pb.WatchResponse{WatchId: -1})
 		slow.compact(last)
 		for range 100 { // a watch survives until the history is removed
 			c.Node(1).Keyspaces.Store().Tick()
 		}
 		for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
-			if had += int64(len(r.Events)); r.Header.Revision != had || had == last {
-				t.Fatalf("%d revisions of %d came up to revision %d", had, last, r.Header.Revision)
+			if seen += int64(len(r.Events)); r.Header.Revision != seen || seen == last {
+				t.Fatalf("%d revisions of %d came up to revision %d", seen, last, r.Header.Revision)
 			}
 		}
 	})
 }
 
-func TestUnreadWatchStreamsAreCutOff(t *testing.T) {
+func TestUnreadWatchStreamsAreEnded(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
 			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // enough for one

@@ -20,12 +20,12 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// place waits until just these nodes of four have replicas of the default keyspace. If placement undoes the move, it asks again.
-func (w *watchClient) place(c *etcdtest.Cluster, voters ...flotilla.NodeID) {
+// moveReplicas waits until just these nodes of four have replicas of the default keyspace. If placement undoes the move, it asks again.
+func (w *watchClient) moveReplicas(c *etcdtest.Cluster, voters ...flotilla.NodeID) {
 	w.Helper()
 	g := c.Create(etcd.DefaultKeyspace)
 	w.retry(func() error {
-		if placed, _ := c.Node(1).Host.View().FindGroup(g); !slices.Equal(placed.Voters, voters) {
+		if entry, _ := c.Node(1).Host.View().FindGroup(g); !slices.Equal(entry.Voters, voters) {
 			return errors.Join(errors.New("other voters are wanted"), c.Node(1).Host.Admin().PlaceGroup(w.ctx, g, voters, nil, 0))
 		}
 		for id := flotilla.NodeID(1); id <= 4; id++ {
@@ -41,22 +41,22 @@ func TestWatchOutlivesItsReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		w, writer := newWatchClient(t, c, 3), newWatchClient(t, c, 1)
-		w.place(c, 1, 2, 3)
+		w.moveReplicas(c, 1, 2, 3)
 		first := w.put("k", "")
 		w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: first + 1})
-		had := w.expectRun(first, writer.put("k", "replica here"))
+		seen := w.expectRun(first, writer.put("k", "replica here"))
 
-		w.place(c, 1, 2, 4)
-		had = w.expectRun(had, writer.put("k", "replica gone"))
+		w.moveReplicas(c, 1, 2, 4)
+		seen = w.expectRun(seen, writer.put("k", "replica gone"))
 		late := newWatchClient(t, c, 3)
 		late.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: first + 1})
-		late.expectRun(first, had)
+		late.expectRun(first, seen)
 
-		w.place(c, 1, 2, 3)
-		had = w.expectRun(had, writer.put("k", "replica back"))
+		w.moveReplicas(c, 1, 2, 3)
+		seen = w.expectRun(seen, writer.put("k", "replica back"))
 
 		c.Node(3).Host.ReportDamage(c.Create(etcd.DefaultKeyspace), errors.New("the test says so"))
-		w.expectRun(had, writer.put("k", "replica out of service"))
+		w.expectRun(seen, writer.put("k", "replica out of service"))
 	})
 }
 
@@ -64,17 +64,17 @@ func TestWatchWithoutAReplicaOutlivesEachMember(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		g := c.Create(etcd.DefaultKeyspace)
-		placed, _ := c.Node(c.Leader(etcd.DefaultKeyspace)).Host.View().FindGroup(g)
+		entry, _ := c.Node(c.Leader(etcd.DefaultKeyspace)).Host.View().FindGroup(g)
 		outside := flotilla.NodeID(1)
-		for placed.Hosted(outside) {
+		for entry.Hosted(outside) {
 			outside++
 		}
 		w := newWatchClient(t, c, outside)
-		had := w.put("k", "")
-		w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 1})
-		for _, member := range placed.Voters {
+		seen := w.put("k", "")
+		w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: seen + 1})
+		for _, member := range entry.Voters {
 			c.Kill(member)
-			had = w.expectRun(had, newWatchClient(t, c, c.Leader(etcd.DefaultKeyspace)).put("k", ""))
+			seen = w.expectRun(seen, newWatchClient(t, c, c.Leader(etcd.DefaultKeyspace)).put("k", ""))
 			c.Restart(member)
 		}
 	})
@@ -88,38 +88,38 @@ func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
 			all = append(all, newWatchClient(t, c, id+1))
 		}
 		writer := all[c.Leader(etcd.DefaultKeyspace)-1]
-		had := writer.put("k", "")
+		seen := writer.put("k", "")
 		for _, w := range all {
-			w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 1})
+			w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: seen + 1})
 		}
 		for range 20 {
 			writer.put("k", "")
 			last := writer.put("k", "")
 			writer.compact(last)
 			for _, w := range all {
-				w.expectRun(had, last)
+				w.expectRun(seen, last)
 			}
-			had = last
+			seen = last
 		}
 	})
 }
 
-// severable is a socket that loses all packets while severed is set.
-type severable struct {
+// lossySocket is a socket that loses all packets while dropAll is set.
+type lossySocket struct {
 	net.PacketConn
-	severed atomic.Bool
+	dropAll atomic.Bool
 }
 
-func (s *severable) WriteTo(p []byte, to net.Addr) (int, error) {
-	if s.severed.Load() {
+func (s *lossySocket) WriteTo(p []byte, to net.Addr) (int, error) {
+	if s.dropAll.Load() {
 		return len(p), nil
 	}
 	return s.PacketConn.WriteTo(p, to)
 }
 
-func (s *severable) ReadFrom(p []byte) (int, net.Addr, error) {
+func (s *lossySocket) ReadFrom(p []byte) (int, net.Addr, error) {
 	for {
-		if n, from, err := s.PacketConn.ReadFrom(p); err != nil || !s.severed.Load() {
+		if n, from, err := s.PacketConn.ReadFrom(p); err != nil || !s.dropAll.Load() {
 			return n, from, err
 		}
 	}
@@ -127,29 +127,29 @@ func (s *severable) ReadFrom(p []byte) (int, net.Addr, error) {
 
 func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var link severable
+		var link lossySocket
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			if cfg.SnapshotThreshold = 64 << 10; cfg.NodeID == 3 {
 				link.PacketConn, cfg.Conn = cfg.Conn, &link
 			}
 		}, Server: func(cfg *etcd.Config) { cfg.ElectionTimeout = 100 * time.Millisecond }})
 		g, writer := c.Create(etcd.DefaultKeyspace), newWatchClient(t, c, 1)
-		had := writer.put("k", "")
+		seen := writer.put("k", "")
 		overtaken, unaffected := newWatchClient(t, c, 3), newWatchClient(t, c, 3)
 		overtaken.create(&pb.WatchCreateRequest{Key: []byte("k")})
-		unaffected.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: had + 6})
-		demanding, err := pb.NewWatchClient(c.Dial(3, etcd.DefaultKeyspace)).Watch(metadata.AppendToOutgoingContext(writer.ctx, "hasleader", "true"))
+		unaffected.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: seen + 6})
+		requireLeaderStream, err := pb.NewWatchClient(c.Dial(3, etcd.DefaultKeyspace)).Watch(metadata.AppendToOutgoingContext(writer.ctx, "hasleader", "true"))
 		writer.check(err)
 
-		link.severed.Store(true)
-		if _, err := demanding.Recv(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		link.dropAll.Store(true)
+		if _, err := requireLeaderStream.Recv(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			t.Fatalf("a stream that requires a leader got %v", err)
 		}
 		var last int64
-		for range 20 { // the log is cut, so node 3 will need a snapshot
+		for range 20 { // the log is compacted, so node 3 will need a snapshot
 			last = writer.put("k", strings.Repeat("v", 64<<10))
 		}
-		writer.compact(had + 5)
+		writer.compact(seen + 5)
 		for id := range flotilla.NodeID(2) {
 			newWatchClient(t, c, id+1).retry(func() error {
 				_, err := c.Node(id + 1).Host.Group(g).Snapshot(writer.ctx)
@@ -157,14 +157,14 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 			})
 		}
 		overtaken.requestProgress()
-		overtaken.expect(had, &pb.WatchResponse{WatchId: -1})
+		overtaken.expect(seen, &pb.WatchResponse{WatchId: -1})
 
-		link.severed.Store(false)
-		unaffected.expectRun(had+5, last)
-		// If the leader was slow to cut its log, the events come after all.
+		link.dropAll.Store(false)
+		unaffected.expectRun(seen+5, last)
+		// If the leader was slow to compact its log, the events come after all.
 		r := overtaken.next()
-		if told, served := r.Canceled && r.CompactRevision == had+5, len(r.Events) > 0 && r.Events[0].Kv.ModRevision == had+1; !told && !served {
-			t.Fatalf("after revision %d came %.200v", had, r)
+		if cancelled, served := r.Canceled && r.CompactRevision == seen+5, len(r.Events) > 0 && r.Events[0].Kv.ModRevision == seen+1; !cancelled && !served {
+			t.Fatalf("after revision %d came %.200v", seen, r)
 		}
 	})
 }

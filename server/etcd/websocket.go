@@ -103,7 +103,7 @@ func (s *webSocket) Write(p []byte) (n int, err error) {
 	return len(p), err
 }
 
-// end sends what is left of the answer, and closes the socket. Errors mean that the client is gone.
+// end sends what is left of the response, and closes the socket. Errors mean that the client is gone.
 func (s *webSocket) end() {
 	if s.out != nil {
 		_ = s.out.Close()

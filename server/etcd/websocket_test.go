@@ -51,12 +51,12 @@ func TestGatewayServesWebSockets(t *testing.T) {
 
 	// Clients that leave a watch or the wait for a lock hold nothing afterwards.
 	expect(begin("/v3/lock/lock", `{"name":"bA=="}`), `"key"`)
-	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 1) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.InFlight(), 1) })
 	waiting := begin("/v3/lock/lock", `{"name":"bA=="}`)
-	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held() > 1, true) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.InFlight() > 1, true) })
 	wantError(t, waiting.Close(), nil)
 	wantError(t, watch.Close(), nil)
-	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.Held(), 0) })
+	eventuallyEquals(t, nil, func() error { return equal(c.Node(1).Server.InFlight(), 0) })
 }
 
 func TestAWebSocketNeedsATokenAsAnyCallDoes(t *testing.T) {

@@ -23,13 +23,13 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 		const idle, window, value = 80 << 10, 64 << 10, 900 << 10
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-		holds := func(minimum, most int64) {
+		wantUsed := func(minimum, maximum int64) {
 			t.Helper()
-			eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, minimum), most)) })
+			eventuallyEquals(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, minimum), maximum)) })
 		}
 		w := newWatchClient(t, c, 1)
 		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
-		holds(1, idle)
+		wantUsed(1, idle)
 
 		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has released it.
 		other := newWatchClient(t, c, 1)
@@ -38,18 +38,18 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 		other.next()
 		w.put("k", "small")
 		other.next()
-		other.leave()
-		holds(value, value+idle+4<<10)
+		other.cancelStream()
+		wantUsed(value, value+idle+4<<10)
 
 		// Now the server cannot send, so it stops reading requests, and gRPC buffers them.
 		for range 3 {
 			w.requestProgress()
 		}
-		holds(value+idle/2+window, value+idle+window+4<<10)
+		wantUsed(value+idle/2+window, value+idle+window+4<<10)
 		w.next()
-		holds(1, idle)
-		w.leave()
-		holds(0, 0)
+		wantUsed(1, idle)
+		w.cancelStream()
+		wantUsed(0, 0)
 	})
 }
 
@@ -85,9 +85,9 @@ func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
 				mustValue(stream.Recv())
 			}
 		}
-		held, resume := holdMachine(c.Node(1), id)
+		blocked, resume := blockMachine(c.Node(1), id)
 		go func() { _ = tryPut(t.Context(), conn, "k", "v") }()
-		<-held
+		<-blocked
 		renew(burst, func() {
 			defer resume()
 			eventuallyEquals(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })

@@ -76,7 +76,7 @@ func (c *call) cancelLockRequest(lock lockKey, revision int64, op *pb.RequestOp)
 	return err
 }
 
-// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is not an answer: it may be
+// retryUntilAnswered repeats a transaction until the keyspace has answered it or c.ctx ends. The alarm CORRUPT is not a response: it may be
 // disarmed.
 func (c *call) retryUntilAnswered(tag []byte, t *pb.TxnRequest) (txnResult, error) {
 	for {

@@ -17,31 +17,31 @@ import (
 
 const timedOut = "etcdserver: request timed out"
 
-// lossyClaims is a cluster in which the test decides the fate of the claims that are made at one node. That node has no replica.
+// lossyLocks is a cluster in which the test decides the outcome of the writes of lock keys at one node. That node has no replica.
 // The embedded client uses the other node.
-type lossyClaims struct {
+type lossyLocks struct {
 	leaseClient
 	lossy   leaseClient
 	replica *etcdtest.Node
 	group   *flotilla.Group
-	// writes has the claims that the lossy node has not proposed, but reported with an unknown outcome.
+	// writes has the writes of lock keys that the lossy node has not proposed, but reported with an unknown outcome.
 	writes chan []byte
 	// leaderless makes the lossy node refuse other commands. tries counts them, whether they are refused or not.
 	leaderless atomic.Bool
 	tries      atomic.Int64
 }
 
-func startLossyClaims(t *testing.T) *lossyClaims {
+func startLossyLocks(t *testing.T) *lossyLocks {
 	cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	leader := cluster.Leader("default")
-	c := &lossyClaims{
+	c := &lossyLocks{
 		leaseClient: newLeaseClient(t, cluster, leader), lossy: newLeaseClient(t, cluster, 3-leader),
 		replica: cluster.Node(leader), writes: make(chan []byte, 2),
 	}
 	c.group = c.replica.Host.Group(cluster.Create("default"))
 	lossy := cluster.Node(3 - leader)
-	lossy.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-		if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 {
+	lossy.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		if tag, _ := mvccwire.ReadClaimMark(command); len(tag.Key) > 0 {
 			c.writes <- bytes.Clone(command)
 			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
 		}
@@ -56,30 +56,30 @@ func startLossyClaims(t *testing.T) *lossyClaims {
 }
 
 // failedLock returns the write of a Lock with lease 1 whose client was told a timeout.
-func (c *lossyClaims) failedLock() []byte {
+func (c *lossyLocks) failedLock() []byte {
 	c.t.Helper()
-	c.expect(timedOut, c.lossy.begin(c.t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
+	c.expect(timedOut, c.lossy.postAsync(c.t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
 	return <-c.writes
 }
 
 // recover lets the lossy node reach the leader, and waits for its second command, which shows that the first is dealt with.
-func (c *lossyClaims) recover() {
+func (c *lossyLocks) recover() {
 	c.t.Helper()
 	c.leaderless.Store(false)
 	before := c.tries.Load()
 	c.until("the withdrawal", func() (bool, error) { return c.tries.Load() >= before+2, nil })
 }
 
-func TestClaimOfUnknownOutcomeIsWithdrawn(t *testing.T) {
+func TestLockKeyOfUnknownOutcomeIsWithdrawn(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := startLossyClaims(t)
+		c := startLossyLocks(t)
 		first, second := c.failedLock(), c.failedLock()
 		mustValue(c.group.Propose(t.Context(), second))
 		mustValue(c.group.Propose(t.Context(), first))
-		// Other locks come and go meanwhile, more than a replica keeps notes of.
+		// Other locks come and go meanwhile, more than a replica remembers.
 		for i := range 150 {
 			name := bytes.Repeat(fmt.Appendf(nil, "%04d", i), 1000) // valid as base64
-			key := c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
+			key := c.expect("", c.postAsync(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
 			mustValue(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
 		}
 		c.awaitKeys(1)
@@ -88,9 +88,9 @@ func TestClaimOfUnknownOutcomeIsWithdrawn(t *testing.T) {
 	})
 }
 
-func TestClaimThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
+func TestLockWriteThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := startLossyClaims(t)
+		c := startLossyLocks(t)
 		late := c.failedLock()
 		c.recover()
 		if _, err := c.group.Propose(t.Context(), late); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
@@ -103,12 +103,12 @@ func TestWithdrawalKeepsTheNextTry(t *testing.T) {
 	for _, order := range []string{"lost", "before", "after"} {
 		t.Run(order, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
-				c := startLossyClaims(t)
+				c := startLossyLocks(t)
 				write := c.failedLock()
 				if order == "before" {
 					mustValue(c.group.Propose(t.Context(), write))
 				}
-				c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
+				c.expect("", c.postAsync(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
 				if order == "after" {
 					mustValue(c.group.Propose(t.Context(), write))
 				}
@@ -127,7 +127,7 @@ func TestWithdrawalSurvivesALostLeader(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
 		var failures atomic.Int32
-		node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+		node.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 			if failures.Add(-1) >= 0 {
 				return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
 			}

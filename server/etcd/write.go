@@ -17,7 +17,7 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 }
 
 // write is the only way from a client into a keyspace's log. It proposes command on behalf of the caller, at most once with effect,
-// and returns the machine's answer when a majority has the command on disk and it has been applied.
+// and returns the machine's response when a majority has the command on disk and it has been applied.
 func (c *call) write(command []byte) ([]byte, error) {
 	if err := c.mayWrite(command); err != nil {
 		return nil, err

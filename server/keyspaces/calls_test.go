@@ -28,14 +28,14 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	for reply, left := range map[string]*uint64{"": nil, "00": new(uint64(0)), "ce3b9aca00": new(uint64(1e9))} {
 		peerrpctest.Golden(t, timeToLiveService, "keyspace.ttl", leaseRequest{7, -2}, "9207cffffffffffffffffe", left, reply)
 	}
-	claim := mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: 3, Version: 1, Lease: 7}
+	lockKey := mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: 3, Version: 1, Lease: 7}
 	for reply, abandoned := range map[string]bool{"": false, "01": true} {
-		peerrpctest.Golden(t, lockAbandonedService, "keyspace.claim", claim, "0a016b1002180320013007", abandoned, reply)
+		peerrpctest.Golden(t, lockAbandonedService, "keyspace.claim", lockKey, "0a016b1002180320013007", abandoned, reply)
 	}
 
-	made, madeHex := exportHandle{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
-	peerrpctest.Golden(t, exportService, "keyspace.export", 300, "cd012c", made, madeHex)
-	peerrpctest.Golden(t, staleExportService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
+	handle, handleHex := exportHandle{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
+	peerrpctest.Golden(t, exportService, "keyspace.export", 300, "cd012c", handle, handleHex)
+	peerrpctest.Golden(t, staleExportService, "keyspace.export.remains", 300, "cd012c", handle, handleHex)
 	peerrpctest.Golden(t, exportChunkService, "keyspace.export.read", chunkRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
 	peerrpctest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
 	peerrpctest.Golden(t, progressService, "keyspace.standing", 300, "cd012c", replicaProgress{9, 300, 1 << 20}, "9309cd012cce00100000")

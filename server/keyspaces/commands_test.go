@@ -11,25 +11,25 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-func TestTheCommandsOfAKeyspaceAreReadInPiecesAndWithinBounds(t *testing.T) {
+func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		n, id, kv := c.Node(1), c.Create("default"), pb.NewKVClient(c.Dial(1, "default"))
-		var at []flotilla.Index
+		var indexes []flotilla.Index
 		keys := []string{"first", "second", "third", "fourth"}
 		for _, key := range keys {
 			if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
 				t.Fatal(err)
 			}
 			index, _ := n.Keyspaces.Store().Lookup(id).Latest()
-			at = append(at, index)
+			indexes = append(indexes, index)
 		}
 		for _, q := range []struct {
 			through         flotilla.Index
 			maxBytes, count int
-		}{{at[2], 1 << 20, 2}, {at[3] + 1000, 1 << 20, 3}, {at[3], 1, 1}, {at[0], 1 << 20, 0}} {
-			commands, last, err := n.Host.Group(id).Commands(at[0], q.through, q.maxBytes)
-			if err != nil || len(commands) != q.count || last != at[q.count] {
+		}{{indexes[2], 1 << 20, 2}, {indexes[3] + 1000, 1 << 20, 3}, {indexes[3], 1, 1}, {indexes[0], 1 << 20, 0}} {
+			commands, last, err := n.Host.Group(id).Commands(indexes[0], q.through, q.maxBytes)
+			if err != nil || len(commands) != q.count || last != indexes[q.count] {
 				t.Fatalf("%+v: %d commands through %d: %v", q, len(commands), last, err)
 			}
 			for i, command := range commands {

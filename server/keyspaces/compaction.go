@@ -219,7 +219,7 @@ func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	}
 }
 
-// compact ignores the keyspace's answer, because a client may have compacted further in the meantime.
+// compact ignores the keyspace's response, because a client may have compacted further in the meantime.
 func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	n := c.node
 	if p, _ := n.retentionOf(g); p != next.policy { // it was changed while the proposal waited for a slot

@@ -27,16 +27,16 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 		{Retention{Age: 2 * time.Hour, Revisions: 5}, 1, []int64{0, 0, 10, 20, 0, 25, 0}},
 		{Retention{Age: time.Hour}, 0, []int64{0, 0, 0, 0, 0, 0, 0}},
 	} {
-		var line timeline
+		var tl timeline
 		var got []int64
 		s, now := mvccwire.Summary{Size: 100 + x.obsolete, SizeInUse: 100}, time.Now()
 		for _, s.Revision = range hourly {
-			line.record(retention.Policy(x.retention), s.Revision, now)
-			got = append(got, line.due(s, now))
+			tl.record(retention.Policy(x.retention), s.Revision, now)
+			got = append(got, tl.due(s, now))
 			s.Compacted, now = slices.Max(got), now.Add(time.Hour)
 		}
-		if !slices.Equal(got, x.want) || len(line.samples) != 1 {
-			t.Errorf("%+v: compactions at %v, and %d samples left", x, got, len(line.samples))
+		if !slices.Equal(got, x.want) || len(tl.samples) != 1 {
+			t.Errorf("%+v: compactions at %v, and %d samples left", x, got, len(tl.samples))
 		}
 	}
 }
@@ -53,32 +53,32 @@ func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
 // The retention changes, and the timeline is handed on as over a restart or to another replica, at random moments.
 func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 	for seed := range uint64(20) {
-		rng, now, line := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)
-		s, made := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}, []time.Time{now, now}
+		rng, now, tl := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)
+		s, createdAt := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}, []time.Time{now, now}
 		const longest = 200 * time.Second
 		p := retention.Policy{Age: longest}
 		for range 2000 {
 			now = now.Add(time.Second)
 			switch n := rng.IntN(100); {
 			case n < 30:
-				s.Revision, made = s.Revision+1, append(made, now)
+				s.Revision, createdAt = s.Revision+1, append(createdAt, now)
 			case n < 35:
-				ages := line.ages(now)
-				if line = new(timeline); n < 33 {
-					line.record(p, s.Revision, now)
+				ages := tl.ages(now)
+				if tl = new(timeline); n < 33 {
+					tl.record(p, s.Revision, now)
 				}
-				line.mergeOlder(ages, now)
+				tl.mergeOlder(ages, now)
 			case n == 35:
 				p.Age = longest >> rng.IntN(4)
 			}
-			line.record(p, s.Revision, now)
-			if revision := line.due(s, now); revision > 0 {
-				if s.Compacted = revision; now.Sub(made[revision]) < p.Age {
-					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(made[revision]), p.Age)
+			tl.record(p, s.Revision, now)
+			if revision := tl.due(s, now); revision > 0 {
+				if s.Compacted = revision; now.Sub(createdAt[revision]) < p.Age {
+					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(createdAt[revision]), p.Age)
 				}
 			}
-			if next := max(s.Compacted, 1) + 1; next <= s.Revision && now.Sub(made[next]) > p.Age+longest/10+time.Second {
-				t.Fatalf("seed %d: history of %v is left under a retention of %v", seed, now.Sub(made[next]), p.Age)
+			if next := max(s.Compacted, 1) + 1; next <= s.Revision && now.Sub(createdAt[next]) > p.Age+longest/10+time.Second {
+				t.Fatalf("seed %d: history of %v is left under a retention of %v", seed, now.Sub(createdAt[next]), p.Age)
 			}
 		}
 	}

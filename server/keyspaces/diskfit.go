@@ -171,7 +171,7 @@ func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitReques
 	if f := m.Footprint(); available > maxDeleteFactor*f.Size && r.deleteReservations.reserve(f.Delete, available/2) { // the other half is for exact costs
 		return reply, nil
 	}
-	// A missing answer would let the command pass, so the answer must come in time.
+	// A missing response would let the command pass, so the response must come in time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {

@@ -26,7 +26,7 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		leaves := func(headroom int64, wait time.Duration, want int) {
+		wantLeasesAfter := func(headroom int64, wait time.Duration, want int) {
 			t.Helper()
 			free.Store(headroom)
 			time.Sleep(wait)
@@ -40,16 +40,16 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 		for n := range 40 {
 			succeeds(kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%02d%30000s", n, ""), Lease: 1}))
 		}
-		leaves(60<<20, 7*time.Second, 2) // the log has no space for an expiry
+		wantLeasesAfter(60<<20, 7*time.Second, 2) // the log has no space for an expiry
 		if err := c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
 			t.Error("a quota went to a full log")
 		}
-		leaves(68<<20, 2*time.Second, 1) // the file has none for that of the lease with the keys
+		wantLeasesAfter(68<<20, 2*time.Second, 1) // the file has none for that of the lease with the keys
 		_, err := kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err == nil || !strings.Contains(err.Error(), "delete a smaller range") {
 			t.Errorf("deleting all keys: %v", err)
 		}
 		succeeds(kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte("05")}))
-		leaves(1<<30, 2*time.Second, 0)
+		wantLeasesAfter(1<<30, 2*time.Second, 0)
 	})
 }

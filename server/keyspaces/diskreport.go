@@ -24,7 +24,7 @@ const (
 	newKeyspace flotilla.GroupID = 0
 )
 
-// diskReport is a node's answer to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
+// diskReport is a node's response to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
 // for headroomFor, because it also admits writes to keyspaces of which it has no replica.
 type diskReport struct {
 	headroom int64

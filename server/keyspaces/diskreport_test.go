@@ -21,7 +21,7 @@ func TestTheLargestAreRefusedFirst(t *testing.T) {
 	}
 }
 
-func TestAnOfferListsOnlyTheLargestKeyspaces(t *testing.T) {
+func TestADiskReportListsOnlyTheLargestKeyspaces(t *testing.T) {
 	sizes := map[flotilla.GroupID]int64{}
 	for g := range flotilla.GroupID(1000) {
 		sizes[g] = int64(g) << 20
@@ -30,9 +30,9 @@ func TestAnOfferListsOnlyTheLargestKeyspaces(t *testing.T) {
 	if o, ok := parseDiskReport(b); !ok || o.headroom != -5 || len(o.sizes) != maxListed || o.sizes[1000-maxListed] != sizes[1000-maxListed] {
 		t.Errorf("%v, %v", o, ok)
 	}
-	for _, cut := range [][]byte{nil, b[:2], b[:len(b)-1]} {
-		if _, ok := parseDiskReport(cut); ok {
-			t.Errorf("%d of %d bytes pass for an offer", len(cut), len(b))
+	for _, truncated := range [][]byte{nil, b[:2], b[:len(b)-1]} {
+		if _, ok := parseDiskReport(truncated); ok {
+			t.Errorf("%d of %d bytes pass for an offer", len(truncated), len(b))
 		}
 	}
 }

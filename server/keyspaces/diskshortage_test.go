@@ -40,9 +40,9 @@ func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 			_, err := kv[keyspace].Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 			return err
 		}
-		await := func(what string, holds func() bool) {
+		await := func(what string, condition func() bool) {
 			t.Helper()
-			for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
+			for deadline := time.Now().Add(time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
 				}

@@ -136,7 +136,7 @@ func (r *diskSpace) beginSurvey() {
 	}
 }
 
-// survey asks all nodes. Their answers account for the growth that was spent before.
+// survey asks all nodes. Their responses account for the growth that was spent before.
 func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.ctx, surveyTimeout)
 	defer cancel()
@@ -147,7 +147,7 @@ func (r *diskSpace) survey(before map[flotilla.NodeID]diskReport, spent int64) {
 		close(r.running)
 		r.reports, r.nodeCount, r.spent, r.surveyedAt, r.running = reports, int64(len(nodes)), r.spent-spent, time.Now(), nil
 	}()
-	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
+	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the responses. The survey must end all the same.
 	replies := make(chan peerrpc.Answer[diskReport], len(nodes))
 	go func() {
 		defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)

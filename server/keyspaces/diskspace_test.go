@@ -13,23 +13,23 @@ import (
 	"flotilla/mvcc"
 )
 
-// ofValues returns n keyspaces whose size lies in their values.
-func ofValues(n int, size int64) []mvcc.Footprint {
+// valueFootprints returns n keyspaces whose size lies in their values.
+func valueFootprints(n int, size int64) []mvcc.Footprint {
 	return slices.Repeat([]mvcc.Footprint{{Size: size, File: size}}, n)
 }
 
 func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 	const gib = 1 << 30
 	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
-	if mark := -(volume{files: true}).headroomLeft(append(ofValues(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); mark < 8*gib {
-		t.Errorf("%d MiB are kept free", mark>>20)
+	if reserved := -(volume{files: true}).headroomLeft(append(valueFootprints(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); reserved < 8*gib {
+		t.Errorf("%d MiB are kept free", reserved>>20)
 	}
 }
 
 func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
 	var a incomingSnapshots
 	admit := func(g flotilla.GroupID) error {
-		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, diskReservation{Footprint: ofValues(1, 1<<30)[0]})
+		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, diskReservation{Footprint: valueFootprints(1, 1<<30)[0]})
 	}
 	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.refusedRecently() {
 		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
@@ -62,7 +62,7 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
-		if left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(ofValues(20, gib), c.used); left > 0 != c.headroom {
+		if left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(valueFootprints(20, gib), c.used); left > 0 != c.headroom {
 			t.Errorf("%s: %d bytes of headroom", name, left)
 		}
 	}
@@ -72,9 +72,9 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
-			mark := -v.headroomLeft(ofValues(1, size), flotilla.DiskUsage{Keyspaces: size})
-			if need := v.needForReplica(ofValues(1, size)[0]); mark < need+logMargin {
-				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, mark>>20, size>>20, need>>20)
+			reserved := -v.headroomLeft(valueFootprints(1, size), flotilla.DiskUsage{Keyspaces: size})
+			if need := v.needForReplica(valueFootprints(1, size)[0]); reserved < need+logMargin {
+				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, reserved>>20, size>>20, need>>20)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 
 // A small disk for the log alone needs no space for large keyspaces on other volumes.
 func TestSpaceIsCheckedForEachVolume(t *testing.T) {
-	if left := (volume{free: 1 << 30}).headroomLeft(ofValues(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
+	if left := (volume{free: 1 << 30}).headroomLeft(valueFootprints(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
 		t.Errorf("the log's volume has %d bytes of headroom", left)
 	}
 	dir := t.TempDir()

@@ -75,7 +75,7 @@
 //	changesignals.go  the link from Apply to the feeds
 //	historysource.go  choosing the replica that a feed reads from
 //	history.go        reading history from the local replica, for a feed or for another node
-//	historywire.go    the request for history between nodes, and its answer
+//	historywire.go    the request for history between nodes, and its response
 //	hungread.go       abandoning a read of a disk that hangs
 //	position.go       the revision at which a new watch begins
 //	sharedbatch.go    streams that need the same history read it once

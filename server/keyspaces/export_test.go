@@ -8,7 +8,7 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// UseUpPolls acts as if all the waiting calls that n may have were under way.
+// UseUpPolls acts as if all the waiting calls that n may have were in progress.
 func (n *Node) UseUpPolls() { n.polls.Add(maxPolls) }
 
 // BeforeSlices has n call f before each read of a replica's history. No watch may be open.

@@ -19,31 +19,31 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// watched is a cluster in which one key of the default keyspace is written and watched.
-type watched struct {
+// watchCluster is a cluster in which one key of the default keyspace is written and watched.
+type watchCluster struct {
 	*etcdtest.Cluster
 	t     *testing.T
 	ctx   context.Context
 	group flotilla.GroupID
 }
 
-func startWatched(t *testing.T, o etcdtest.Options) watched {
+func startWatchCluster(t *testing.T, o etcdtest.Options) watchCluster {
 	c := etcdtest.Simulate(t, o)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
-	return watched{c, t, ctx, c.Create(etcd.DefaultKeyspace)}
+	return watchCluster{c, t, ctx, c.Create(etcd.DefaultKeyspace)}
 }
 
-func (w watched) check(err error) {
+func (w watchCluster) check(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w watched) await(what string, holds func() bool) {
+func (w watchCluster) await(what string, condition func() bool) {
 	w.t.Helper()
-	for !holds() {
+	for !condition() {
 		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
 			w.t.Fatal("timed out waiting for ", what)
 		}
@@ -51,7 +51,7 @@ func (w watched) await(what string, holds func() bool) {
 }
 
 // put may write more than once. It returns the last revision.
-func (w watched) put() (revision int64) {
+func (w watchCluster) put() (revision int64) {
 	kv := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace))
 	w.await("a write", func() bool {
 		r, err := kv.Put(w.ctx, &pb.PutRequest{Key: []byte("k")})
@@ -62,7 +62,7 @@ func (w watched) put() (revision int64) {
 }
 
 // watch begins at the first write. Its result expects each revision up to through.
-func (w watched) watch(node flotilla.NodeID) (stream pb.Watch_WatchClient, expect func(through int64)) {
+func (w watchCluster) watch(node flotilla.NodeID) (stream pb.Watch_WatchClient, expect func(through int64)) {
 	client, next := pb.NewWatchClient(w.Dial(node, etcd.DefaultKeyspace)), int64(2)
 	w.await("a watch", func() bool {
 		var err error
@@ -88,7 +88,7 @@ func (w watched) watch(node flotilla.NodeID) (stream pb.Watch_WatchClient, expec
 }
 
 // flush returns the file of node 1 once it has a revision.
-func (w watched) flush(revision int64) (path string) {
+func (w watchCluster) flush(revision int64) (path string) {
 	w.await("a flush", func() bool {
 		m := w.Node(1).Keyspaces.Store().Lookup(w.group)
 		return m != nil && m.Summary().Revision >= revision && m.Flush() == nil
@@ -101,7 +101,7 @@ func (w watched) flush(revision int64) (path string) {
 }
 
 // advanceTicks gives the store of node 1 the ticks after which it closes an unused file.
-func (w watched) advanceTicks() {
+func (w watchCluster) advanceTicks() {
 	for range 100 {
 		w.Node(1).Keyspaces.Store().Tick()
 	}
@@ -109,7 +109,7 @@ func (w watched) advanceTicks() {
 
 func TestWatchBeyondTheLimitOfWaitingCalls(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		outside := 3 - w.Leader(etcd.DefaultKeyspace)
 		w.Node(outside).Keyspaces.UseUpPolls()
 		_, expect := w.watch(outside)
@@ -120,7 +120,7 @@ func TestWatchBeyondTheLimitOfWaitingCalls(t *testing.T) {
 
 func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Nodes: 3})
+		w := startWatchCluster(t, etcdtest.Options{Nodes: 3})
 		revision, store := w.put(), w.Node(1).Keyspaces.Store()
 		path := w.flush(revision)
 		damaged := store.Lookup(w.group)
@@ -141,7 +141,7 @@ func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 	testenv.Require(t, runtime.GOOS == "linux", "/proc")
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
+		w := startWatchCluster(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
 		revision := w.put()
 		file, err := os.Stat(w.flush(revision))
 		w.check(err)

@@ -15,10 +15,10 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		id, conn := c.Create("a"), c.Dial(1, "a")
-		await := func(what string, holds func(protocol.KeyspaceStatus) bool) {
+		await := func(what string, condition func(protocol.KeyspaceStatus) bool) {
 			t.Helper()
 			for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-				if list := c.Node(1).Keyspaces.Figures(); len(list) == 2 && list[0].Group == id && holds(list[0]) {
+				if list := c.Node(1).Keyspaces.Figures(); len(list) == 2 && list[0].Group == id && condition(list[0]) {
 					return
 				} else if time.Now().After(deadline) {
 					t.Fatalf("%s: %+v", what, list)

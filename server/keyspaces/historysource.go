@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// replyTimeout is the time for another node's answer to arrive. It doubles after each timeout, up to maxDoublings times,
+	// replyTimeout is the time for another node's response to arrive. It doubles after each timeout, up to maxDoublings times,
 	// because one revision can be large.
 	replyTimeout = 2 * time.Second
 	maxDoublings = 6
@@ -81,7 +81,7 @@ func (s *historySource) poll(ctx context.Context, q historyRequest) (history, er
 	return h, err
 }
 
-// askMembers returns the first answer of the other members.
+// askMembers returns the first response of the other members.
 func (s *historySource) askMembers(ctx context.Context, q historyRequest) (h history, err error) {
 	host := s.node.Host()
 	members, inZone := otherMembers(host.View(), s.group, host.NodeID())

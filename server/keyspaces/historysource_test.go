@@ -15,13 +15,13 @@ func TestMembersOfTheOwnZoneAreAskedFirst(t *testing.T) {
 		v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: flotilla.NodeID(i + 1), Zone: zone})
 	}
 	for _, c := range []struct {
-		group flotilla.GroupID
-		self  flotilla.NodeID
-		want  ids
-		near  int
+		group  flotilla.GroupID
+		self   flotilla.NodeID
+		want   ids
+		inZone int
 	}{{3, 4, ids{3, 1, 5}, 1}, {4, 2, ids{1, 3, 5}, 1}, {3, 6, ids{1, 3, 5}, 0}, {4, 6, ids{3, 5, 1}, 0}, {4, 3, ids{1, 5}, 0}} {
-		if got, near := otherMembers(v, c.group, c.self); !slices.Equal(got, c.want) || near != c.near {
-			t.Errorf("for group %d, node %d asks %v, of which %d are near", c.group, c.self, got, near)
+		if got, inZone := otherMembers(v, c.group, c.self); !slices.Equal(got, c.want) || inZone != c.inZone {
+			t.Errorf("for group %d, node %d asks %v, of which %d are near", c.group, c.self, got, inZone)
 		}
 	}
 }

@@ -12,7 +12,7 @@ type historyRequest struct {
 	from   int64
 	wait   bool
 	noPrev bool
-	// With maxBytes, the answer is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
+	// With maxBytes, the response is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
 	maxBytes int
 	skip     int64
 }

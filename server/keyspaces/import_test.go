@@ -25,18 +25,18 @@ func TestAnImportWithUsersPassesTheUpgradeGateFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer db.Close()
-		c := etcdtest.Simulate(asOlder{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
+		c := etcdtest.Simulate(withTopLevel{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
 		_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
 		if e, _ := errors.AsType[*flotilla.Error](err); e == nil || e.Code != flotilla.CodeConflict {
 			t.Fatalf("before the gate: %v", err)
 		}
 		_, _ = db.Seek(0, 0)
-		n := etcdtest.Simulate(asOlder{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
-		made, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
+		n := etcdtest.Simulate(withTopLevel{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
+		imported, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
 		if err != nil || !n.Host.View().Upgraded {
 			t.Fatalf("the import: %v; the gate is passed: %t", err, n.Host.View().Upgraded)
 		}
-		if s := n.Keyspaces.Store().Lookup(made.Group).Summary(); !s.AuthEnabled || s.AuthRevision != 3 {
+		if s := n.Keyspaces.Store().Lookup(imported.Group).Summary(); !s.AuthEnabled || s.AuthRevision != 3 {
 			t.Errorf("%+v", s)
 		}
 	})

@@ -38,11 +38,11 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 	}
 
 	l.began = l.began.Add(-rereadDelay)
-	reading := l.cursorsDue()[broken]
-	if reading == nil {
+	cursor := l.cursorsDue()[broken]
+	if cursor == nil {
 		t.Fatal("the leases are not read again")
 	}
-	l.addPage(broken, reading, []mvcc.Lease{lease})
+	l.addPage(broken, cursor, []mvcc.Lease{lease})
 	if l.queue.Extend(broken, lease.ID, 1, l.now()) {
 		t.Error("a lease whose expiry may be proposed was renewed in memory")
 	}

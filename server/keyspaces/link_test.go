@@ -43,9 +43,9 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		if _, err := admin.ExportKeyspace(ctx, "copy", io.Discard); flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("an export before the first copy: %v", err)
 		}
-		made, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
+		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
 		check(nil, err)
-		g, second := made.Group, <-runs
+		g, second := imported.Group, <-runs
 		change := func(c linkwire.Change) {
 			if _, _, err := n.ChangeLink(ctx, g, 0, c); err != nil {
 				t.Errorf("%+v: %v", c, err)

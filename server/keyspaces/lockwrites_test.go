@@ -8,27 +8,27 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-func TestKeyspacesDoNotEvictEachOthersBarredRequests(t *testing.T) {
+func TestKeyspacesDoNotEvictEachOthersRejectedRequests(t *testing.T) {
 	n := &Node{tenants: newTenants(1 << 30)}
 	replica := func(g flotilla.GroupID) machine { return machine{node: n, group: g, tenant: n.Tenant(g)} }
 	command := func(request uint64, key string) []byte {
 		return mvccwire.ClaimMark{Request: request, Key: []byte(key)}.Append([]byte{byte(mvccwire.OpTxn)})
 	}
-	giveUp := func(m machine, request uint64) {
+	cancel := func(m machine, request uint64) {
 		n.lockWrites.recordBatch(m, []flotilla.Command{{Data: command(request, "")}}, [][]byte{nil})
 	}
-	barred := func(m machine, request uint64) bool {
+	isRejected := func(m machine, request uint64) bool {
 		return errors.Is(m.Vet(command(request, "k")), errLockRequestCancelled)
 	}
 	quiet, busy := replica(1), replica(2)
-	giveUp(quiet, 1)
+	cancel(quiet, 1)
 	for i := range uint64(maxRejected + 1) {
-		giveUp(busy, 100+i)
+		cancel(busy, 100+i)
 	}
-	if !barred(quiet, 1) {
+	if !isRejected(quiet, 1) {
 		t.Error("another keyspace has evicted the request")
 	}
-	if barred(busy, 100) || !barred(busy, 101) || !barred(busy, 100+maxRejected) {
+	if isRejected(busy, 100) || !isRejected(busy, 101) || !isRejected(busy, 100+maxRejected) {
 		t.Errorf("the busy keyspace does not keep just its last %d requests", maxRejected)
 	}
 	counted := busy.tenant.Memory.Used()

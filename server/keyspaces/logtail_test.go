@@ -14,14 +14,14 @@ import (
 )
 
 // The survivor is killed before it can learn that the last write is committed.
-func TestRemainsHaveTheTailOfTheLog(t *testing.T) {
+func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		testenv.Bubble(t, func(t *testing.T) {
 			c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 			id := c.Create("a")
 			time.Sleep(5 * time.Second)
 			leader := c.Leader("a")
-			left := leader%3 + 1
+			survivor := leader%3 + 1
 			put := func(key string) {
 				command := mvccwire.Request(mvccwire.OpPut, mvccwire.AppendBytes(nil, 1, []byte(key)))
 				if _, err := c.Node(leader).Host.Group(id).Propose(t.Context(), command); err != nil {
@@ -30,24 +30,24 @@ func TestRemainsHaveTheTailOfTheLog(t *testing.T) {
 			}
 			if put("first-key"); snapshot {
 				time.Sleep(time.Second)
-				if _, err := c.Node(left).Host.Group(id).Snapshot(t.Context()); err != nil {
+				if _, err := c.Node(survivor).Host.Group(id).Snapshot(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
-			c.Kill(6 - leader - left)
+			c.Kill(6 - leader - survivor)
 			put("last-key")
-			c.Kill(left)
+			c.Kill(survivor)
 			c.Kill(leader)
-			c.Restart(left)
+			c.Restart(survivor)
 			time.Sleep(time.Second)
 			for range 2 {
 				var file bytes.Buffer
-				revision, err := c.Node(left).Host.Admin().ExportRemains(t.Context(), "a", &file)
+				revision, err := c.Node(survivor).Host.Admin().ExportRemains(t.Context(), "a", &file)
 				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") || !strings.Contains(file.String(), "last-key") {
 					t.Fatalf("the export lacks a write: revision %d, %v", revision, err)
 				}
 			}
-			if _, revision := c.Node(left).Keyspaces.Store().Lookup(id).Latest(); revision >= 3 {
+			if _, revision := c.Node(survivor).Keyspaces.Store().Lookup(id).Latest(); revision >= 3 {
 				t.Error("the replica itself has applied the tail")
 			}
 		})
@@ -60,13 +60,13 @@ func TestExportWithoutAReplicaNamesTheCause(t *testing.T) {
 		id := c.Create("a")
 		time.Sleep(5 * time.Second)
 		g, _ := c.Node(1).Host.View().FindGroup(id)
-		left := flotilla.NodeID(1 + 2 + 3 + 4)
+		survivor := flotilla.NodeID(1 + 2 + 3 + 4)
 		for _, voter := range g.Voters {
 			c.Kill(voter)
-			left -= voter
+			survivor -= voter
 		}
 		time.Sleep(time.Minute)
-		if _, err := c.Node(left).Keyspaces.Export(t.Context(), id, io.Discard); err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
+		if _, err := c.Node(survivor).Keyspaces.Export(t.Context(), id, io.Discard); err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
 			t.Error(err)
 		}
 	})

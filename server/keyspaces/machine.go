@@ -17,8 +17,8 @@ import (
 const (
 	// unmeteredBytes is the memory of a query or a batch that is too small to be worth reserving.
 	unmeteredBytes = 8 << 10
-	// guaranteedAnswerBytes is the memory that the answers to a batch of commands always get, so that a keyspace's lists never cost its
-	// ordinary transactions their answers.
+	// guaranteedAnswerBytes is the memory that the responses to a batch of commands always get, so that a keyspace's lists never cost its
+	// ordinary transactions their responses.
 	guaranteedAnswerBytes = 8 << 20
 	// changeCopies allows for the lists by which a change is undone and written.
 	changeCopies = 2
@@ -45,7 +45,7 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
 }
 
-// Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
+// Apply never waits for memory. From its return on, a response is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2} // the engine copies results
 	defer func() {
@@ -93,7 +93,7 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
 
-// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation, that has the answer's memory afterwards.
+// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation, that has the response's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query has a new goroutine as a rule
 	meter := &memoryMeter{

@@ -20,7 +20,7 @@ type memoryMeter struct {
 	slot        fair.Slot
 	// stopwatch is that of a query whose client is at this node, and otherwise nil.
 	stopwatch *diagnose.Stopwatch
-	// copies is how many times the answer will be in memory.
+	// copies is how many times the response will be in memory.
 	copies int64
 	// Totals, as mvcc counts them: what is never refused, what the reservation covers, and what was refused last.
 	guaranteed, covered, refused int64

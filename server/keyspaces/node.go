@@ -75,7 +75,7 @@ type Node struct {
 	events        events
 	prefixCounts  *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
-	// retired has the last answer of Retired, by group, for the keyspaces that a restore has replaced.
+	// retired has the last response of Retired, by group, for the keyspaces that a restore has replaced.
 	retired sync.Map
 
 	// What proposals consult. Likewise safe for concurrent use.

@@ -11,7 +11,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-func TestAReplicaThatCannotBeReadIsPassedOver(t *testing.T) {
+func TestAReplicaThatCannotBeReadIsSkipped(t *testing.T) {
 	for service, use := range map[string]func(context.Context, *flotilla.Host) (any, error){
 		"keyspace.export": func(ctx context.Context, h *flotilla.Host) (any, error) {
 			return h.Admin().ExportKeyspace(ctx, "a", io.Discard)

@@ -57,7 +57,7 @@ func (p *sharedPosition) get(ctx context.Context, read func(context.Context) (wa
 }
 
 // Position returns the keyspace's current position. A node may acknowledge a forwarded write before its own replica applies it, so
-// a node that does not lead asks the leader. Without a quorum the answer is that of LocalPosition.
+// a node that does not lead asks the leader. Without a quorum the response is that of LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.replicas
 	if replica, _ := host.Replica(f.group); group.Condition().Serves() && replica.Leader == host.NodeID() {

@@ -16,7 +16,7 @@ import (
 func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		p, reads := sharedPosition{reading: semaphore.NewWeighted(1)}, int64(0)
-		ask := func(context.Context) (watch.Position, error) {
+		read := func(context.Context) (watch.Position, error) {
 			reads++
 			time.Sleep(time.Second)
 			return watch.Position{Revision: reads}, nil
@@ -24,7 +24,7 @@ func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
 		var streams sync.WaitGroup
 		for i := range int64(100) {
 			streams.Go(func() {
-				if got, ok := p.get(t.Context(), ask); !ok || got.Revision != min(i+1, 2) {
+				if got, ok := p.get(t.Context(), read); !ok || got.Revision != min(i+1, 2) {
 					t.Errorf("stream %d got the answer of read %d, %t", i, got.Revision, ok)
 				}
 			})

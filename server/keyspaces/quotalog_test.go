@@ -13,7 +13,7 @@ import (
 func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var f quotaLogger
-		says := func(size int64, alarm bool, want string) {
+		wantLog := func(size int64, alarm bool, want string) {
 			t.Helper()
 			var out strings.Builder
 			f.update(slog.New(slog.NewTextHandler(&out, nil)), 7, mvccwire.Summary{Size: size << 20, Quota: 100 << 20, NoSpace: alarm})
@@ -21,12 +21,12 @@ func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
 				t.Errorf("at %d MiB: got %q, want %q", size, out.String(), want)
 			}
 		}
-		says(1, true, "")
-		says(80, false, "80%")
-		says(100, true, "is full")
-		says(1, false, "")
-		says(100, true, "")
+		wantLog(1, true, "")
+		wantLog(80, false, "80%")
+		wantLog(100, true, "is full")
+		wantLog(1, false, "")
+		wantLog(100, true, "")
 		time.Sleep(freedLogInterval)
-		says(1, false, "room again")
+		wantLog(1, false, "room again")
 	})
 }

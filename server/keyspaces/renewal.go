@@ -28,13 +28,13 @@ type renewRequest struct {
 	Commands [][]byte
 }
 
-// renewReply has the answer to each command. An empty one says that the command must go through the log.
+// renewReply has the response to each command. An empty one says that the command must go through the log.
 type renewReply struct{ Answers [][]byte }
 
 // renewals carries keep-alives to their leaders, which renew the leases in memory (expiry.Queue.Extend).
 //
 // A keyspace has one call in progress, and the keep-alives that come meanwhile share the next. So a busy keyspace costs few calls and
-// few read rounds, and takes no calls away from its neighbours. Whatever goes wrong, the answer is "use the log", which is always
+// few read rounds, and takes no calls away from its neighbours. Whatever goes wrong, the response is "use the log", which is always
 // right: it orders the keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
 type renewals struct {
 	mu sync.Mutex
@@ -45,17 +45,17 @@ type renewals struct {
 
 type renewal struct {
 	command []byte
-	answer  chan []byte // is buffered for the answer
+	answer  chan []byte // is buffered for the response
 	since   time.Time
 }
 
-// renewInMemory returns the answer to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
+// renewInMemory returns the response to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
 func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
 	var ttl int64
 	guard.Locked(&l.mu, func() {
 		ttl = l.queue.TTL(g.ID(), leaseOf(command))
 	})
-	// A node without a replica learns the term for its answers from the log.
+	// A node without a replica learns the term for its responses from the log.
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
@@ -225,7 +225,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	return answers, nil
 }
 
-// readRenewal returns the TTL in the answer to a keep-alive. It is 0 if the lease is gone, or with an error.
+// readRenewal returns the TTL in the response to a keep-alive. It is 0 if the lease is gone, or with an error.
 func readRenewal(reply []byte) (ttl int64, _ error) {
 	var fields [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	answer, err := mvccwire.ReadAnswer(reply)

@@ -19,7 +19,7 @@ import (
 )
 
 // fill writes that many keys, a hundred in each revision, and returns the last revision.
-func (w watched) fill(keys, valueBytes int) (revision int64) {
+func (w watchCluster) fill(keys, valueBytes int) (revision int64) {
 	kv := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace))
 	for first := 0; first < keys; first += 100 {
 		var txn pb.TxnRequest
@@ -36,13 +36,13 @@ func (w watched) fill(keys, valueBytes int) (revision int64) {
 
 func numbered(i int) []byte { return fmt.Appendf(nil, "%0200d", i) }
 
-func (w watched) deleteAll() {
+func (w watchCluster) deleteAll() {
 	_, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).DeleteRange(w.ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	w.check(err)
 }
 
 // open returns a stream with one watch. Little is sent to it before it is read.
-func (w watched) open(node flotilla.NodeID, r *pb.WatchCreateRequest) pb.Watch_WatchClient {
+func (w watchCluster) open(node flotilla.NodeID, r *pb.WatchCreateRequest) pb.Watch_WatchClient {
 	conn := w.Dial(node, etcd.DefaultKeyspace, grpc.WithStaticStreamWindowSize(64<<10), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 	stream, err := pb.NewWatchClient(conn).Watch(w.ctx)
 	w.check(err)
@@ -69,7 +69,7 @@ func expectKeys(stream pb.Watch_WatchClient, first, end, prevBytes int) error {
 	return nil
 }
 
-func (w watched) countSlices() *atomic.Int64 {
+func (w watchCluster) countSlices() *atomic.Int64 {
 	var n atomic.Int64
 	w.Node(1).Keyspaces.BeforeSlices(func(mvcc.SliceQuery) { n.Add(1) })
 	return &n
@@ -78,7 +78,7 @@ func (w watched) countSlices() *atomic.Int64 {
 func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const keys, valueBytes, streams = 7000, 100, 40 // three slices without previous values, five with them
-		w := startWatched(t, etcdtest.Options{})
+		w := startWatchCluster(t, etcdtest.Options{})
 		reads := w.countSlices()
 		w.fill(keys, valueBytes)
 		everything := &pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true}
@@ -112,7 +112,7 @@ func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const keys, valueBytes = 7000, 100
-		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		w.Leader(etcd.DefaultKeyspace)
 		revision := w.fill(keys, valueBytes)
 		w.deleteAll()
@@ -128,7 +128,7 @@ func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 func TestStreamsThatResumeTogetherShareTheHistory(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const keys, streams = 4000, 40 // five batches
-		w := startWatched(t, etcdtest.Options{})
+		w := startWatchCluster(t, etcdtest.Options{})
 		reads := w.countSlices()
 		w.fill(keys, 800)
 		var all []pb.Watch_WatchClient
@@ -146,7 +146,7 @@ func TestStreamsThatResumeTogetherShareTheHistory(t *testing.T) {
 
 func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{})
+		w := startWatchCluster(t, etcdtest.Options{})
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 		w.Node(1).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
 			if used := memory.Used(); used < 2*int64(q.MaxBytes) {
@@ -162,7 +162,7 @@ func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
 
 func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Memory: 512 << 20})
+		w := startWatchCluster(t, etcdtest.Options{Memory: 512 << 20})
 		revision := w.fill(1, 900<<10)
 		stream := w.open(1, &pb.WatchCreateRequest{Key: []byte("other")})
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
@@ -180,7 +180,7 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 
 func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Nodes: 3})
+		w := startWatchCluster(t, etcdtest.Options{Nodes: 3})
 		var first sync.Once
 		hung := make(chan struct{})
 		w.Node(1).Keyspaces.BeforeSlices(func(mvcc.SliceQuery) {
@@ -202,7 +202,7 @@ func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 // Version 0.2 cannot begin within a revision, and sends all of it.
 func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		leader := w.Leader(etcd.DefaultKeyspace)
 		w.fill(3, 1)
 		w.Node(leader).Keyspaces.ServeWholeRevisions()
@@ -216,7 +216,7 @@ func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 // A walk counts the events of a slice to know its position, unless the slice reports a compaction that may have removed some.
 func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatched(t, etcdtest.Options{})
+		w := startWatchCluster(t, etcdtest.Options{})
 		revision, node := w.fill(10, 1), w.Node(1).Keyspaces
 		node.BeforeSlices(func(mvcc.SliceQuery) {
 			if _, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).Compact(w.ctx, &pb.CompactionRequest{Revision: revision}); err != nil {

@@ -43,7 +43,7 @@ func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 // LogNeededAfter lets the host keep the entries that the backup has yet to read. Replicas apply and shorten their logs from
 // flotilla.Open on, so until there is a shipper to ask, all entries that a backup may need are kept.
 func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool) {
-	needed = true // the answer after a panic
+	needed = true // the response after a panic
 	defer n.guard.Recover(g, "asking the backup", nil)
 	if s := n.shipper.Load(); s != nil {
 		return (*s).Shipped(g)

@@ -65,7 +65,7 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 type survivorSearch struct {
 	via   peerrpc.Caller
 	group flotilla.GroupID
-	// progress has the last answer of each replica. A node that stops answering stays in it.
+	// progress has the last response of each replica. A node that stops answering stays in it.
 	progress map[flotilla.NodeID]replicaProgress
 	// ends has where the logs of those replicas end, if their nodes have said so.
 	ends map[flotilla.NodeID]logEnd

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scriptedReplica has its answers to progressService and staleExportService. Each is a revision or a wire.Code, and the last one repeats.
+// scriptedReplica has its replies to progressService and staleExportService. Each is a revision or a wire.Code, and the last one repeats.
 type scriptedReplica struct{ progress, exports []any }
 
 // scriptedNodes are nodes 1 and up.
@@ -22,49 +22,49 @@ func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service strin
 	if script == nil {
 		return nil, nil
 	}
-	answer := (*script)[0]
+	reply := (*script)[0]
 	if len(*script) > 1 {
 		*script = (*script)[1:]
 	}
-	revision, ok := answer.(int)
+	revision, ok := reply.(int)
 	switch {
 	case !ok:
-		return nil, &wire.Error{Code: answer.(wire.Code)}
+		return nil, &wire.Error{Code: reply.(wire.Code)}
 	case service == progressService.Name:
 		return progressService.Reply.Encode(replicaProgress{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
 	}
 	return staleExportService.Reply.Encode(exportHandle{Holder: to, Revision: int64(revision)}), nil
 }
 
-func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
-	const gone, full, cut = wire.CodeUnknownGroup, wire.CodeStorage, wire.CodeUnreachable
+func TestStaleExportComesFromTheMostAdvancedSurvivor(t *testing.T) {
+	const gone, full, unreachable = wire.CodeUnknownGroup, wire.CodeStorage, wire.CodeUnreachable
 	const refusal = "node 1 has the newest state, revision 9"
-	type answers = []any
+	type replies = []any
 	for name, c := range map[string]struct {
-		progress, exports answers // of node 1
+		progress, exports replies // of node 1
 		other             any     // all answers of node 2
 		want              string
 	}{
-		"the other is further":          {answers{5}, answers{5}, 9, "9 from node 2"},
-		"one of two equals is removed":  {answers{9, gone}, answers{gone}, 9, "9 from node 2"},
-		"one of two equals is full":     {answers{9}, answers{full}, 9, "9 from node 2"},
-		"the best is removed":           {answers{9, gone}, answers{gone}, 5, "5 from node 2"},
-		"it is removed while it writes": {answers{9, gone}, answers{full}, 5, "5 from node 2"},
-		"it is rebuilt from nothing":    {answers{9, 1}, answers{1}, 5, "5 from node 2"},
-		"it is full":                    {answers{9}, answers{full}, 5, refusal},
-		"it is cut off":                 {answers{9, cut}, answers{cut}, 5, refusal},
-		"it is cut off for a moment":    {answers{9, cut, 9}, answers{cut, cut, 9}, 5, "9 from node 1"},
-		"it is busy":                    {answers{9}, answers{wire.CodeOverloaded, 9}, 5, "9 from node 1"},
-		"its epoch has just changed":    {answers{wire.CodeStaleEpoch, 9}, answers{9}, 5, "9 from node 1"},
-		"a node stays in another epoch": {answers{wire.CodeStaleEpoch}, nil, 5, "5 from node 2"},
-		"a node is down or too old":     {answers{cut}, nil, 5, "5 from node 2"},
-		"the last replica is removed":   {answers{9, gone}, answers{gone}, cut, "offline save"},
+		"the other is further":          {replies{5}, replies{5}, 9, "9 from node 2"},
+		"one of two equals is removed":  {replies{9, gone}, replies{gone}, 9, "9 from node 2"},
+		"one of two equals is full":     {replies{9}, replies{full}, 9, "9 from node 2"},
+		"the best is removed":           {replies{9, gone}, replies{gone}, 5, "5 from node 2"},
+		"it is removed while it writes": {replies{9, gone}, replies{full}, 5, "5 from node 2"},
+		"it is rebuilt from nothing":    {replies{9, 1}, replies{1}, 5, "5 from node 2"},
+		"it is full":                    {replies{9}, replies{full}, 5, refusal},
+		"it is cut off":                 {replies{9, unreachable}, replies{unreachable}, 5, refusal},
+		"it is cut off for a moment":    {replies{9, unreachable, 9}, replies{unreachable, unreachable, 9}, 5, "9 from node 1"},
+		"it is busy":                    {replies{9}, replies{wire.CodeOverloaded, 9}, 5, "9 from node 1"},
+		"its epoch has just changed":    {replies{wire.CodeStaleEpoch, 9}, replies{9}, 5, "9 from node 1"},
+		"a node stays in another epoch": {replies{wire.CodeStaleEpoch}, nil, 5, "5 from node 2"},
+		"a node is down or too old":     {replies{unreachable}, nil, 5, "5 from node 2"},
+		"the last replica is removed":   {replies{9, gone}, replies{gone}, unreachable, "offline save"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
-				nodes := scriptedNodes{{c.progress, c.exports}, {answers{c.other}, answers{c.other}}}
-				made, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
-				if got := fmt.Sprintf("%d from node %d, %v", made.Revision, made.Holder, err); !strings.Contains(got, c.want) {
+				nodes := scriptedNodes{{c.progress, c.exports}, {replies{c.other}, replies{c.other}}}
+				handle, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
+				if got := fmt.Sprintf("%d from node %d, %v", handle.Revision, handle.Holder, err); !strings.Contains(got, c.want) {
 					t.Errorf("got %s; want %s", got, c.want)
 				}
 			})
@@ -72,7 +72,7 @@ func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
 	}
 }
 
-func TestRemainsAreRankedByTheirLogs(t *testing.T) {
+func TestSurvivorsAreRankedByTheirLogs(t *testing.T) {
 	for name, c := range map[string]struct {
 		ends map[flotilla.NodeID]logEnd
 		want flotilla.NodeID

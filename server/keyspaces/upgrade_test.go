@@ -26,14 +26,14 @@ const (
 	tightQuota = 5 * keptValue / 2
 )
 
-// asOlder makes the nodes of a test tell each other that they know only the levels up to top. Below level.Top, their cluster begins
+// withTopLevel makes the nodes of a test tell each other that they know only the levels up to top. Below level.Top, their cluster begins
 // at level 2.
-type asOlder struct {
+type withTopLevel struct {
 	testing.TB
 	top level.Level
 }
 
-func (o asOlder) Context() context.Context {
+func (o withTopLevel) Context() context.Context {
 	return probe.With(o.TB.Context(), &probe.Node{TopLevel: o.top})
 }
 
@@ -45,7 +45,7 @@ type nearlyFull struct {
 }
 
 func startNearlyFull(t *testing.T, top level.Level) nearlyFull {
-	c := etcdtest.Simulate(asOlder{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	c := etcdtest.Simulate(withTopLevel{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	k := nearlyFull{c, c.Create("default"), c.Leader("default"), 3 - c.Leader("default")}
 	_, err := c.Node(k.replica).Host.Group(k.group).Propose(t.Context(), mvccwire.SetQuota(tightQuota))
 	if err == nil {

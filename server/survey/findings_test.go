@@ -14,7 +14,7 @@ func TestDamagedMajorityIsToldTheRemedy(t *testing.T) {
 	w := healthy(1)
 	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
-	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Text, "group 1") ||
+	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Text, "group 1") ||
 		!strings.Contains(f.Next, "flotilla offline save") || len(f.Next) > protocol.MaxTextBytes {
 		t.Errorf("the first finding is %+v", f)
 	}
@@ -27,7 +27,7 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 	}
 	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
-	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "flotilla keyspace restore") ||
+	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "flotilla keyspace restore") ||
 		len(f.Next) > protocol.MaxTextBytes {
 		t.Errorf("the first finding is %+v", f)
 	}
@@ -48,7 +48,7 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 				w.group(at).Replicas[0].Reason = protocol.ReasonBorrowing
 			}
 		}
-		f := w.at(4).Findings[0]
+		f := w.mergeAt(4).Findings[0]
 		if f.Code != "majority_out_of_service" || strings.Contains(f.Text, "being mended") != c.wait || strings.Contains(f.Next, "restore") == c.wait {
 			t.Errorf("%d are out of service and %d fetch state: the first finding is %+v", c.out, c.fetching, f)
 		}
@@ -64,7 +64,7 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.group(2).Replicas[0].Reason = protocol.ReasonBorrowing // nobody waits for that any more
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
-	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
+	if f := w.mergeAt(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
 		t.Errorf("the first finding is %+v", f)
 	}
 }
@@ -89,7 +89,7 @@ func TestLostQuorumIsToldTheSmallestRecovery(t *testing.T) {
 		for _, id := range c.down {
 			w.stop(id)
 		}
-		found := w.at(4).Findings
+		found := w.mergeAt(4).Findings
 		if !slices.ContainsFunc(found, func(f protocol.Finding) bool {
 			return f.Code == "group_leaderless" && strings.Contains(f.Next, c.want) && len(f.Next) <= protocol.MaxTextBytes
 		}) {

@@ -30,13 +30,13 @@ func TestKeyspacesAreMerged(t *testing.T) {
 	}
 	totals := protocol.KeyspaceTotals{Count: 3, SizeBytes: 8, WritesPerSecond: 0.1, Watches: 7, Alarms: 1}
 	for id := range w {
-		view := w.at(id)
+		view := w.mergeAt(id)
 		if diff := cmp.Diff(want, view.Keyspaces) + cmp.Diff(totals, view.KeyspaceTotals); diff != "" {
 			t.Errorf("node %d: %s", id, diff)
 		}
-		said := fmt.Sprint(view.Findings)
-		if view.Verdict != protocol.Healthy || !strings.Contains(said, "puts in keyspace b") || !strings.Contains(said, "used in keyspace a") {
-			t.Errorf("node %d: %s %s", id, view.Verdict, said)
+		texts := fmt.Sprint(view.Findings)
+		if view.Verdict != protocol.Healthy || !strings.Contains(texts, "puts in keyspace b") || !strings.Contains(texts, "used in keyspace a") {
+			t.Errorf("node %d: %s %s", id, view.Verdict, texts)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 			})
 		}
 		var got protocol.Reply
-		body := protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: w.at(1)})
+		body := protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: w.mergeAt(1)})
 		if err := protocol.DecodeReply(body, &got); err != nil || len(body) > protocol.MaxFrameBytes {
 			t.Fatalf("%d bytes: %v", len(body), err)
 		}
@@ -73,7 +73,7 @@ func TestUsageAddsUpOverTheNodes(t *testing.T) {
 	}
 	w[2].Keyspaces[0].Backup = backup
 	want := protocol.KeyspaceUsage{Connections: 5, Recent: protocol.Load{Reads: 10, SlowestReadUS: 5}, Refused: protocol.Refusals{Space: 15}}
-	if k := w.at(4).Keyspaces[0]; k.Usage != want || k.Backup != backup {
+	if k := w.mergeAt(4).Keyspaces[0]; k.Usage != want || k.Backup != backup {
 		t.Errorf("got %+v", k)
 	}
 }

@@ -19,7 +19,7 @@ func TestAReplicaThatIsLeftClosedIsOneFault(t *testing.T) {
 	wantCodes := func(want string) {
 		t.Helper()
 		var codes []string
-		for _, f := range w.at(4).Findings {
+		for _, f := range w.mergeAt(4).Findings {
 			codes = append(codes, f.Code)
 		}
 		if got := strings.Join(codes, " "); got != want {

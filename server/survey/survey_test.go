@@ -58,7 +58,7 @@ func (w testCluster) setUnhealthy(at, node wire.NodeID, state string) {
 	w.group(at).Replicas = []protocol.ReplicaStatus{{Node: node, State: state, Reason: "why"}}
 }
 
-func (w testCluster) at(self wire.NodeID) *protocol.Status {
+func (w testCluster) mergeAt(self wire.NodeID) *protocol.Status {
 	var others []*protocol.Status
 	silent := map[wire.NodeID]error{}
 	for _, n := range w[self].Nodes {
@@ -95,7 +95,7 @@ func TestLostCatalogPointsToItsRecovery(t *testing.T) {
 	w := healthy(1)
 	for _, id := range []wire.NodeID{5, 4, 3} {
 		w.stop(id)
-		points := slices.ContainsFunc(w.at(1).Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
+		points := slices.ContainsFunc(w.mergeAt(1).Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
 		if points != (id == 3) {
 			t.Errorf("with %d of five nodes, a finding names the command: %t", len(w), points)
 		}
@@ -149,7 +149,7 @@ func TestMerge(t *testing.T) {
 	} {
 		w := healthy(1)
 		c.change(w)
-		view := w.at(4)
+		view := w.mergeAt(4)
 		g := view.Groups[1]
 		got := []string{fmt.Sprintf("%s %s %d %d", view.Verdict, g.State, g.Leader, g.Short)}
 		for _, f := range view.Findings {
@@ -165,7 +165,7 @@ func TestMerge(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 		for id := range w {
-			if diff := cmp.Diff(view, w.at(id), cmpopts.IgnoreFields(*view, "Node"), cmpopts.IgnoreFields(g, "Commit", "Applied")); diff != "" {
+			if diff := cmp.Diff(view, w.mergeAt(id), cmpopts.IgnoreFields(*view, "Node"), cmpopts.IgnoreFields(g, "Commit", "Applied")); diff != "" {
 				t.Errorf("%s: nodes 4 and %d differ:\n%s", name, id, diff)
 			}
 		}
@@ -176,7 +176,7 @@ func TestMerge(t *testing.T) {
 func TestAppliedStaysTheNodesOwn(t *testing.T) {
 	w := healthy(1)
 	w.group(3).Applied = 8990
-	if g := w.at(3).Groups[1]; g.Applied != 8990 || g.Replicas[2].Lag != 10 {
+	if g := w.mergeAt(3).Groups[1]; g.Applied != 8990 || g.Replicas[2].Lag != 10 {
 		t.Errorf("got %+v", g)
 	}
 }
@@ -186,13 +186,13 @@ func TestTransfersAndTrafficOfAllNodes(t *testing.T) {
 	w[1].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 2, Direction: "out"}, {Group: 1, Peer: 3, Direction: "out"}}
 	w[2].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 1, Direction: "in"}}
 	w[1].Traffic, w[2].Traffic = []protocol.Second{{Writes: 1, SumUS: 7, SlowestUS: 7}}, []protocol.Second{{Writes: 2, SumUS: 8, SlowestUS: 5}}
-	if v := w.at(5); len(v.AllTransfers) != 2 || len(v.Transfers) != 0 || v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
+	if v := w.mergeAt(5); len(v.AllTransfers) != 2 || len(v.Transfers) != 0 || v.Traffic[0] != (protocol.Second{Writes: 3, SumUS: 15, SlowestUS: 7}) {
 		t.Errorf("transfers %v, own %v, traffic %v", v.AllTransfers, v.Transfers, v.Traffic)
 	}
 }
 
 func TestTenThousandGroupsFitAFrame(t *testing.T) {
-	view := healthy(10_000).at(4)
+	view := healthy(10_000).mergeAt(4)
 	for _, replicas := range []int{3, 0} { // the second view is too large to keep them
 		var got protocol.Reply
 		body := protocol.AppendReply(nil, &protocol.Reply{Kind: protocol.ReplyStatus, Status: view})

@@ -29,15 +29,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fleet is a cluster of real nodes in this process, each with a Server.
-type fleet struct {
+// realCluster is a cluster of real nodes in this process, each with a Server.
+type realCluster struct {
 	t     *testing.T
 	ca    *pki.Authority
 	peers map[wire.NodeID]string
-	nodes map[wire.NodeID]*fleetNode
+	nodes map[wire.NodeID]*realNode
 }
 
-type fleetNode struct {
+type realNode struct {
 	socket net.PacketConn
 	host   *flotilla.Host
 	server *Server
@@ -46,12 +46,12 @@ type fleetNode struct {
 	broken atomic.Bool // makes its machines fail
 }
 
-type breakable struct {
+type breakableMachine struct {
 	flotilla.StateMachine
 	broken *atomic.Bool
 }
 
-func (b breakable) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (b breakableMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	if b.broken.Load() {
 		return nil, errors.New("checksum mismatch in <table>")
 	}
@@ -65,21 +65,21 @@ func orFatal(t *testing.T, err error) {
 	}
 }
 
-// newFleet lists the founders and starts none.
-func newFleet(t *testing.T, ids ...wire.NodeID) *fleet {
+// newRealCluster lists the initial nodes and starts none.
+func newRealCluster(t *testing.T, ids ...wire.NodeID) *realCluster {
 	ca, err := pki.CreateCA("harbour")
 	orFatal(t, err)
-	f := &fleet{t, ca, map[wire.NodeID]string{}, map[wire.NodeID]*fleetNode{}}
+	f := &realCluster{t, ca, map[wire.NodeID]string{}, map[wire.NodeID]*realNode{}}
 	for _, id := range ids {
 		socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 		orFatal(t, err)
 		t.Cleanup(func() { _ = socket.Close() })
-		f.peers[id], f.nodes[id] = socket.LocalAddr().String(), &fleetNode{socket: socket}
+		f.peers[id], f.nodes[id] = socket.LocalAddr().String(), &realNode{socket: socket}
 	}
 	return f
 }
 
-func (f *fleet) credentials(id wire.NodeID, days time.Duration) *pki.Credentials {
+func (f *realCluster) credentials(id wire.NodeID, days time.Duration) *pki.Credentials {
 	bundle, err := f.ca.IssueNode("harbour", id, nil, days*24*time.Hour)
 	orFatal(f.t, err)
 	c, err := bundle.Credentials()
@@ -87,10 +87,10 @@ func (f *fleet) credentials(id wire.NodeID, days time.Duration) *pki.Credentials
 	return c
 }
 
-func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
+func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 	cfg.Version.Version = "devel"
 	for _, id := range ids {
-		n, made := f.nodes[id], make(chan struct{})
+		n, serverReady := f.nodes[id], make(chan struct{})
 		n.web = httptest.NewUnstartedServer(nil)
 		dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-fleet-")
 		orFatal(f.t, err)
@@ -99,12 +99,12 @@ func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
 			Dir: dir, NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
 			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
 			Heartbeat: 30 * time.Millisecond, ElectionTimeout: 300 * time.Millisecond,
-			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakable{kv.New(), &n.broken} },
-			ClientConn: func(qc *quic.Conn) { <-made; n.server.ServeClientConn(qc) },
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakableMachine{kv.New(), &n.broken} },
+			ClientConn: func(qc *quic.Conn) { <-serverReady; n.server.ServeClientConn(qc) },
 		})
 		orFatal(f.t, err)
 		n.server = New(n.host, cfg)
-		close(made)
+		close(serverReady)
 		n.web.Config.Handler = n.server.Handler()
 		n.web.Start()
 		n.kill = sync.OnceFunc(func() {
@@ -127,7 +127,7 @@ func until(t *testing.T, missing func() string) {
 	}
 }
 
-func (f *fleet) status(id wire.NodeID, query string) (st protocol.Status) {
+func (f *realCluster) status(id wire.NodeID, query string) (st protocol.Status) {
 	w := httptest.NewRecorder()
 	f.nodes[id].server.Handler().ServeHTTP(w, httptest.NewRequest("GET", "/v1/status"+query, nil))
 	orFatal(f.t, json.Unmarshal(w.Body.Bytes(), &st))
@@ -135,7 +135,7 @@ func (f *fleet) status(id wire.NodeID, query string) (st protocol.Status) {
 }
 
 // await waits until node id gives a verdict, with findings that contain the texts.
-func (f *fleet) await(id wire.NodeID, verdict string, texts ...string) {
+func (f *realCluster) await(id wire.NodeID, verdict string, texts ...string) {
 	f.t.Helper()
 	until(f.t, func() string {
 		st := f.status(id, "")
@@ -148,7 +148,7 @@ func (f *fleet) await(id wire.NodeID, verdict string, texts ...string) {
 }
 
 // degrade gives node 2 a certificate that expires soon, and breaks its replica of a group that does not need node 5.
-func (f *fleet) degrade() {
+func (f *realCluster) degrade() {
 	n := f.nodes[2]
 	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))
 	n.broken.Store(true)
@@ -168,8 +168,8 @@ func (f *fleet) degrade() {
 	})
 }
 
-// agree waits until all nodes give the same view over HTTP as node 1 gives a native client.
-func (f *fleet) agree() {
+// awaitSameStatus waits until all nodes give the same view over HTTP as node 1 gives a native client.
+func (f *realCluster) awaitSameStatus() {
 	f.t.Helper()
 	cfg := client.Config{Endpoints: []string{f.peers[1]}, TLS: f.nodes[1].host.TLS().DialNode(protocol.ALPN, 1)}
 	until(f.t, func() (diff string) {
@@ -183,21 +183,21 @@ func (f *fleet) agree() {
 	})
 }
 
-// settling is a single node whose group has a leader from its second report on.
-type settling struct {
+// electingHost is a single node whose group has a leader from its second report on.
+type electingHost struct {
 	Host
 	reporter
 	term   wire.Term
 	leader wire.NodeID
 }
 
-func (h *settling) report() *protocol.Status {
+func (h *electingHost) report() *protocol.Status {
 	defer func() { h.term, h.leader = 1, 1 }()
 	return &protocol.Status{Node: 1, Groups: []protocol.GroupStatus{{Term: h.term, Leader: h.leader, Voters: []wire.NodeID{1}, VotersDue: 1}}}
 }
 
 func TestRoutineChangesAreNoFault(t *testing.T) {
-	for name, host := range map[string]*settling{"a hand-over": {term: 1}, "a new group": {}} {
+	for name, host := range map[string]*electingHost{"a hand-over": {term: 1}, "a new group": {}} {
 		testenv.Bubble(t, func(t *testing.T) {
 			s := Over(host, Config{})
 			if st := s.survey(); st.Verdict != protocol.Healthy {

@@ -50,9 +50,9 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 		ctx, c := t.Context(), simulateWithPasswords(t)
 		enableAuth(t, c, "default")
 		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
-		aged := mustValue(logIn(ctx, conn, "root", passwordOf("root")))
+		expired := mustValue(logIn(ctx, conn, "root", passwordOf("root")))
 		time.Sleep(8 * time.Minute)
-		for token, want := range map[string]error{aged: rpctypes.ErrGRPCInvalidAuthToken, "ofEtcd.3": rpctypes.ErrGRPCInvalidAuthToken, "": rpctypes.ErrGRPCUserEmpty} {
+		for token, want := range map[string]error{expired: rpctypes.ErrGRPCInvalidAuthToken, "ofEtcd.3": rpctypes.ErrGRPCInvalidAuthToken, "": rpctypes.ErrGRPCUserEmpty} {
 			stream := mustValue(pb.NewWatchClient(conn).Watch(withToken(ctx, token)))
 			for range 2 {
 				wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}), nil)
@@ -60,7 +60,7 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 					t.Fatalf("with the token %.12q: %v", token, r)
 				}
 			}
-			if token == aged {
+			if token == expired {
 				wantCode(t, errOf(stream.Recv()), codes.Unavailable, "log in")
 			} else {
 				wantError(t, stream.CloseSend(), nil)
@@ -96,7 +96,7 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		both.NextProtos = []string{"h2", "http/1.1"}
 		conn, web, connections := c.Dial(1, "default", etcdtest.WithTLS(both)), c.HTTPClient(both), 0
 		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{TLSHandshakeStart: func() { connections++ }})
-		ask := func(method, path, contentType, body string) *bufio.Reader {
+		send := func(method, path, contentType, body string) *bufio.Reader {
 			request := mustValue(http.NewRequestWithContext(traced, method, c.URL(1)+path, strings.NewReader(body)))
 			request.Header.Set("Content-Type", contentType)
 			r := mustValue(web.Do(request))
@@ -110,16 +110,16 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
 		wantCode(t, conn.Invoke(ctx, "/no/such", &pb.PutRequest{}, &pb.PutResponse{}), codes.Unimplemented, "unknown method")
 
-		watch, events := watchFrom(ctx, conn, 0), ask("POST", "/v3/watch", "", `{"create_request":{"key":"aw=="}}`)
+		watch, events := watchFrom(ctx, conn, 0), send("POST", "/v3/watch", "", `{"create_request":{"key":"aw=="}}`)
 		mustValue(events.ReadString('\n'))
 		time.Sleep(2 * time.Minute) // longer than the timeouts for reading and writing
 		mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("value")}, grpc.UseCompressor("gzip")))
 		wantError(t, equal(len(mustValue(watch.Recv()).Events), 1), nil)
 		for want, got := range map[string][]byte{
 			`"events"`: mustValue(events.ReadBytes('\n')),
-			`"true"`:   mustValue(io.ReadAll(ask("GET", "/health", "", ""))),
-			`"kvs"`:    mustValue(io.ReadAll(ask("POST", "/v3/kv/range", "", `{"key":"aw=="}`))),
-			"value":    mustValue(io.ReadAll(ask("POST", pb.KV_Range_FullMethodName, "application/grpc", "\x00\x00\x00\x00\x03\x0a\x01k"))),
+			`"true"`:   mustValue(io.ReadAll(send("GET", "/health", "", ""))),
+			`"kvs"`:    mustValue(io.ReadAll(send("POST", "/v3/kv/range", "", `{"key":"aw=="}`))),
+			"value":    mustValue(io.ReadAll(send("POST", pb.KV_Range_FullMethodName, "application/grpc", "\x00\x00\x00\x00\x03\x0a\x01k"))),
 		} {
 			if !bytes.Contains(got, []byte(want)) {
 				t.Errorf("%q lacks %s", got, want)
@@ -132,6 +132,6 @@ func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 		wantError(t, tryPut(asApp, conn, "k", "v"), rpctypes.ErrGRPCPermissionDenied)
 		wantError(t, c.Node(1).Server.Close(ctx), nil)
 		wantError(t, errOf(watch.Recv()), rpctypes.ErrGRPCStopped)
-		wantError(t, equal(c.Node(1).Server.Held(), 0), nil)
+		wantError(t, equal(c.Node(1).Server.InFlight(), 0), nil)
 	})
 }

@@ -33,16 +33,16 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			Host: func(c *flotilla.Config) { c.Heartbeat, c.ElectionTimeout = time.Second, 5*time.Second }, // so that minutes cost little
 		})
 		c.Create("a")
-		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(c.Create("a"))
-		upToDate, late, forwarder := placed.Voters[0], placed.Voters[1], flotilla.NodeID(6)
-		if slices.Contains(placed.Voters, forwarder) {
-			t.Fatalf("the learner of group 0 is among the keyspace's voters %v", placed.Voters)
+		entry, _ := c.Node(c.Leader("a")).Host.View().FindGroup(c.Create("a"))
+		upToDate, late, forwarder := entry.Voters[0], entry.Voters[1], flotilla.NodeID(6)
+		if slices.Contains(entry.Voters, forwarder) {
+			t.Fatalf("the learner of group 0 is among the keyspace's voters %v", entry.Voters)
 		}
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(late, "a"), "k", "v") })
 		missed, host, leaked := c.Node(late).Host.Epoch(), c.Node(upToDate).Host, c.ClientTLS(pki.AllRights())
 		c.Kill(late)
 		c.Kill(forwarder)
-		for _, to := range []flotilla.NodeID{placed.Voters[2], upToDate} {
+		for _, to := range []flotilla.NodeID{entry.Voters[2], upToDate} {
 			eventuallyEquals(t, nil, func() error { return host.Admin().TransferLeader(ctx, 0, to) })
 		}
 		eventuallyEquals(t, nil, func() error { return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf) })
@@ -70,9 +70,9 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		mustValue(watch.Recv())
 
 		// The last leader may have announced an epoch that nobody has applied.
-		c.Node(forwarder).Server.AskForEpoch(func() error { return &epoch.BehindError{Applied: host.Epoch(), Observed: host.Epoch() + 1} })
+		c.Node(forwarder).Server.SetEpochCheck(func() error { return &epoch.BehindError{Applied: host.Epoch(), Observed: host.Epoch() + 1} })
 		time.Sleep(certauth.DefaultLimit + time.Second)
-		wantError(t, renews(renewals), nil)
+		wantError(t, sendKeepAlive(renewals), nil)
 		for _, id := range survivors {
 			wantError(t, tryPut(ctx, c.Dial(id, "a"), "k", "v"), nil)
 			events := mustValue(watch.Recv()).Events
@@ -85,12 +85,12 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		}
 
 		// The bound stays for a node that is alone. When group 0 is back, its log continues from the snapshot.
-		c.Node(forwarder).Server.AskForEpoch(func() error { return nil })
+		c.Node(forwarder).Server.SetEpochCheck(func() error { return nil })
 		c.Kill(upToDate)
 		c.Kill(late)
 		time.Sleep(certauth.DefaultLimit + time.Minute/2)
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no news of the cluster")
-		for _, id := range placed.Voters {
+		for _, id := range entry.Voters {
 			c.Restart(id)
 		}
 		eventuallyEquals(t, nil, func() error { return c.Node(late).Host.Admin().SetKeyspaceOpen(ctx, "a", true) })
@@ -104,19 +104,19 @@ func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
 		defer cancel()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, Server: func(c *etcd.Config) { c.CutOffAfter = time.Hour }})
 		id := c.Create("a")
-		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(id)
-		put := func() error { return tryPut(ctx, c.Dial(placed.Voters[0], "a"), "k", "v") }
-		for _, voter := range placed.Voters {
+		entry, _ := c.Node(c.Leader("a")).Host.View().FindGroup(id)
+		put := func() error { return tryPut(ctx, c.Dial(entry.Voters[0], "a"), "k", "v") }
+		for _, voter := range entry.Voters {
 			eventuallyEquals(t, nil, func() error { return tryPut(ctx, c.Dial(voter, "a"), "k", "v") })
 		}
 		for i := range flotilla.NodeID(5) {
 			c.Kill(i + 1)
 		}
-		c.Restart(placed.Voters[0])
-		c.Restart(placed.Voters[1])
-		wantError(t, c.Node(placed.Voters[0]).Host.WaitReady(ctx), nil)
+		c.Restart(entry.Voters[0])
+		c.Restart(entry.Voters[1])
+		wantError(t, c.Node(entry.Voters[0]).Host.WaitReady(ctx), nil)
 		wantCode(t, put(), codes.Unavailable, "no news of the cluster since its start")
-		c.Restart(placed.Voters[2])
+		c.Restart(entry.Voters[2])
 		eventuallyEquals(t, nil, put)
 	})
 }

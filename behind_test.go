@@ -8,29 +8,29 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A node that returns is unready until it has caught up. One that is ready tolerates a short lag.
-func TestReplicaThatIsBehindHoldsReadiness(t *testing.T) {
+// A node that restarts is unready until it has caught up. One that is ready tolerates a short lag.
+func TestReplicaThatIsBehindBlocksReadiness(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := lagTracker{self: 3, election: time.Second, since: map[GroupID]time.Time{}}
 		s := GroupStatus{ID: 1, Members: wire.Membership{Voters: []NodeID{1, 2, 3}}}
 		for i, step := range []struct {
-			after                 time.Duration
-			leader, behind        NodeID
-			ready, holds, unheard bool
+			after                   time.Duration
+			leader, behind          NodeID
+			ready, blocks, noLeader bool
 		}{
-			{unheard: true},
-			{leader: 1, behind: 3, holds: true},
+			{noLeader: true},
+			{leader: 1, behind: 3, blocks: true},
 			{leader: 3, behind: 2},
 			{leader: 1, behind: 3, ready: true},
-			{after: 10 * time.Second, leader: 1, behind: 3, ready: true, holds: true},
-			{behind: 3, ready: true, holds: true},
+			{after: 10 * time.Second, leader: 1, behind: 3, ready: true, blocks: true},
+			{behind: 3, ready: true, blocks: true},
 			{leader: 1, ready: true},
 		} {
 			time.Sleep(step.after)
 			s.Leader, s.Behind = step.leader, []NodeID{step.behind}
-			behind, unheard := c.update([]GroupID{1}, func(GroupID) (GroupStatus, bool) { return s, true }, step.ready)
-			if len(behind) > 0 != step.holds || unheard != step.unheard {
-				t.Errorf("step %d: behind in %v, unheard %v", i, behind, unheard)
+			behind, noLeader := c.update([]GroupID{1}, func(GroupID) (GroupStatus, bool) { return s, true }, step.ready)
+			if len(behind) > 0 != step.blocks || noLeader != step.noLeader {
+				t.Errorf("step %d: behind in %v, unheard %v", i, behind, noLeader)
 			}
 		}
 	})

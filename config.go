@@ -108,8 +108,8 @@ type Config struct {
 	// MachineWorkers bounds how many machines of data groups run at once, and how many write a snapshot at once. Goroutines are
 	// started as they are needed. While fewer machines block, they delay no other group. Default 256.
 	MachineWorkers int
-	// NoGoexit promises that no machine and no Vet (the command validator below) calls runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call
-	// of Vet. Panics are still contained. If the promise is broken, groups may hang.
+	// NoGoexit promises that no machine and no Vet (the command validator below) calls runtime.Goexit, as testing.T.Fatal does. That saves a
+	// goroutine per call of Vet. Panics are still contained. If the promise is broken, groups may hang.
 	NoGoexit bool
 	// Vet, if set, validates each command of a data group before it is proposed; an error or a panic refuses the command. Set it if
 	// Apply fails on malformed commands: once in the log, such a command takes the group out of service on every node. Any

@@ -42,11 +42,11 @@ func TestMissingVotes(t *testing.T) {
 		c.group.Voters = all.Voters
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
-		held := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, voting: held, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
+		voting := map[GroupID]bool{}
+		count := voteCount{view: &catalog.View{}, voting: voting, stoppedTicks: 50, noStateSource: func(GroupID) bool { return true }}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
-		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
-			t.Errorf("%s: missing %v, held %v", name, missing, held)
+		if (len(missing) > 0) != c.missing || voting[0] != (c.missing || c.group.Members.IsVoter(1)) {
+			t.Errorf("%s: missing %v, held %v", name, missing, voting)
 		}
 	}
 }

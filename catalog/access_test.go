@@ -27,7 +27,7 @@ func TestAccessIsKeptWithItsKeyspaceAndEndsWithIt(t *testing.T) {
 		if g, _ := c.View().FindGroup(id); !g.Access.Equal(want) || c.View().IsOpen(id) != want.Open {
 			t.Errorf("group %d has %+v, want %+v", id, g.Access, want)
 		}
-		wantCarried(t, c, path)
+		wantRoundTrips(t, c, path)
 		c = open(t, path, Options{})
 	}
 	wantOutcomes(t, apply(t, c, 1, keyspace("a"), SetOpen{3, true}, Upgrade{Seen: nodes(1, 2, 3)}, SetOpen{1, true}), Done, RefusedInvalid, Done, RefusedUnknown)

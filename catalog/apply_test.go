@@ -57,7 +57,7 @@ func TestEpochCountsTerms(t *testing.T) {
 }
 
 // The epoch equals the number of leaderships, across restarts.
-func TestEpochEqualsAcquisitions(t *testing.T) {
+func TestEpochEqualsNumberOfLeaderships(t *testing.T) {
 	c, path := bootstrapped(t)
 	for term := wire.Term(1); term <= 100; term++ {
 		apply(t, c, term*3, EpochBump{term * 3})
@@ -268,7 +268,7 @@ func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
 func TestDigestIsOfTheCluster(t *testing.T) {
 	a, _ := bootstrapped(t)
 	b := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
-	birth := testBirth()
+	birth := testBootstrap()
 	birth.Identity.NodeID, birth.Identity.Generation = 2, 4711
 	must(t, b.Bootstrap(birth))
 	changes := []Change{EpochBump{1}, RegisterNode{ID: 2, Generation: 4711, Addr: "x:1"}, AssignShards{Claims: []Claim{{3, 9, 2}}}, ListNode{5, "n:5"}}
@@ -294,7 +294,7 @@ func TestViewIsImmutable(t *testing.T) {
 	if old.Digest() != digest || old.Epoch != epoch.Epoch(0) {
 		t.Error("an old view changed")
 	}
-	birth := testBirth()
+	birth := testBootstrap()
 	other := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
 	must(t, other.Bootstrap(birth))
 	birth.Topology.Nodes[0].Addr, birth.Groups[0].Voters[0] = "changed", 99

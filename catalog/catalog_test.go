@@ -18,8 +18,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// testBirth is a cluster of three nodes with two data groups, as node 1 sees it.
-func testBirth() Birth {
+// testBootstrap is a cluster of three nodes with two data groups, as node 1 sees it.
+func testBootstrap() Birth {
 	b := Birth{
 		Identity: Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 1, Generation: 0xfeed},
 		Settings: Settings{Groups: 2, Replication: 3},
@@ -62,7 +62,7 @@ func bootstrapped(t testing.TB) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 	return c, path
 }
 
@@ -98,7 +98,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 		t.Error(diff)
 	}
 	id, ok := again.View().Identity, again.View().Born
-	if b := testBirth(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
+	if b := testBootstrap(); !ok || id != b.Identity || again.View().Routing != b.Routing || !cmp.Equal(again.View().Topology, b.Topology) {
 		t.Errorf("identity %+v, %v", id, ok)
 	}
 	if n, err := again.NextIncarnation(); n != 2 || err != nil { // It never starts again from 1
@@ -109,7 +109,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 // A directory that belongs to a cluster never founds or joins another one.
 func TestSecondBootstrapRefused(t *testing.T) {
 	c, _ := bootstrapped(t)
-	other := testBirth()
+	other := testBootstrap()
 	other.Identity.ClusterID[0]++
 	before := c.View()
 	if err := c.Bootstrap(other); !errors.Is(err, ErrBorn) {
@@ -155,12 +155,12 @@ func TestBootstrapValidates(t *testing.T) {
 		"shard to no group":    func(b *Birth) { b.Routing.Shards[1023] = 3 },
 		"huge replication":     func(b *Birth) { b.Settings.Replication = 1 << 40 },
 	} {
-		b := testBirth()
+		b := testBootstrap()
 		if damage(&b); b.Validate() == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	b := testBirth()
+	b := testBootstrap()
 	must(t, b.Validate())
 	b.Identity.NodeID, b.Routing.Version = 0, 0
 	if s := b.Validate().Error(); !strings.Contains(s, "node id") || !strings.Contains(s, "routing") {
@@ -172,7 +172,7 @@ func TestBootstrapValidates(t *testing.T) {
 func TestVersionsKeptAtBootstrap(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	b := testBirth()
+	b := testBootstrap()
 	b.Topology.Version, b.Routing.Version = 70, 9
 	must(t, c.Bootstrap(b))
 	if s := c.View(); s.Topology.Version != 70 || s.Routing.Version != 9 {
@@ -292,7 +292,7 @@ func TestRacingCreators(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			if err := c.Bootstrap(testBirth()); err != nil && !errors.Is(err, ErrBorn) {
+			if err := c.Bootstrap(testBootstrap()); err != nil && !errors.Is(err, ErrBorn) {
 				t.Error(err)
 			}
 			if err := c.Close(); err != nil {
@@ -307,7 +307,7 @@ func TestRacingCreators(t *testing.T) {
 // Each committed change publishes a view. A call that changes nothing publishes none.
 func TestChangesPublishViews(t *testing.T) {
 	c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{})
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 	views := []*View{c.View()}
 	_, err := c.NextIncarnation()
 	must(t, err)

@@ -22,7 +22,7 @@ func group(t *testing.T, c *Catalog, id wire.GroupID) Group {
 	return g
 }
 
-// A node that returns with a new disk is admitted once, by naming its previous generation. All its replicas count as lost
+// A node that restarts with a new disk is admitted once, by naming its previous generation. All its replicas count as lost
 // until a report shows that they were removed; earlier reports do not count.
 func TestReadmittedNodeHasLostItsReplicas(t *testing.T) {
 	c, _ := bootstrapped(t)
@@ -256,7 +256,7 @@ func TestSharedValidated(t *testing.T) {
 		"shard of a tombstone": func(s *View) { s.Routing.Shards[5] = 9 },
 		"no settings":          func(s *View) { s.Settings = Settings{} },
 	} {
-		s := busy()
+		s := populatedView()
 		damage(&s)
 		if _, err := ReadShared(s.AppendShared(nil)); err == nil {
 			t.Errorf("%s: taken from a peer", name)
@@ -265,7 +265,7 @@ func TestSharedValidated(t *testing.T) {
 			t.Errorf("%s: taken from a file", name)
 		}
 	}
-	s := busy()
+	s := populatedView()
 	if _, err := ReadShared(s.AppendShared(nil)); err != nil {
 		t.Errorf("without damage: %v", err)
 	}
@@ -277,7 +277,7 @@ func TestSharedValidated(t *testing.T) {
 
 // This measures the claim in the comment of maxShared.
 func TestSharedStateFitsItsLimit(t *testing.T) {
-	s := busy()
+	s := populatedView()
 	s.Groups = nil
 	members := nodes(1000, 1001, 1002, 1003, 1004, 1005, 1006)
 	for id := range wire.GroupID(10_000) {
@@ -331,7 +331,7 @@ func TestJoin(t *testing.T) {
 	b := c.View().AppendShared(nil)
 	shared, err := ReadShared(b)
 	must(t, err)
-	joiner, _ := empty(t)
+	joiner, _ := emptyCatalog(t)
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
 	must(t, joiner.Join(id, &shared))
 	if got, want := joiner.View(), c.View(); got.Digest() != want.Digest() || got.Applied != want.Applied || got.Epoch != 1 || got.Identity != id || got.Incarnation != 0 {
@@ -340,7 +340,7 @@ func TestJoin(t *testing.T) {
 	if err := joiner.Join(id, &shared); err == nil {
 		t.Error("joined twice")
 	}
-	other, _ := empty(t)
+	other, _ := emptyCatalog(t)
 	for name, change := range map[string]func(*Identity){
 		"a node that the topology does not have":  func(id *Identity) { id.NodeID = 44 },
 		"a node that was never admitted":          func(id *Identity) { id.NodeID = 2 },
@@ -362,7 +362,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-func empty(t *testing.T) (*Catalog, string) {
+func emptyCatalog(t *testing.T) (*Catalog, string) {
 	t.Helper()
 	path := t.TempDir() + "/catalog.db"
 	return open(t, path, Options{}), path
@@ -370,7 +370,7 @@ func empty(t *testing.T) (*Catalog, string) {
 
 // The state that a joiner receives is untrusted input: it is bounded, and refused unless it is valid.
 func FuzzReadShared(f *testing.F) {
-	s := busy()
+	s := populatedView()
 	b := s.AppendShared(nil)
 	f.Add(b)
 	f.Add(b[:len(b)/2])

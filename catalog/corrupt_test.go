@@ -19,8 +19,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fileOf returns the bytes of a catalog with some history, and what it holds.
-func fileOf(t *testing.T) ([]byte, *View) {
+// catalogFile returns the bytes of a catalog with some history, and what it holds.
+func catalogFile(t *testing.T) ([]byte, *View) {
 	t.Helper()
 	c, path := bootstrapped(t)
 	_, err := c.NextIncarnation()
@@ -32,8 +32,8 @@ func fileOf(t *testing.T) ([]byte, *View) {
 	return b, c.View()
 }
 
-// corrupt reports whether err is a *CorruptionError that names its file.
-func corrupt(err error) bool {
+// isCorruption reports whether err is a *CorruptionError that names its file.
+func isCorruption(err error) bool {
 	var bad *CorruptionError
 	return errors.As(err, &bad) && bad.File != ""
 }
@@ -41,7 +41,7 @@ func corrupt(err error) bool {
 // Any flipped bit is detected, or lies in unused space. It never kills the process, and never yields another state, an
 // earlier one included.
 func TestFlippedBits(t *testing.T) {
-	file, want := fileOf(t)
+	file, want := catalogFile(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	found, tries := 0, 0
 	path := filepath.Join(t.TempDir(), "catalog.db") // one path for all tries: a failed Open must release the file
@@ -53,11 +53,11 @@ func TestFlippedBits(t *testing.T) {
 		tries++
 		_, err := f.WriteAt([]byte{file[off] ^ bit}, int64(off))
 		must(t, err)
-		got, err := openedAt(t, path)
+		got, err := openPath(t, path)
 		_, undo := f.WriteAt(file[off:off+1], int64(off))
 		must(t, undo)
 		switch {
-		case corrupt(err):
+		case isCorruption(err):
 			found++
 		case err != nil:
 			t.Errorf("byte %d bit %02x: %v", off, bit, err)
@@ -81,7 +81,7 @@ func TestFlippedBits(t *testing.T) {
 	if found < 120 {
 		t.Errorf("only %d of %d flips were found: this test looks at the wrong bytes", found, tries)
 	}
-	if _, err := openedAt(t, path); err != nil {
+	if _, err := openPath(t, path); err != nil {
 		t.Errorf("the good file after all the bad ones: %v", err)
 	}
 	t.Logf("%d flips, %d found, the others harmless", tries, found)
@@ -89,13 +89,13 @@ func TestFlippedBits(t *testing.T) {
 
 // A file cut anywhere is refused, not mapped; the empty one too, because it once had an identity.
 func TestTruncated(t *testing.T) {
-	file, want := fileOf(t)
+	file, want := catalogFile(t)
 	for n := 0; n < len(file); n += 512 {
-		got, err := opened(t, file[:n])
+		got, err := openImage(t, file[:n])
 		if err == nil && cmp.Equal(got, want) {
 			continue // what was cut off was not in use
 		}
-		if !corrupt(err) {
+		if !isCorruption(err) {
 			t.Errorf("%d of %d bytes: %v", n, len(file), err)
 		}
 		if n < 4*4096 && err == nil {
@@ -113,7 +113,7 @@ func TestGarbage(t *testing.T) {
 	for name, image := range map[string][]byte{
 		"noise": noise, "zeros": make([]byte, 64<<10), "text": []byte(strings.Repeat("hello\n", 9000)), "one byte": {1},
 	} {
-		if _, err := opened(t, image); !corrupt(err) {
+		if _, err := openImage(t, image); !isCorruption(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -142,7 +142,7 @@ func edit(t *testing.T, file []byte, change func(*bbolt.Bucket)) []byte {
 
 // The seal detects records that are each valid but were not written together.
 func TestRecordsOfDifferentTimes(t *testing.T) {
-	file, s := fileOf(t)
+	file, s := catalogFile(t)
 	older := *s
 	older.Applied, older.Epoch, older.EpochTerm = 0, 0, 0
 	for name, change := range map[string]func(*bbolt.Bucket){
@@ -155,26 +155,26 @@ func TestRecordsOfDifferentTimes(t *testing.T) {
 		"swapped":          func(b *bbolt.Bucket) { must(t, b.Put([]byte(keyNode), b.Get([]byte(keySettings)))) },
 		"short record":     func(b *bbolt.Bucket) { must(t, b.Put([]byte(keyNode), []byte{1, 2, 3})) },
 	} {
-		if _, err := opened(t, edit(t, file, change)); !corrupt(err) {
+		if _, err := openImage(t, edit(t, file, change)); !isCorruption(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	// A catalog without any record must not look like a new node.
-	if _, err := opened(t, edit(t, file, func(b *bbolt.Bucket) {
+	if _, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) {
 		must(t, b.ForEach(func(k, _ []byte) error { return b.Delete(bytes.Clone(k)) }))
-	})); !corrupt(err) {
+	})); !isCorruption(err) {
 		t.Errorf("emptied: %v", err)
 	}
 }
 
 // The error names the record and both checksums.
 func TestCorruptionErrorNamesTheRecord(t *testing.T) {
-	file, _ := fileOf(t)
+	file, _ := catalogFile(t)
 	for name, value := range map[string][]byte{
 		"flipped body":           append(frame(keyNode, []byte{0x91, 1})[:5], 2),
 		"body of another record": frame(keySettings, []byte{0x92, 2, 3}),
 	} {
-		_, err := opened(t, edit(t, file, func(b *bbolt.Bucket) { must(t, b.Put([]byte(keyNode), value)) }))
+		_, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, b.Put([]byte(keyNode), value)) }))
 		var bad *CorruptionError
 		if !errors.As(err, &bad) || bad.Key != keyNode || bad.Want == bad.Got || bad.File == "" {
 			t.Errorf("%s: %v", name, err)
@@ -184,7 +184,7 @@ func TestCorruptionErrorNamesTheRecord(t *testing.T) {
 
 // Records with valid checksums and invalid contents are refused, because the rest of the package trusts an opened catalog.
 func TestStateValidatedAtOpen(t *testing.T) {
-	_, s := fileOf(t)
+	_, s := catalogFile(t)
 	for name, damage := range map[string]func(*View){
 		"routing to nowhere": func(s *View) { s.Routing.Shards[3] = 77 },
 		"node 0":             func(s *View) { s.Identity.NodeID = 0 },
@@ -237,7 +237,7 @@ func TestUnreleasedFormatRefused(t *testing.T) {
 
 // TestFormat3Bytes pins the bytes of format 3. Changing them breaks existing files.
 func TestFormat3Bytes(t *testing.T) {
-	s := testBirth().viewForTest()
+	s := testBootstrap().viewForTest()
 	s.Imports = []Import{{ID: 3, Kind: "q", Node: 2, Token: 0xfeed}}
 	three := "\x93\x01\x02\x03"
 	group := func(id string) string {

@@ -13,11 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// images returns what a kill can leave on the disk between before and after one commit: bbolt writes data pages
+// crashImages returns what a kill can leave on the disk between before and after one commit: bbolt writes data pages
 // to places that before does not use, syncs, writes one meta page, syncs. So: any number of the data
 // pages in either order, and a write that ends in the middle of a page; then all of them with the meta
 // cut at each sector.
-func images(before, after []byte) (old, new [][]byte) {
+func crashImages(before, after []byte) (old, new [][]byte) {
 	const page, sector = 4096, 512
 	grown := make([]byte, max(len(before), len(after)))
 	copy(grown, before)
@@ -52,16 +52,16 @@ func images(before, after []byte) (old, new [][]byte) {
 	return old, new
 }
 
-// opened returns what the file image is opened as.
-func opened(t *testing.T, image []byte) (*View, error) {
+// openImage returns what the file image is opened as.
+func openImage(t *testing.T, image []byte) (*View, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	must(t, os.WriteFile(path, image, 0o600))
-	return openedAt(t, path)
+	return openPath(t, path)
 }
 
-// openedAt returns what the file at path is opened as.
-func openedAt(t *testing.T, path string) (*View, error) {
+// openPath returns what the file at path is opened as.
+func openPath(t *testing.T, path string) (*View, error) {
 	t.Helper()
 	c, err := Open(path, Options{LockTimeout: time.Millisecond})
 	if err != nil {
@@ -85,7 +85,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 		name string
 		do   func()
 	}{
-		{"bootstrap", func() { must(t, c.Bootstrap(testBirth())) }},
+		{"bootstrap", func() { must(t, c.Bootstrap(testBootstrap())) }},
 		{"incarnation", func() { _, err := c.NextIncarnation(); must(t, err) }},
 		{"epoch bump", func() { apply(t, c, 1, EpochBump{1}) }},
 		{"batch of everything", func() {
@@ -101,7 +101,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 		now := c.View()
 		after, err := os.ReadFile(path)
 		must(t, err)
-		old, new := images(before, after)
+		old, new := crashImages(before, after)
 		if len(old) < 4 || len(new) != 8 {
 			t.Fatalf("%s: %d and %d images: the commit is not what this test thinks", step.name, len(old), len(new))
 		}
@@ -110,7 +110,7 @@ func TestKillAtEveryWrite(t *testing.T) {
 			if i >= len(old) {
 				want = now
 			}
-			got, err := opened(t, image)
+			got, err := openImage(t, image)
 			if err != nil {
 				t.Errorf("%s: killed at write %d: %v", step.name, i, err)
 			} else if diff := cmp.Diff(want, got); diff != "" {
@@ -128,7 +128,7 @@ func TestBootstrapRepeatedAfterKill(t *testing.T) {
 	killed := errors.New("killed")
 	c, err := Open(path, Options{beforeCommit: func() error { return killed }})
 	must(t, err)
-	if err := c.Bootstrap(testBirth()); !errors.Is(err, killed) {
+	if err := c.Bootstrap(testBootstrap()); !errors.Is(err, killed) {
 		t.Fatalf("got %v", err)
 	}
 	must(t, c.Close())
@@ -136,7 +136,7 @@ func TestBootstrapRepeatedAfterKill(t *testing.T) {
 	if c.View().Born {
 		t.Fatal("half a birth")
 	}
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 }
 
 // Killed at any write of a join, the catalog is empty or has the whole state; an empty one joins again, with the
@@ -150,14 +150,14 @@ func TestJoinKilledAtEveryWrite(t *testing.T) {
 	later, err := ReadShared(c.View().AppendShared(nil))
 	must(t, err)
 
-	joiner, path := empty(t)
+	joiner, path := emptyCatalog(t)
 	before, err := os.ReadFile(path)
 	must(t, err)
 	id := Identity{ClusterID: wire.ClusterID{1, 2, 3}, ClusterName: "flotilla", NodeID: 9, Generation: 5}
 	must(t, joiner.Join(id, &shared))
 	after, err := os.ReadFile(path)
 	must(t, err)
-	old, new := images(before, after)
+	old, new := crashImages(before, after)
 	if len(old) < 4 || len(new) != 8 {
 		t.Fatalf("%d and %d images: the commit is not what this test thinks", len(old), len(new))
 	}
@@ -192,7 +192,7 @@ func TestFencedAfterFailedCommit(t *testing.T) {
 	opts := Options{beforeCommit: func() error { return fail }}
 	c, err := Open(path, opts)
 	must(t, err)
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 	apply(t, c, 1, EpochBump{1})
 	before := c.View()
 	fail = errors.New("EIO")

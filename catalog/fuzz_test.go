@@ -74,13 +74,13 @@ func FuzzParseChange(f *testing.F) {
 		if err != nil || !cmp.Equal(c, again) {
 			t.Fatalf("%v %s", err, cmp.Diff(c, again))
 		}
-		was := busy()
-		now := was
+		before := populatedView()
+		now := before
 		r := c.apply(&draft{View: &now}, 70000)
 		if got, err := ParseResult(r.Append(nil)); err != nil || got != r {
 			t.Fatalf("%+v read as %+v, %v", r, got, err)
 		}
-		if changed := now.Digest() != was.Digest(); changed != (r.Outcome == Done) {
+		if changed := now.Digest() != before.Digest(); changed != (r.Outcome == Done) {
 			t.Fatalf("%+v: %v, changed %v", c, r, changed)
 		}
 		if _, err := parseState(stateRecords(&now)); err != nil {
@@ -89,9 +89,9 @@ func FuzzParseChange(f *testing.F) {
 	})
 }
 
-// busy is a state in which every kind of command finds something to do or to refuse.
-func busy() View {
-	s := testBirth().viewForTest()
+// populatedView is a state in which every kind of command finds something to do or to refuse.
+func populatedView() View {
+	s := testBootstrap().viewForTest()
 	s.Topology.Nodes[2].Generation, s.Topology.Nodes[2].State = 4, NodeActive
 	s.Groups[1] = s.Groups[1].withMembers(wire.Membership{Index: 4, Voters: nodes(1, 2), Learners: nodes(3)}).withLost(2)
 	s.Groups[2] = s.Groups[2].withMembers(wire.Membership{Index: 6, Voters: nodes(1, 2)})
@@ -118,7 +118,7 @@ func FuzzParseResult(f *testing.F) {
 
 // FuzzParseState reads one record of a state as any bytes, the others being good.
 func FuzzParseState(f *testing.F) {
-	s := busy()
+	s := populatedView()
 	keys := []string{keyIdentity, keyNode, keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyFormat, keyTokens, keyImports}
 	for i, key := range keys {
 		b := stateRecords(&s)[key]

@@ -26,7 +26,7 @@ func TestImports(t *testing.T) {
 	for _, bytesOf := range []func(*View) (View, error){
 		func(s *View) (View, error) { return ReadShared(s.AppendShared(nil)) },
 		func(s *View) (View, error) {
-			b := testBirth()
+			b := testBootstrap()
 			was := b.view()
 			return was.Restored(s.Applied, bytes.NewReader(stateOf(t, s)))
 		},

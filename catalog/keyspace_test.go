@@ -28,8 +28,8 @@ func TestCheckKeyspaceName(t *testing.T) {
 	}
 }
 
-// wantCarried checks that a joiner, a snapshot and the file hold all of c's state.
-func wantCarried(t *testing.T, c *Catalog, path string) {
+// wantRoundTrips checks that a joiner, a snapshot and the file hold all of c's state.
+func wantRoundTrips(t *testing.T, c *Catalog, path string) {
 	t.Helper()
 	v := c.View()
 	joined, err := ReadShared(v.AppendShared(nil))
@@ -80,11 +80,11 @@ func TestKeyspaces(t *testing.T) {
 	if _, err := ReadShared(twice.AppendShared(nil)); err == nil {
 		t.Error("a state with one name twice was read")
 	}
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 }
 
 // Deleted keyspaces use up no capacity, and their ids still never come back.
-func TestTombstonesAreSwept(t *testing.T) {
+func TestTombstonesAreGarbageCollected(t *testing.T) {
 	c, path := bootstrapped(t)
 	const far = wire.GroupID(maxGroups + 500)
 	apply(t, c, 1, RegisterNode{ID: 1, Generation: 5, Addr: "a:1"}, keyspace("stays"), keyspace("goes"), BeginImport{Node: 1, Token: 1},
@@ -110,7 +110,7 @@ func TestTombstonesAreSwept(t *testing.T) {
 	wantResults(t, apply(t, c, 1, DeleteGroup{ID: 4}, CreateGroup{ID: 4, Voters: nodes(1)}, CreateGroup{ID: far, Voters: nodes(1)}, keyspace("tenant")),
 		Result{Unchanged, v.Topology.Version}, Result{RefusedInvalid, 4}, Result{RefusedInvalid, uint64(far)}, Result{Done, uint64(next)})
 	apply(t, c, 1, EndImport{ID: 5, Token: 1, Made: true})
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 }
 
 func TestStoredKeyspaceCommands(t *testing.T) {

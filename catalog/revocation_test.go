@@ -13,7 +13,7 @@ func TestRevocationsAreKeptUntilTheirCertificatesEnd(t *testing.T) {
 	serial, tenant := Revocation{Kind: RevokedSerial, Name: "1f", At: 10, Until: 100, Note: "all"}, Revocation{Kind: RevokedKeyspace, Name: "a", At: 10, Until: 1e6}
 	want := func(list ...Revocation) {
 		t.Helper()
-		wantCarried(t, c, path)
+		wantRoundTrips(t, c, path)
 		c = open(t, path, Options{})
 		if diff := cmp.Diff(list, c.View().Revocations()); diff != "" {
 			t.Error(diff)
@@ -40,7 +40,7 @@ func TestDeletedNamesAreRememberedUntilTheyAreRevoked(t *testing.T) {
 		t.Errorf("suspended: %v and %v", v.IsSuspended(4), v.IsSuspended(5))
 	}
 	apply(t, c, 1, DeleteGroup{ID: 4}, DeleteGroup{ID: 5}, Revoke{Revocation{Kind: RevokedKeyspace, Name: "b"}})
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 	for name, want := range map[string]bool{"early": false, "a": true, "b": false} { // version 0.2 may have applied the first deletion too
 		if got := c.View().HadTenant(name); got != want {
 			t.Errorf("%s: %v", name, got)

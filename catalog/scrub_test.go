@@ -26,7 +26,7 @@ func repairsOnce(t *testing.T, c *Catalog) {
 func TestScrubRepairsTheDiskFromThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 	left := disk.Corrupt(anAddress)
 	if repairsOnce(t, c); left() != 0 {
 		t.Error("the disk is still damaged")

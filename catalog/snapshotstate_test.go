@@ -35,7 +35,7 @@ func bootstrappedAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c := open(t, path, Options{})
-	b := testBirth()
+	b := testBootstrap()
 	b.Identity.NodeID, b.Identity.Generation = id, wire.Generation(id)
 	must(t, c.Bootstrap(b))
 	for range 2 {
@@ -45,8 +45,8 @@ func bootstrappedAs(t testing.TB, id wire.NodeID) (*Catalog, string) {
 	return c, path
 }
 
-// history applies a command of every kind.
-func history(t testing.TB, c *Catalog) {
+// applyEveryKind applies a command of every kind.
+func applyEveryKind(t testing.TB, c *Catalog) {
 	t.Helper()
 	apply(t, c, 1, EpochBump{1}, RegisterNode{ID: 2, Generation: 2, Addr: "a:1", Version: "v1"}, ListNode{4, "n:4"})
 	apply(t, c, 4, EpochBump{4}, CreateGroup{ID: 7, Voters: nodes(1, 2, 3)}, AssignShards{Claims: []Claim{{0, 99, 7}}})
@@ -58,7 +58,7 @@ func history(t testing.TB, c *Catalog) {
 // then applies commands as the snapshot's source does.
 func TestRestoreReplacesTheState(t *testing.T) {
 	source, _ := bootstrapped(t)
-	history(t, source)
+	applyEveryKind(t, source)
 	c, path := bootstrappedAs(t, 2)
 	apply(t, c, 1, EpochBump{1})
 	was := c.View()
@@ -91,8 +91,8 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 	a, _ := bootstrapped(t)
 	b, _ := bootstrappedAs(t, 3)
 	c, _ := bootstrappedAs(t, 2)
-	history(t, a)
-	history(t, b)
+	applyEveryKind(t, a)
+	applyEveryKind(t, b)
 	must(t, c.Restore(999, bytes.NewReader(stateOf(t, a.View()))))
 	if !bytes.Equal(stateOf(t, a.View()), stateOf(t, b.View())) || !bytes.Equal(stateOf(t, a.View()), stateOf(t, c.View())) {
 		t.Error("equal states, different bytes")
@@ -102,7 +102,7 @@ func TestEqualStatesAreEqualBytes(t *testing.T) {
 // A snapshot never lowers a monotonic counter, and a refusal changes neither the file nor the view.
 func TestRestoreNeverGoesBack(t *testing.T) {
 	c, path := bootstrapped(t)
-	history(t, c)
+	applyEveryKind(t, c)
 	before, file := c.View(), fileBytes(t, path)
 	for name, change := range map[string]func(*View){
 		"epoch":      func(s *View) { s.Epoch-- },
@@ -179,7 +179,7 @@ func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New: func(testing.TB) multiraft.Snapshotter {
 			id = id%3 + 1
-			b := testBirth()
+			b := testBootstrap()
 			b.Identity.NodeID, b.Identity.Generation = id, wire.Generation(id)
 			return &machine{b.view()}
 		},
@@ -208,13 +208,13 @@ func TestContract(t *testing.T) {
 // accepts the state again.
 func TestRestoreKilledAtEveryWrite(t *testing.T) {
 	source, _ := bootstrapped(t)
-	history(t, source)
+	applyEveryKind(t, source)
 	state := stateOf(t, source.View())
 	c, path := bootstrappedAs(t, 2)
 	apply(t, c, 1, EpochBump{1})
 	before, was := fileBytes(t, path), c.View()
 	must(t, c.Restore(50, bytes.NewReader(state)))
-	old, new := images(before, fileBytes(t, path))
+	old, new := crashImages(before, fileBytes(t, path))
 	if len(old) < 4 || len(new) != 8 {
 		t.Fatalf("%d and %d images: the commit is not what this test thinks", len(old), len(new))
 	}
@@ -237,12 +237,12 @@ func TestRestoreKilledAtEveryWrite(t *testing.T) {
 // Whatever is not a whole and valid state is refused and changes nothing.
 func TestRestoreRefuses(t *testing.T) {
 	source, _ := bootstrapped(t)
-	history(t, source)
+	applyEveryKind(t, source)
 	good := source.View()
 	state := stateOf(t, good)
 	c, path := bootstrappedAs(t, 2)
 	before, file := c.View(), fileBytes(t, path)
-	refused := func(what string, r io.Reader) error {
+	wantRefused := func(what string, r io.Reader) error {
 		t.Helper()
 		err := c.Restore(50, r)
 		if err == nil {
@@ -251,16 +251,16 @@ func TestRestoreRefuses(t *testing.T) {
 		return err
 	}
 	for n := range state {
-		refused("half a state", bytes.NewReader(state[:n]))
+		wantRefused("half a state", bytes.NewReader(state[:n]))
 	}
-	refused("a state that goes on", io.MultiReader(bytes.NewReader(state), strings.NewReader("x")))
+	wantRefused("a state that goes on", io.MultiReader(bytes.NewReader(state), strings.NewReader("x")))
 	lost := errors.New("the stream cannot be trusted")
-	if err := refused("a stream that fails", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost))); !errors.Is(err, lost) {
+	if err := wantRefused("a stream that fails", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(lost))); !errors.Is(err, lost) {
 		t.Errorf("got %v", err)
 	}
 	newer := bytes.Clone(state)
 	newer[1] = byte(newestFormat() + 1)
-	if err := refused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
+	if err := wantRefused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}
 	for name, change := range map[string]func(*View){
@@ -273,14 +273,14 @@ func TestRestoreRefuses(t *testing.T) {
 	} {
 		s := *good
 		change(&s)
-		refused(name, bytes.NewReader(stateOf(t, &s)))
+		wantRefused(name, bytes.NewReader(stateOf(t, &s)))
 	}
 	own := wire.AppendUint(wire.AppendArray(nil, 3), sharedFormat)
 	own = wire.AppendBytes(wire.AppendString(own, keyIdentity), good.appendRecord(nil, keyIdentity))
-	refused("another node's identity", bytes.NewReader(own))
+	wantRefused("another node's identity", bytes.NewReader(own))
 	bomb := append([]byte{0x9d, 2, 0xa6}, "groups\xc6\xff\xff\xff\xff"...)
-	refused("a declared length", bytes.NewReader(bomb))
-	refused("an endless stream", io.MultiReader(bytes.NewReader(state), endless{}))
+	wantRefused("a declared length", bytes.NewReader(bomb))
+	wantRefused("an endless stream", io.MultiReader(bytes.NewReader(state), endless{}))
 	if c.View() != before || !bytes.Equal(fileBytes(t, path), file) {
 		t.Error("a refusal changed something")
 	}
@@ -292,7 +292,7 @@ func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
 // States that earlier versions wrote come back; testdata is only ever added to.
 func TestStatesOfOldFormats(t *testing.T) {
-	b := testBirth()
+	b := testBootstrap()
 	b.Identity.NodeID = 2
 	now := b.view()
 	text, err := os.ReadFile("testdata/state2.hex")
@@ -300,7 +300,7 @@ func TestStatesOfOldFormats(t *testing.T) {
 	two, err := hex.DecodeString(strings.Join(strings.Fields(string(text)), ""))
 	must(t, err)
 	source, _ := bootstrapped(t)
-	history(t, source)
+	applyEveryKind(t, source)
 	if written := stateOf(t, source.View()); !bytes.Equal(two, written) {
 		t.Errorf("a state without imports is written otherwise than in format 2; a new form needs a new format\n%x", written)
 	}
@@ -312,13 +312,13 @@ func TestStatesOfOldFormats(t *testing.T) {
 // No bytes make a restore panic; an accepted state could be opened again.
 func FuzzRestore(f *testing.F) {
 	c, _ := bootstrapped(f)
-	history(f, c)
+	applyEveryKind(f, c)
 	state := stateOf(f, c.View())
 	f.Add(state)
 	for i := 0; i < len(state); i += 7 {
 		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
-	b := testBirth()
+	b := testBootstrap()
 	was := b.view()
 	f.Fuzz(func(t *testing.T, in []byte) {
 		now, err := was.Restored(5, bytes.NewReader(in))

@@ -21,7 +21,7 @@ func TestChangesResumeAfterNoSpace(t *testing.T) {
 		}
 		return free, fault
 	}})
-	must(t, c.Bootstrap(testBirth()))
+	must(t, c.Bootstrap(testBootstrap()))
 	bump := []Command{{Index: 3, Term: 2, Data: EpochBump{Term: 2}.Append(nil)}}
 	refused := func(what string) {
 		t.Helper()
@@ -58,7 +58,7 @@ func TestQuotaIsNoBrokenDisk(t *testing.T) {
 	} {
 		var now error
 		c := open(t, filepath.Join(t.TempDir(), "catalog.db"), Options{beforeCommit: func() error { return now }})
-		must(t, c.Bootstrap(testBirth()))
+		must(t, c.Bootstrap(testBootstrap()))
 		now = fault
 		_, first := c.NextIncarnation()
 		now = nil

@@ -17,16 +17,16 @@ func withSuccessor(t *testing.T) (*Catalog, string) {
 	return c, path
 }
 
-func wantAside(t *testing.T, c *Catalog, id wire.GroupID, name string, until int64) {
+func wantSetAside(t *testing.T, c *Catalog, id wire.GroupID, name string, until int64) {
 	t.Helper()
 	if g := group(t, c, id); g.Name != name || g.Until != until || !g.Access.Equal(Access{Suspended: true}) {
 		t.Errorf("group %d does not stand aside as %s until %d: %+v", id, name, until, g)
 	}
 }
 
-func TestAccessAndWishesGoWithTheNameAtASwap(t *testing.T) {
+func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	c, path := withSuccessor(t)
-	wantAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
+	wantSetAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
 	wishes, swap := Wishes{ReadReplicas: 1, AuditWrites: true}, Swap{4, 3, "a", "was", 200}
 	wantOutcomes(t, apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}), Done, Done, Unchanged)
 	if g := group(t, c, 4); g.Wishes.ReadReplicas != 1 {
@@ -35,14 +35,14 @@ func TestAccessAndWishesGoWithTheNameAtASwap(t *testing.T) {
 	apply(t, c, 1, Trust{3, []Authority{"x"}}, SetOpen{3, true}, SetSuspended{3, true}, SetWishes{3, Wishes{ReadReplicas: 1}, wishes})
 	before := c.View()
 	wantOutcomes(t, apply(t, c, 1, swap, swap, PrepareSwap{4, "a"}), Done, Unchanged, Unchanged)
-	wantAside(t, c, 3, "was", 200)
+	wantSetAside(t, c, 3, "was", 200)
 	if g := group(t, c, 4); g.Until != 0 || !g.Wishes.Equal(wishes) || !g.Access.Equal(Access{Open: true, Authorities: []Authority{"x"}, Suspended: true}) {
 		t.Errorf("the successor has become %+v", g)
 	}
 	if was, now := before.Keyspaces(), c.View().Keyspaces(); !slices.Equal(was, []Keyspace{{"a", 3}, {"next", 4}}) || !slices.Equal(now, []Keyspace{{"a", 4}, {"was", 3}}) {
 		t.Errorf("the names were %v and are %v", was, now)
 	}
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 }
 
 func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
@@ -79,7 +79,7 @@ func TestTheBackupIsKeptAtLevel3(t *testing.T) {
 	c, path := bootstrapped(t)
 	set := SetBackup{someBackup()}
 	wantOutcomes(t, apply(t, c, 1, set, Upgrade{Seen: nodes(1, 2, 3)}, set, set), RefusedInvalid, Done, Done, Unchanged)
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 	if c = open(t, path, Options{}); !c.View().Backup().Equal(set.Backup) {
 		t.Errorf("after a restart: %+v", c.View().Backup())
 	}

@@ -26,7 +26,7 @@ func TestSyncs(t *testing.T) {
 	if path := os.Getenv("CATALOG_TEST_SYNC_PATH"); path != "" {
 		n, _ := strconv.Atoi(os.Getenv("CATALOG_TEST_SYNC_CHANGES"))
 		c := open(t, path, Options{})
-		must(t, c.Bootstrap(testBirth()))
+		must(t, c.Bootstrap(testBootstrap()))
 		for range n {
 			if _, err := c.NextIncarnation(); err != nil {
 				t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 func wantReopened(t *testing.T, c *Catalog, path string) {
 	t.Helper()
 	must(t, c.Close())
-	if got, err := openedAt(t, path); err != nil || !reflect.DeepEqual(got, c.View()) {
+	if got, err := openPath(t, path); err != nil || !reflect.DeepEqual(got, c.View()) {
 		t.Fatalf("the file differs from the view: %v", err)
 	}
 }
@@ -51,7 +51,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 
 // Neither a failed change nor Inspect converts the file. TestFormat3Bytes pins the bytes that this test writes.
 func TestFormat3IsConverted(t *testing.T) {
-	old, path := testBirth().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
+	old, path := testBootstrap().viewForTest(), filepath.Join(t.TempDir(), "catalog.db")
 	db, err := bbolt.Open(path, 0o600, nil)
 	must(t, err)
 	must(t, db.Update(func(tx *bbolt.Tx) error { return stateRecords(&old).store(tx, nil) }))
@@ -76,7 +76,7 @@ func TestFormat3IsConverted(t *testing.T) {
 }
 
 func TestGroupsOfDifferentTimes(t *testing.T) {
-	file, s := fileOf(t)
+	file, s := catalogFile(t)
 	put := func(g Group) func(*bbolt.Tx) error {
 		return func(tx *bbolt.Tx) error {
 			return tx.Bucket(tableBucket).Put([]byte(groupKey(g.ID)), frame(groupKey(g.ID), codec.Marshal(&g)))
@@ -90,7 +90,7 @@ func TestGroupsOfDifferentTimes(t *testing.T) {
 		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(tableBucket).Delete([]byte("group 0000000000000002")) },
 		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(tableBucket) },
 	} {
-		if _, err := opened(t, edit(t, file, func(b *bbolt.Bucket) { must(t, change(b.Tx())) })); !corrupt(err) {
+		if _, err := openImage(t, edit(t, file, func(b *bbolt.Bucket) { must(t, change(b.Tx())) })); !isCorruption(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -84,8 +84,8 @@ func (c Upgrade) apply(s *draft, _ wire.Term) Result {
 // outcome is RefusedVersion, and Result.Value is such a node.
 type RaiseLevel struct {
 	To Level `max:"level"`
-	// Founders are the initial members that have confirmed directly to the proposer that they know To. They count only while no node has registered,
-	// and so none has served. A command that has them and comes later is Unchanged: from then on only the operator raises the level.
+	// Founders are the initial members that have confirmed directly to the proposer that they know To. They count only while no node has
+	// registered, and so none has served. A later command that has them is Unchanged: from then on only the operator raises the level.
 	Founders []wire.NodeID
 }
 

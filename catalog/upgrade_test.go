@@ -18,7 +18,7 @@ func register(id wire.NodeID, version string) Change {
 	return RegisterNode{ID: id, Generation: 5, Addr: "a:1", Version: version}
 }
 
-func TestUpgradeWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
+func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	c, _ := bootstrapped(t)
 	later := MarkVersion("v3")
 	apply(t, c, 1, register(1, later), register(2, later), register(2, "v2"), ListNode{ID: 9, Addr: "a:9"})
@@ -62,7 +62,7 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 			}
 		}
 	}
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 }
 
 // The file is the catalog of a single node of version 0.4, after `flotilla keyspace create team`.
@@ -89,22 +89,22 @@ func TestCatalogOfVersion04KeepsItsFormatUntilTheLevelRises(t *testing.T) {
 			t.Fatalf("after %+v: level %d, format %d, keyspaces %v", step.change, v.Level(), v.Format, v.Names)
 		}
 	}
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 }
 
-func TestRaiseLevelWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
+func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5"} {
-		t.Run(older, func(t *testing.T) { wantRaiseLevelToBar(t, older) })
+		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
 	}
 }
 
-func wantRaiseLevelToBar(t *testing.T, older string) {
+func wantRaiseLevelToReject(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
 	this, raise := MarkVersion("0.5"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
-	lateFounder := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}
-	wantResults(t, apply(t, c, 1, lateFounder, raise, raise, Upgrade{}), Result{Unchanged, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{Unchanged, 0})
+	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}
+	wantResults(t, apply(t, c, 1, lateBootstrap, raise, raise, Upgrade{}), Result{Unchanged, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{Unchanged, 0})
 	joiner, refused := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: older}, Result{RefusedVersion, 5}
 	wantResults(t, apply(t, c, 1, register(3, older), joiner, ReplaceNode{joiner}), refused, refused, refused)
 	if _, err := Encode(RaiseLevel{To: level.Top + 1}); err == nil {

@@ -36,7 +36,7 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 			}
 			return c.later
 		}, func(s *fakeCluster) {
-			err, e := s.dial(1).RemoveNode(s.within(time.Second), 2), &Error{}
+			err, e := s.dial(1).RemoveNode(s.ctxWithTimeout(time.Second), 2), &Error{}
 			if errors.As(err, &e); e.Class != c.want || strings.Contains(e.Hint, "key") {
 				s.Errorf("%v (%v, %q), want %v", err, e.Class, e.Hint, c.want)
 			}
@@ -55,7 +55,7 @@ func TestUnknownTokenStaysUnknown(t *testing.T) {
 		}
 		return refusal(wire.CodeBadRequest)
 	}, func(s *fakeCluster) {
-		if _, err := s.dial(1).JoinToken(s.within(time.Second)); !errors.Is(err, ErrOutcomeUnknown) {
+		if _, err := s.dial(1).JoinToken(s.ctxWithTimeout(time.Second)); !errors.Is(err, ErrOutcomeUnknown) {
 			s.Error(err)
 		}
 	})
@@ -66,10 +66,10 @@ func TestOlderNodeGetsNoNewerOperation(t *testing.T) {
 	withFakeCluster(t, "", 0, nil, func(s *fakeCluster) {
 		s.start(1, protocol.VersionOpenAdmin-1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply { return success(n, 1, q) })
 		c := s.dial(1)
-		if _, err := c.Administer(s.within(time.Second), protocol.Admin{Op: protocol.OpTransfer + 1, Node: 1}); !errors.Is(err, ErrUsage) {
+		if _, err := c.Administer(s.ctxWithTimeout(time.Second), protocol.Admin{Op: protocol.OpTransfer + 1, Node: 1}); !errors.Is(err, ErrUsage) {
 			s.Errorf("newer operation: %v", err)
 		}
-		if err := c.TransferLeader(s.within(time.Second), 1, 1); err != nil {
+		if err := c.TransferLeader(s.ctxWithTimeout(time.Second), 1, 1); err != nil {
 			s.Errorf("older operation: %v", err)
 		}
 	})

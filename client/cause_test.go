@@ -24,7 +24,7 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 		},
 	} {
 		var cancel context.CancelCauseFunc
-		answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+		handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
 			switch q.Kind {
 			case protocol.KindOpenSession:
 				return &protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.OutcomeOK, Session: 1}
@@ -36,7 +36,7 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 			}
 			return success(node, 1, q)
 		}
-		withFakeCluster(t, name, 1, answer, func(s *fakeCluster) {
+		withFakeCluster(t, name, 1, handler, func(s *fakeCluster) {
 			var ctx context.Context
 			ctx, cancel = context.WithCancelCause(s.Context())
 			defer cancel(nil)
@@ -52,13 +52,13 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 }
 
 func TestCancelledReadHasItsOwnError(t *testing.T) {
-	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
+	handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
 	for sentinel, cause := range map[error]error{
 		ErrNotFound:       refused("get", []byte("other"), protocol.OutcomeNotFound, 0, 0),
 		ErrUsage:          noEffectError("put", nil, &wire.Error{Code: wire.CodeBadRequest}),
 		ErrOutcomeUnknown: uncertainWrite("put", nil, errLost),
 	} {
-		withFakeCluster(t, sentinel.Error(), 1, answer, func(s *fakeCluster) {
+		withFakeCluster(t, sentinel.Error(), 1, handler, func(s *fakeCluster) {
 			ctx, cancel := context.WithCancelCause(s.Context())
 			cancel(cause)
 			if _, err := s.dial(1).Get(ctx, []byte("k")); errors.Is(err, sentinel) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, cause) {

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// member starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
-func (s *fakeCluster) member(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
+// startMember starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
+func (s *fakeCluster) startMember(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
 	return s.startAs(protocol.Welcome{Version: version, Node: id, ClusterID: cluster}, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		r := success(n, 2, q)
 		switch q.Kind {
@@ -31,7 +31,7 @@ func (s *fakeCluster) member(id wire.NodeID, version protocol.Version, cluster s
 func (s *fakeCluster) wantCluster(c *Client, want string) {
 	s.Helper()
 	for range 5 {
-		if it, err := c.Get(s.within(20*time.Second), []byte("k")); err != nil || string(it.Value) != want {
+		if it, err := c.Get(s.ctxWithTimeout(20*time.Second), []byte("k")); err != nil || string(it.Value) != want {
 			s.Fatalf("read from %q, want %q: %v", it.Value, want, err)
 		}
 		time.Sleep(time.Second)
@@ -41,11 +41,11 @@ func (s *fakeCluster) wantCluster(c *Client, want string) {
 func TestOneClusterAtATime(t *testing.T) {
 	for _, version := range []protocol.Version{protocol.VersionSurvey - 1, protocol.VersionMax} {
 		withFakeCluster(t, fmt.Sprint("a restore is followed once the old nodes are gone, version ", version), 0, nil, func(s *fakeCluster) {
-			stop := s.member(1, version, "old", 0)
-			s.member(2, protocol.VersionMax, "restored", 1)
+			stop := s.startMember(1, version, "old", 0)
+			s.startMember(2, protocol.VersionMax, "restored", 1)
 			c := s.dial(1)
 			s.wantCluster(c, "old")
-			for it, err := range c.Scan(s.within(time.Minute), nil, ScanOptions{}) {
+			for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
 				if stop(); string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
 					s.Fatalf("the scan went on in %q: %v", it.Value, err)
 				}
@@ -55,11 +55,11 @@ func TestOneClusterAtATime(t *testing.T) {
 	}
 	for name, restores := range map[string]uint64{"old": 0, "unrelated": 1} {
 		withFakeCluster(t, "no move to the "+name+" cluster", 0, nil, func(s *fakeCluster) {
-			stop := s.member(1, protocol.VersionMax, "own", 1)
-			s.member(2, protocol.VersionMax, name, restores)
+			stop := s.startMember(1, protocol.VersionMax, "own", 1)
+			s.startMember(2, protocol.VersionMax, name, restores)
 			c := s.dial(1)
 			stop()
-			if it, err := c.Get(s.within(15*time.Second), []byte("k")); !errors.Is(err, ErrOtherCluster) || !errors.Is(err, ErrUnavailable) {
+			if it, err := c.Get(s.ctxWithTimeout(15*time.Second), []byte("k")); !errors.Is(err, ErrOtherCluster) || !errors.Is(err, ErrUnavailable) {
 				s.Fatalf("read from %q: %v", it.Value, err)
 			}
 		})

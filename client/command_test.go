@@ -41,7 +41,7 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 		{"oooou", testRead, many, ErrUnavailable, ""},
 	} {
 		var tries atomic.Int64
-		answer := func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		handler := func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			switch role := c.nodes[n-1]; {
 			case q.Kind != protocol.KindCommand:
 				return success(n, 1, q)
@@ -59,12 +59,12 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 		withFakeCluster(t, c.nodes+" "+c.command.Name, 0, nil, func(s *fakeCluster) {
 			for i, role := range c.nodes {
 				if role == 'o' {
-					s.start(wire.NodeID(i+1), protocol.VersionAccess, answer)
+					s.start(wire.NodeID(i+1), protocol.VersionAccess, handler)
 				} else if role != '-' {
-					s.start(wire.NodeID(i+1), protocol.VersionMax, answer)
+					s.start(wire.NodeID(i+1), protocol.VersionMax, handler)
 				}
 			}
-			_, err := c.command.Call(s.within(time.Second), s.dial(1), ops.None{})
+			_, err := c.command.Call(s.ctxWithTimeout(time.Second), s.dial(1), ops.None{})
 			if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), c.says) {
 				s.Errorf("got %v, want %v with %q", err, c.want, c.says)
 			}

@@ -38,7 +38,7 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 	} {
 		for _, order := range [][]wire.NodeID{{1, 2}, {2, 1}} {
 			withFakeCluster(t, fmt.Sprint(name, order), 2, answer, func(s *fakeCluster) {
-				if err := s.dial(order...).RemoveNode(s.within(time.Second), 3); err != nil {
+				if err := s.dial(order...).RemoveNode(s.ctxWithTimeout(time.Second), 3); err != nil {
 					s.Error(err)
 				}
 			})
@@ -50,7 +50,7 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 func TestOnlyEndpointIsCutOff(t *testing.T) {
 	for name, code := range map[string]wire.Code{"refuses": wire.CodeNoLeader, "keeps waiting": 0} {
 		withFakeCluster(t, name, 3, cutOff(code), func(s *fakeCluster) {
-			if _, err := s.dial(1).Get(s.within(2*time.Second), []byte("k")); err != nil {
+			if _, err := s.dial(1).Get(s.ctxWithTimeout(2*time.Second), []byte("k")); err != nil {
 				s.Error(err)
 			}
 		})
@@ -66,7 +66,7 @@ func TestDeadNodesAreNotWaitedFor(t *testing.T) {
 		}
 		return success(n, 1, q)
 	}, func(s *fakeCluster) {
-		if _, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k")); err != nil {
+		if _, err := s.dial(1).Get(s.ctxWithTimeout(200*time.Millisecond), []byte("k")); err != nil {
 			s.Error(err)
 		}
 	})
@@ -85,7 +85,7 @@ func TestExportFromANodeWithoutAReplica(t *testing.T) {
 			}
 			return r
 		}, func(s *fakeCluster) {
-			if err := s.dial(1).Export(s.within(time.Second), 2, func(io.Reader) error { return nil }); err != nil {
+			if err := s.dial(1).Export(s.ctxWithTimeout(time.Second), 2, func(io.Reader) error { return nil }); err != nil {
 				s.Error(err)
 			}
 		})

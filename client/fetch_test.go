@@ -14,7 +14,7 @@ import (
 // Prefetch workers may meet at one node and block each other for longer than an export waits. That must not fail the Save.
 func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 	var free atomic.Bool
-	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
+	handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {
 		case q.Kind != protocol.KindExport:
 			return success(node, 1, q)
@@ -23,7 +23,7 @@ func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 		}
 		return &protocol.Reply{Kind: protocol.ReplyExport, Value: make([]byte, prefetchBytes+1)}
 	}
-	withFakeCluster(t, "busy node", 1, answer, func(s *fakeCluster) {
+	withFakeCluster(t, "busy node", 1, handler, func(s *fakeCluster) {
 		v := &catalog.View{}
 		for id := range wire.GroupID(minPrefetchGroups + 1) {
 			v.Groups = append(v.Groups, catalog.Group{ID: id, Leader: wire.NodeID(id), Deleted: id > 2})
@@ -32,7 +32,7 @@ func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 		defer f.close()
 		for id := wire.GroupID(1); id <= 2; id++ {
 			var size int64
-			err := f.export(s.within(time.Hour), v, id, func(r io.Reader) (err error) {
+			err := f.export(s.ctxWithTimeout(time.Hour), v, id, func(r io.Reader) (err error) {
 				size, err = io.Copy(io.Discard, r)
 				return err
 			})

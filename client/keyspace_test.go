@@ -20,7 +20,7 @@ func TestKeyspaceDeletionGetsTheCallersTime(t *testing.T) {
 			granted.Store(int64(q.Timeout))
 			return refusal(wire.CodeBadRequest)
 		}, func(s *fakeCluster) {
-			_, err := s.dial(1).changeKeyspace(s.within(4*attemptTimeout), protocol.Keyspace{Op: op, Name: "a"})
+			_, err := s.dial(1).changeKeyspace(s.ctxWithTimeout(4*attemptTimeout), protocol.Keyspace{Op: op, Name: "a"})
 			if got := time.Duration(granted.Load()); got <= attemptTimeout {
 				s.Errorf("operation %d gets %v (%v)", op, got, err)
 			}

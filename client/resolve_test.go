@@ -11,12 +11,12 @@ import (
 
 // Neither a caller nor Close waits for a name service that does not answer. This one is silent until the test ends, so a wait hangs.
 func TestSilentNameService(t *testing.T) {
-	ctx, giveUp := context.WithCancel(t.Context())
-	defer giveUp()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	system := net.DefaultResolver
 	defer func() { net.DefaultResolver = system }()
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		giveUp()
+		cancel()
 		<-t.Context().Done()
 		return nil, net.ErrClosed
 	}}

@@ -43,15 +43,15 @@ func TestEndOfTimeout(t *testing.T) {
 func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
 	for kind, call := range map[protocol.Kind]func(*fakeCluster) error{
 		protocol.KindRoutes: func(s *fakeCluster) error {
-			_, err := Dial(s.within(200*time.Millisecond), s.config(1))
+			_, err := Dial(s.ctxWithTimeout(200*time.Millisecond), s.config(1))
 			return err
 		},
 		protocol.KindGet: func(s *fakeCluster) error {
-			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+			_, err := s.dial(1).Get(s.ctxWithTimeout(200*time.Millisecond), []byte("k"))
 			return err
 		},
 		protocol.KindOpenSession: func(s *fakeCluster) error {
-			_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
+			_, err := s.dial(1).Put(s.ctxWithTimeout(200*time.Millisecond), []byte("k"), nil)
 			return err
 		},
 	} {
@@ -68,7 +68,7 @@ func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
 func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 	hint := &protocol.Reply{Kind: protocol.ReplyError, Err: &wire.Error{Code: wire.CodeNotLeader, Leader: 2}}
 	withFakeCluster(t, "", 2, thenSilent(protocol.KindGet, refusal(wire.CodeNoLeader), hint), func(s *fakeCluster) {
-		_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+		_, err := s.dial(1).Get(s.ctxWithTimeout(200*time.Millisecond), []byte("k"))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout {
 			s.Errorf("want a timeout: %v", err)
 		}
@@ -78,7 +78,7 @@ func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 // A write that the deadline cuts off may have happened, whatever was answered to the tries before it.
 func TestEarlierRefusalLeavesAWriteUncertain(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
-		_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
+		_, err := s.dial(1).Put(s.ctxWithTimeout(200*time.Millisecond), []byte("k"), nil)
 		if !errors.Is(err, ErrOutcomeUnknown) || wire.CodeOf(err) != 0 {
 			s.Errorf("want an unknown outcome and no other sentinel: %v", err)
 		}
@@ -88,7 +88,7 @@ func TestEarlierRefusalLeavesAWriteUncertain(t *testing.T) {
 // Only one write opens the session. Those that wait for it must learn the reason too.
 func TestWritesThatWaitForASessionReportTheRefusal(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
-		c, ctx := s.dial(1), s.within(200*time.Millisecond)
+		c, ctx := s.dial(1), s.ctxWithTimeout(200*time.Millisecond)
 		var writes sync.WaitGroup
 		for range 3 {
 			writes.Go(func() {
@@ -104,10 +104,10 @@ func TestWritesThatWaitForASessionReportTheRefusal(t *testing.T) {
 func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		c := s.dial(1)
-		if _, err := c.Put(s.within(100*time.Millisecond), []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader {
+		if _, err := c.Put(s.ctxWithTimeout(100*time.Millisecond), []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader {
 			s.Fatal(err)
 		}
-		ctx := s.within(100 * time.Millisecond)
+		ctx := s.ctxWithTimeout(100 * time.Millisecond)
 		var writes sync.WaitGroup
 		for range 2 {
 			writes.Go(func() {
@@ -124,7 +124,7 @@ func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
 func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeStaleEpoch, wire.CodeUnknownOutcome} {
 		withFakeCluster(t, code.String(), 1, thenSilent(protocol.KindGet, refusal(code)), func(s *fakeCluster) {
-			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+			_, err := s.dial(1).Get(s.ctxWithTimeout(200*time.Millisecond), []byte("k"))
 			if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout || e.Class != protocol.ClassUnavailable {
 				s.Errorf("want a timeout: %v", err)
 			}

@@ -38,10 +38,10 @@ func TestAddressesAreForgotten(t *testing.T) {
 }
 
 // Routes from a node that has missed changes do not replace newer ones. Routes of the same version may name other leaders.
-func TestOlderRoutesAreNotAdopted(t *testing.T) {
+func TestOlderRoutesAreIgnored(t *testing.T) {
 	c := &Client{}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
-	adopt := func(version uint64, leader wire.NodeID) wire.NodeID {
+	install := func(version uint64, leader wire.NodeID) wire.NodeID {
 		c.setRoutes(newRoutes(&protocol.Routes{Version: version, Leaders: []protocol.GroupLeader{{Group: 1, Node: leader}}}, nil))
 		return c.routes.Load().leaders[1]
 	}
@@ -49,7 +49,7 @@ func TestOlderRoutesAreNotAdopted(t *testing.T) {
 		version      uint64
 		leader, want wire.NodeID
 	}{{5, 1, 1}, {4, 2, 1}, {5, 3, 3}, {6, 4, 4}, {5, 5, 4}} {
-		if got := adopt(step.version, step.leader); got != step.want {
+		if got := install(step.version, step.leader); got != step.want {
 			t.Errorf("version %d: leader %d, want %d", step.version, got, step.want)
 		}
 	}

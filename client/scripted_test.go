@@ -110,7 +110,7 @@ func (s *fakeCluster) config(endpoints ...wire.NodeID) Config {
 }
 
 func (s *fakeCluster) dial(endpoints ...wire.NodeID) *Client {
-	c, err := Dial(s.within(5*time.Second), s.config(endpoints...))
+	c, err := Dial(s.ctxWithTimeout(5*time.Second), s.config(endpoints...))
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func (s *fakeCluster) dial(endpoints ...wire.NodeID) *Client {
 	return c
 }
 
-func (s *fakeCluster) within(d time.Duration) context.Context {
+func (s *fakeCluster) ctxWithTimeout(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(s.Context(), d)
 	s.Cleanup(cancel)
 	return ctx

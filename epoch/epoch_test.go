@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// stale asserts that err is a *StaleError with these fields.
-func stale(t *testing.T, err error, want StaleError) {
+// wantStale asserts that err is a *StaleError with these fields.
+func wantStale(t *testing.T, err error, want StaleError) {
 	t.Helper()
 	var got *StaleError
 	if !errors.As(err, &got) || *got != want {
@@ -60,7 +60,7 @@ func TestRefusedSenderCatchesUpInOneRoundTrip(t *testing.T) {
 	current.Apply(8)
 
 	err := current.Admit(paused.Stamp())
-	stale(t, err, StaleError{Claimed: 7, Current: 8})
+	wantStale(t, err, StaleError{Claimed: 7, Current: 8})
 	if err := paused.Admit(current.Stamp()); err != nil { // the typed refusal is itself a stamped frame
 		t.Fatalf("the refusal was refused: %v", err)
 	}
@@ -81,7 +81,7 @@ func TestAdmitBoundary(t *testing.T) {
 	if err := h.AdmitAuthority(Stamp{Observed: 5, Applied: 5}); err != nil {
 		t.Errorf("equal to the applied epoch, with authority: %v", err)
 	}
-	stale(t, h.Admit(Stamp{Observed: 4, Applied: 4}), StaleError{Claimed: 4, Current: 5})
+	wantStale(t, h.Admit(Stamp{Observed: 4, Applied: 4}), StaleError{Claimed: 4, Current: 5})
 	if h.Observed() != 9 {
 		t.Errorf("observed fell to %d", h.Observed())
 	}
@@ -96,7 +96,7 @@ func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	if err := h.Admit(pausedLeader.Stamp()); err != nil {
 		t.Errorf("as a plain frame: %v", err)
 	}
-	stale(t, h.AdmitAuthority(pausedLeader.Stamp()), StaleError{Claimed: 7, Current: 8, Authority: true})
+	wantStale(t, h.AdmitAuthority(pausedLeader.Stamp()), StaleError{Claimed: 7, Current: 8, Authority: true})
 	pausedLeader.Apply(8)
 	if err := h.AdmitAuthority(pausedLeader.Stamp()); err != nil {
 		t.Errorf("after applying: %v", err)
@@ -208,7 +208,7 @@ func TestReplayToAnotherReceiver(t *testing.T) {
 	if err := lagging.Admit(recorded); err != nil {
 		t.Errorf("to the one it was meant for: %v", err)
 	}
-	stale(t, current.Admit(recorded), StaleError{Claimed: 3, Current: 4})
+	wantStale(t, current.Admit(recorded), StaleError{Claimed: 3, Current: 4})
 }
 
 // Any number of lanes may use one holder. Under concurrent rises no stamp ever shows an applied

@@ -11,13 +11,13 @@ import (
 
 func TestSaveIsRefusedOnlyIfItDoesNotFit(t *testing.T) {
 	const state, scratch = 10_000, 5000
-	cfg := config(t, disk{node: 1, log: "1" + strings.Repeat("a", state), commit: 1})
+	cfg := config(t, dirSpec{node: 1, log: "1" + strings.Repeat("a", state), commit: 1})
 	cfg.AcceptLoss, cfg.Replace = true, true
 	for free, fits := range map[int64]bool{2*state + scratch: false, 2*state + scratch + 4096: true} {
 		used, begun := int64(0), false
 		cfg.NewMachine = func(flotilla.GroupID, string) (flotilla.StateMachine, error) {
 			used = scratch
-			return &tape{}, nil
+			return &commandLog{}, nil
 		}
 		cfg.FreeSpace = func(string) (int64, error) { return free - used, nil }
 		cfg.Progress = func(salvage.Group) { begun = true }

@@ -20,21 +20,21 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// tape is a machine whose state is its commands in a row.
-type tape struct{ bytes.Buffer }
+// commandLog is a machine whose state is its commands in a row.
+type commandLog struct{ bytes.Buffer }
 
-func (m *tape) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (m *commandLog) Apply(batch []flotilla.Command) ([][]byte, error) {
 	for _, c := range batch {
 		m.Write(c.Data)
 	}
 	return nil, nil
 }
 
-func (m *tape) Query([]byte) ([]byte, error)     { return nil, nil }
-func (m *tape) Freeze() (flotilla.Frozen, error) { return m, nil }
-func (m *tape) Close() error                     { return nil }
+func (m *commandLog) Query([]byte) ([]byte, error)     { return nil, nil }
+func (m *commandLog) Freeze() (flotilla.Frozen, error) { return m, nil }
+func (m *commandLog) Close() error                     { return nil }
 
-func (m *tape) Restore(_ flotilla.Index, r io.Reader) error {
+func (m *commandLog) Restore(_ flotilla.Index, r io.Reader) error {
 	_, err := m.ReadFrom(r)
 	return err
 }
@@ -46,8 +46,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// disk describes a directory of a cluster of three nodes with one data group.
-type disk struct {
+// dirSpec describes a directory of a cluster of three nodes with one data group.
+type dirSpec struct {
 	node wire.NodeID
 	// log has a word for each entry of group 1: a digit for the term, then the command. The command "+" adds voter 4.
 	log               string
@@ -71,7 +71,7 @@ func entry(index int, term wire.Term, command []byte) wire.Entry {
 	return e
 }
 
-func (d disk) updates() []wire.LogUpdate {
+func (d dirSpec) updates() []wire.LogUpdate {
 	meta := wire.LogUpdate{SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 3}}
 	for id := 1; id <= 3; id++ {
 		meta.Entries = append(meta.Entries, entry(id, 1, catalog.RegisterNode{ID: wire.NodeID(id), Generation: 7, Addr: "a:1"}.Append(nil)))
@@ -86,7 +86,7 @@ func (d disk) updates() []wire.LogUpdate {
 	return []wire.LogUpdate{meta, data}
 }
 
-func (d disk) make(t *testing.T) string {
+func (d dirSpec) make(t *testing.T) string {
 	dir := t.TempDir()
 	plan := birth.Plan{Name: "test", Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1", 2: "a:2", 3: "a:3"}, Groups: 1, Replication: 3}
 	if d.foreign {
@@ -137,10 +137,10 @@ func files(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-func config(t *testing.T, disks ...disk) salvage.Config {
+func config(t *testing.T, disks ...dirSpec) salvage.Config {
 	cfg := salvage.Config{
 		Archive:    filepath.Join(t.TempDir(), "archive"),
-		NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return &tape{}, nil },
+		NewMachine: func(flotilla.GroupID, string) (flotilla.StateMachine, error) { return &commandLog{}, nil },
 	}
 	for _, d := range disks {
 		cfg.Dirs = append(cfg.Dirs, d.make(t))

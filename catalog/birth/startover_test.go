@@ -9,7 +9,7 @@ import (
 	"flotilla/catalog"
 )
 
-// A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. A directory without a mark, or
+// A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. An unmarked directory, or
 // with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()

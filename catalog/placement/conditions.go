@@ -20,7 +20,7 @@ type Conditions struct {
 	// Unsteady are the flapping nodes. Early are those that are back from an outage before the others that it took down.
 	// Neither kind gets a replica that could stay where it is.
 	Unsteady, Early []wire.NodeID
-	// Tight are the nodes that are low on space: their disks are filling, or close to that. They get further replicas only if the spread needs them.
+	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only if the spread needs them.
 	Tight []wire.NodeID
 	// Shifts are the deliberate differences in replica and leader counts from the last rebalancing (Relief).
 	Shifts []Shift

@@ -8,10 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// newRandomWorld makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
-func newRandomWorld(seed uint64, tally map[string]int, trace func(string, ...any)) *world {
-	w := &world{
-		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, tally: tally, trace: trace,
+// newRandomSim makes a simulated cluster of one to six nodes and up to ten data groups, placed at random.
+func newRandomSim(seed uint64, counts map[string]int, trace func(string, ...any)) *simCluster {
+	w := &simCluster{
+		r: rand.New(rand.NewPCG(seed, 4)), applied: map[wire.NodeID]int{}, up: map[wire.NodeID]bool{}, counts: counts, trace: trace,
 		generation: map[wire.NodeID]wire.Generation{}, groups: map[wire.GroupID]*groupState{},
 	}
 	v := &catalog.View{Born: true, Settings: catalog.Settings{Replication: 1 + w.r.Uint64N(4)}, Topology: catalog.Topology{Version: 1}}
@@ -26,7 +26,7 @@ func newRandomWorld(seed uint64, tally map[string]int, trace func(string, ...any
 		v.Groups = append(v.Groups, group(id+1, 0, w.someOf(all)))
 	}
 	for i := range v.Groups {
-		w.found(&v.Groups[i])
+		w.bootstrapGroup(&v.Groups[i])
 	}
 	for _, n := range all {
 		for _, t := range w.groups {
@@ -41,7 +41,7 @@ func newRandomWorld(seed uint64, tally map[string]int, trace func(string, ...any
 }
 
 // someOf draws one to four of list, sorted.
-func (w *world) someOf(list ids) ids {
+func (w *simCluster) someOf(list ids) ids {
 	want := min(len(list), 1+w.r.IntN(4))
 	var out ids
 	for i, n := range list {
@@ -52,19 +52,19 @@ func (w *world) someOf(list ids) ids {
 	return out
 }
 
-func (w *world) found(g *catalog.Group) {
+func (w *simCluster) bootstrapGroup(g *catalog.Group) {
 	w.groups[g.ID] = &groupState{id: g.ID, members: g.Origin, replicas: map[wire.NodeID]bool{}, counted: map[wire.NodeID]bool{}, broken: map[wire.NodeID]bool{}}
 }
 
-func (w *world) register(n wire.NodeID) {
+func (w *simCluster) register(n wire.NodeID) {
 	w.apply(catalog.RegisterNode{ID: n, Generation: w.generation[n], Addr: "n:1"})
 }
 
 // admit has node n come with a new disk.
-func (w *world) admit(n wire.NodeID) {
+func (w *simCluster) admit(n wire.NodeID) {
 	old := w.node(n).Generation
 	for _, id := range w.ids() {
-		w.lose(w.groups[id], n)
+		w.destroyReplica(w.groups[id], n)
 	}
 	fresh := wire.Generation(1000 + len(w.log))
 	if w.apply(catalog.AdmitNode{ID: n, Generation: fresh, Old: old, Addr: "n:1"}) == catalog.Done {
@@ -73,7 +73,7 @@ func (w *world) admit(n wire.NodeID) {
 }
 
 // expendable reports whether every group has its quorum without the replicas of n, and the cluster another eligible node.
-func (w *world) expendable(n wire.NodeID) bool {
+func (w *simCluster) expendable(n wire.NodeID) bool {
 	for id, t := range w.groups {
 		if g, _ := w.now().FindGroup(id); g.Deleted {
 			continue
@@ -86,11 +86,11 @@ func (w *world) expendable(n wire.NodeID) bool {
 }
 
 // intactWithout reports whether t has its quorum without the replica of n.
-func (w *world) intactWithout(t *groupState, n wire.NodeID) bool {
+func (w *simCluster) intactWithout(t *groupState, n wire.NodeID) bool {
 	return majority(t.members.Voters, func(x wire.NodeID) bool { return x != n && w.intact(t, x) })
 }
 
-func (w *world) othersEligible(n wire.NodeID) bool {
+func (w *simCluster) othersEligible(n wire.NodeID) bool {
 	for _, x := range w.now().Topology.Nodes {
 		if x.ID != n && x.State == catalog.NodeActive && w.generation[x.ID] != 0 {
 			return true
@@ -100,11 +100,11 @@ func (w *world) othersEligible(n wire.NodeID) bool {
 }
 
 // event injects one random event.
-func (w *world) event() {
+func (w *simCluster) event() {
 	nodes := w.now().Topology.Nodes
 	n := nodes[w.r.IntN(len(nodes))]
 	fresh := nodes[len(nodes)-1].ID + 1
-	alive := func(x wire.NodeID) bool { return w.heard(w.now(), x) }
+	alive := func(x wire.NodeID) bool { return w.isConnected(w.now(), x) }
 	switch w.r.IntN(14) {
 	case 0, 1:
 		if len(nodes) < 9 {
@@ -134,13 +134,13 @@ func (w *world) event() {
 		if n.State != catalog.NodeRemoved && w.expendable(n.ID) {
 			w.apply(catalog.SetNodeState{ID: n.ID, State: catalog.NodeRemoved}) // by force
 			w.up[n.ID] = false
-			w.tally["removed by force"]++
+			w.counts["removed by force"]++
 		}
 	case 8:
 		if n.State != catalog.NodeListed && n.State != catalog.NodeRemoved && w.expendable(n.ID) {
 			w.trace("node %d: wiped", n.ID)
 			w.admit(n.ID)
-			w.tally["wiped"]++
+			w.counts["wiped"]++
 		}
 	case 9:
 		w.up[n.ID] = w.generation[n.ID] != 0 && n.State != catalog.NodeRemoved && !w.up[n.ID]
@@ -155,19 +155,19 @@ func (w *world) event() {
 }
 
 // corruptReplica damages a replica of node n on disk. It is out of service, and stays until it is destroyed.
-func (w *world) corruptReplica(n wire.NodeID) {
+func (w *simCluster) corruptReplica(n wire.NodeID) {
 	for _, id := range w.ids() {
 		t := w.groups[id]
 		if g, _ := w.now().FindGroup(id); !g.Deleted && id != wire.MetadataGroup && t.replicas[n] && !t.broken[n] && w.intactWithout(t, n) {
 			w.trace("group %d: damaged at %d", id, n)
 			t.broken[n] = true
-			w.tally["damaged"]++
+			w.counts["damaged"]++
 			return
 		}
 	}
 }
 
-func (w *world) createGroup() {
+func (w *simCluster) createGroup() {
 	var can ids
 	for _, n := range w.now().Topology.Nodes {
 		if n.State == catalog.NodeActive {
@@ -182,6 +182,6 @@ func (w *world) createGroup() {
 		voters = placement.NewChooser(w.now()).Next("").Voters
 	}
 	if w.apply(catalog.CreateGroup{Voters: voters}) == catalog.Done {
-		w.found(&w.now().Groups[len(w.now().Groups)-1])
+		w.bootstrapGroup(&w.now().Groups[len(w.now().Groups)-1])
 	}
 }

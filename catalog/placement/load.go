@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change the grounds on which it was made.
+// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change its own grounds.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64

@@ -23,18 +23,18 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 		v := zonedCluster(3, c.zones, 12)
 		meta := &v.Groups[0]
 		meta.Wishes.Maintenance = c.maintenance
-		settle(t, v, placement.Conditions{})
+		converge(t, v, placement.Conditions{})
 		before := meta.Voters
-		if settle(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, before) {
+		if converge(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, before) {
 			t.Errorf("%s: a restart changes the voters to %v", c.why, meta.Voters)
 		}
-		if copies := settle(t, v, placement.Conditions{Down: c.absent, Absent: c.absent}); !slices.Equal(meta.Voters, c.want) || copies > 0 {
+		if copies := converge(t, v, placement.Conditions{Down: c.absent, Absent: c.absent}); !slices.Equal(meta.Voters, c.want) || copies > 0 {
 			t.Errorf("%s: the voters are %v after %d copies, want %v", c.why, meta.Voters, copies, c.want)
 		}
-		if settle(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, c.want) {
+		if converge(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, c.want) {
 			t.Errorf("%s: a leader that has just started changes the voters to %v", c.why, meta.Voters)
 		}
-		if settle(t, v, placement.Conditions{}); len(meta.Voters) != len(before) {
+		if converge(t, v, placement.Conditions{}); len(meta.Voters) != len(before) {
 			t.Errorf("%s: all nodes are back, and the voters are %v", c.why, meta.Voters)
 		}
 	}
@@ -43,12 +43,12 @@ func TestGroupZeroIsSizedByLiveNodes(t *testing.T) {
 func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 	for _, c := range []placement.Conditions{{Unsteady: ids{1}}, {Early: ids{1}}} {
 		v := zonedCluster(3, "abbc", 12)
-		settle(t, v, placement.Conditions{Down: ids{1}, Overdue: ids{1}})
-		if copies := settle(t, v, c); copies > 0 {
+		converge(t, v, placement.Conditions{Down: ids{1}, Overdue: ids{1}})
+		if copies := converge(t, v, c); copies > 0 {
 			t.Errorf("%+v: %d copies", c, copies)
 		}
 		c.Down, c.Overdue = ids{2}, ids{2}
-		if settle(t, v, c); votesOn(v, 2) > 0 {
+		if converge(t, v, c); votesOn(v, 2) > 0 {
 			t.Errorf("%+v: the dead node still votes in %d groups", c, votesOn(v, 2))
 		}
 	}
@@ -57,10 +57,10 @@ func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 func TestVotersPlacedByHandOutlastAReboot(t *testing.T) {
 	v := zonedCluster(3, "-------", 0)
 	v.Groups[0] = group(0, 0, eligible(v))
-	if settle(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}}); len(v.Groups[0].Voters) != 7 {
+	if converge(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}}); len(v.Groups[0].Voters) != 7 {
 		t.Errorf("during a reboot, the voters are %v", v.Groups[0].Voters)
 	}
-	if settle(t, v, placement.Conditions{Down: ids{7}, Overdue: ids{7}}); votesOn(v, 7) > 0 {
+	if converge(t, v, placement.Conditions{Down: ids{7}, Overdue: ids{7}}); votesOn(v, 7) > 0 {
 		t.Error("the dead node keeps its vote")
 	}
 }

@@ -102,8 +102,8 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// pair is a cluster of two, a draining node, and n groups that it has to give up.
-func pair(n int) *catalog.View {
+// drainingCluster is a cluster of two, a draining node, and n groups that it has to give up.
+func drainingCluster(n int) *catalog.View {
 	v := clusterOf(1, "1a 2a 3d", group(0, 0, ids{1, 2}, 3))
 	for i := range n {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{3}))
@@ -111,7 +111,7 @@ func pair(n int) *catalog.View {
 	return v
 }
 
-func placed(plan []catalog.Change) (out []catalog.PlaceGroup) {
+func placeCommands(plan []catalog.Change) (out []catalog.PlaceGroup) {
 	for _, c := range plan {
 		if p, ok := c.(catalog.PlaceGroup); ok {
 			out = append(out, p)
@@ -122,8 +122,8 @@ func placed(plan []catalog.Change) (out []catalog.PlaceGroup) {
 
 // What planning sets in motion is bounded, with a place left for group 0, and what moves already counts.
 func TestMotionIsBounded(t *testing.T) {
-	v := pair(100)
-	if got := len(placed(placement.Plan(v))); got != 7 {
+	v := drainingCluster(100)
+	if got := len(placeCommands(placement.Plan(v))); got != 7 {
 		t.Errorf("%d groups set in motion after convergence", got)
 	}
 	for i := range 5 {
@@ -131,7 +131,7 @@ func TestMotionIsBounded(t *testing.T) {
 		v.Groups[10+i].Voters = ids{1}
 		v.Groups[10+i].Leader = 1
 	}
-	if got := len(placed(placement.Plan(v))); got != 2 {
+	if got := len(placeCommands(placement.Plan(v))); got != 2 {
 		t.Errorf("%d groups set in motion while five move", got)
 	}
 	for i := range 70 { // moving to where nobody is any more
@@ -141,10 +141,10 @@ func TestMotionIsBounded(t *testing.T) {
 	}
 	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 4, Addr: "n:4", Generation: 4, State: catalog.NodeActive})
 	plan := placement.Plan(v)
-	if got := placed(plan); len(plan) != 64 || got[0].ID != 0 {
+	if got := placeCommands(plan); len(plan) != 64 || got[0].ID != 0 {
 		t.Errorf("%d changes, the first of group %d", len(plan), got[0].ID)
 	}
-	for _, p := range placed(plan)[1:] {
+	for _, p := range placeCommands(plan)[1:] {
 		if g, _ := v.FindGroup(p.ID); g.Settled() {
 			t.Errorf("group %d set in motion beside 70 others", p.ID)
 		}
@@ -153,14 +153,14 @@ func TestMotionIsBounded(t *testing.T) {
 
 // The worst first: members that are gone permanently, then those of nodes that leave, then those that drain.
 func TestUrgency(t *testing.T) {
-	v := pair(20)
+	v := drainingCluster(20)
 	v.Topology.Nodes = append(v.Topology.Nodes,
 		catalog.Node{ID: 4, Addr: "n:4", Generation: 4, State: catalog.NodeLeaving}, catalog.Node{ID: 5, Addr: "n:5", Generation: 5, State: catalog.NodeRemoved})
 	for i, node := range map[int]wire.NodeID{15: 4, 16: 4, 17: 5, 18: 5, 19: 4} {
 		v.Groups[i] = group(wire.GroupID(i), node, ids{node})
 	}
 	var order []wire.GroupID
-	for _, p := range placed(placement.Plan(v)) {
+	for _, p := range placeCommands(placement.Plan(v)) {
 		order = append(order, p.ID)
 	}
 	if want := []wire.GroupID{17, 18, 15, 16, 19, 1, 2}; !slices.Equal(order[:7], want) {
@@ -174,7 +174,7 @@ func TestDrainMovesLeadersFirst(t *testing.T) {
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{wire.NodeID(1 + i%2), 3}))
 	}
-	plan := placed(placement.Plan(v))
+	plan := placeCommands(placement.Plan(v))
 	for _, p := range plan {
 		if p.Leader == 3 {
 			t.Errorf("group %d is to be led by the draining node", p.ID)
@@ -192,7 +192,7 @@ func TestGroupsOnRemovedNodesGetNoLeader(t *testing.T) {
 	for i := range 30 {
 		v.Groups = append(v.Groups, group(wire.GroupID(i+1), 3, ids{1, 3}))
 	}
-	if got := placed(placement.Plan(v)); len(got) != 7 || slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
+	if got := placeCommands(placement.Plan(v)); len(got) != 7 || slices.ContainsFunc(got, func(p catalog.PlaceGroup) bool { return slices.Contains(p.Voters, 3) }) {
 		t.Errorf("planned %+v", got)
 	}
 }
@@ -210,7 +210,7 @@ func TestFewLeadersMoveAtATime(t *testing.T) {
 
 // What is planned is not written into the catalog that it was planned on.
 func TestPlanWritesNothing(t *testing.T) {
-	v := pair(50)
+	v := drainingCluster(50)
 	before := v.Digest()
 	first := formatChanges(placement.Plan(v))
 	if v.Digest() != before {
@@ -243,7 +243,7 @@ func TestBulkMovesAreFew(t *testing.T) {
 	for ; plans < 100; plans++ {
 		plan := placement.PlanBulk(v, placement.BulkIfLarge)
 		if len(plan) == 0 {
-			if plan = placed(placement.Plan(v)); len(plan) == 0 {
+			if plan = placeCommands(placement.Plan(v)); len(plan) == 0 {
 				break
 			}
 		}

@@ -28,10 +28,10 @@ func TestRandomTopologies(t *testing.T) {
 	for part := range parts {
 		t.Run(fmt.Sprint(part), func(t *testing.T) {
 			t.Parallel()
-			tally := map[string]int{}
+			counts := map[string]int{}
 			for seed := part; seed < n; seed += parts {
-				if err := simulate(uint64(seed), tally, func(string, ...any) {}); err != nil {
-					_ = simulate(uint64(seed), tally, t.Logf)
+				if err := simulate(uint64(seed), counts, func(string, ...any) {}); err != nil {
+					_ = simulate(uint64(seed), counts, t.Logf)
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 			}
@@ -39,8 +39,8 @@ func TestRandomTopologies(t *testing.T) {
 				"reported", "changed, kind 1", "changed, kind 3", "changed, kind 4", "removed as lost", "promoted", "handed over", "ended",
 				"wiped", "damaged", "broken: done", "removed by force", "left", "planned too late",
 			} {
-				if tally[what] < n/parts/20 {
-					t.Errorf("%s only %d times in %d worlds: they do not live as they should", what, tally[what], n/parts)
+				if counts[what] < n/parts/20 {
+					t.Errorf("%s only %d times in %d worlds: they do not live as they should", what, counts[what], n/parts)
 				}
 			}
 		})
@@ -48,8 +48,8 @@ func TestRandomTopologies(t *testing.T) {
 }
 
 // simulate runs one simulation, and returns the first violation.
-func simulate(seed uint64, tally map[string]int, trace func(string, ...any)) error {
-	w := newRandomWorld(seed, tally, trace)
+func simulate(seed uint64, counts map[string]int, trace func(string, ...any)) error {
+	w := newRandomSim(seed, counts, trace)
 	for range w.r.IntN(40) {
 		if w.err != nil {
 			return w.err
@@ -65,7 +65,7 @@ func simulate(seed uint64, tally map[string]int, trace func(string, ...any)) err
 		w.up[n.ID] = n.State != catalog.NodeRemoved && w.generation[n.ID] != 0
 	}
 	rounds := 0
-	for w.busy = true; w.busy && w.err == nil; rounds++ {
+	for w.active = true; w.active && w.err == nil; rounds++ {
 		if rounds > timeout {
 			return fmt.Errorf("no convergence after %d rounds", rounds)
 		}
@@ -76,7 +76,7 @@ func simulate(seed uint64, tally map[string]int, trace func(string, ...any)) err
 }
 
 // plan has the metadata leader plan, by an old view sometimes, and checks what it wants.
-func (w *world) plan() {
+func (w *simCluster) plan() {
 	v := w.now()
 	if !w.faultFree && w.chance(10) {
 		v = w.log[max(0, len(w.log)-1-w.r.IntN(3))]
@@ -89,13 +89,13 @@ func (w *world) plan() {
 		outcome := w.apply(c)
 		switch stale := v.Topology.Version+uint64(i) != w.now().Topology.Version-1; {
 		case outcome == catalog.RefusedVersion && i == 0 && v != w.now():
-			w.tally["planned too late"]++
+			w.counts["planned too late"]++
 			return
 		case outcome != catalog.Done || stale:
 			w.fail("%T%+v: %v", c, c, outcome)
 		}
 		if _, left := c.(catalog.SetNodeState); left {
-			w.tally["left"]++
+			w.counts["left"]++
 		}
 	}
 	if len(plan) > 0 && w.err == nil {
@@ -115,11 +115,11 @@ func eligible(v *catalog.View) (out ids) {
 }
 
 func subset(list, of ids) bool {
-	return len(only(list, func(n wire.NodeID) bool { return slices.Contains(of, n) })) == len(list)
+	return len(filter(list, func(n wire.NodeID) bool { return slices.Contains(of, n) })) == len(list)
 }
 
 // checkPlan checks a plan that was made on v.
-func (w *world) checkPlan(v *catalog.View, plan []catalog.Change) {
+func (w *simCluster) checkPlan(v *catalog.View, plan []catalog.Change) {
 	can := eligible(v)
 	replication := min(int(v.Settings.Replication), len(can))
 	low, high, good := spread(v)
@@ -131,7 +131,7 @@ func (w *world) checkPlan(v *catalog.View, plan []catalog.Change) {
 		}
 	}
 	seen := map[wire.GroupID]bool{}
-	for _, c := range placed(plan) {
+	for _, c := range placeCommands(plan) {
 		g, _ := v.FindGroup(c.ID)
 		if seen[c.ID] {
 			w.fail("group %d planned twice", c.ID)
@@ -184,7 +184,7 @@ func spread(v *catalog.View) (low, high int, good bool) {
 }
 
 // checkConverged checks that a cluster that has converged is as it should be.
-func (w *world) checkConverged() {
+func (w *simCluster) checkConverged() {
 	v := w.now()
 	if plan := placement.Plan(v); len(plan) > 0 {
 		w.fail("planned after convergence: %s", formatChanges(plan))
@@ -224,7 +224,7 @@ func (w *world) checkConverged() {
 }
 
 // checkMetaConverged checks group 0 and the states of nodes.
-func (w *world) checkMetaConverged(v *catalog.View) {
+func (w *simCluster) checkMetaConverged(v *catalog.View) {
 	can := eligible(v)
 	g, _ := v.FindGroup(wire.MetadataGroup)
 	if len(g.Voters) != min(len(can), 5) || !subset(g.Voters, can) {

@@ -38,28 +38,28 @@ func zonedCluster(replication uint64, zones string, keyspaces int) *catalog.View
 	return v
 }
 
-// settle carries out plans at once until there are none, and returns how many replicas were made.
-func settle(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) {
+// converge carries out plans at once until there are none, and returns how many replicas were made.
+func converge(t testing.TB, v *catalog.View, c placement.Conditions) (copies int) {
 	t.Helper()
 	for range 1000 {
 		plan := c.PlanBulk(v, placement.BulkIfLarge)
 		if len(plan) == 0 {
-			plan = placed(c.Plan(v))
+			plan = placeCommands(c.Plan(v))
 		}
 		if len(plan) == 0 {
 			return copies
 		}
-		copies += carryOut(v, plan)
+		copies += applyPlan(v, plan)
 	}
 	t.Fatalf("no convergence under %+v: %s", c, formatChanges(c.Plan(v)))
 	return copies
 }
 
-// carryOut gives the groups their planned members at once, and returns how many replicas were made.
-func carryOut(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
+// applyPlan gives the groups their planned members at once, and returns how many replicas were made.
+func applyPlan(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
 	for _, p := range plan {
 		g := &v.Groups[p.ID]
-		copies += len(only(slices.Concat(p.Voters, p.Learners), func(n wire.NodeID) bool { return !g.Wants(n) }))
+		copies += len(filter(slices.Concat(p.Voters, p.Learners), func(n wire.NodeID) bool { return !g.Wants(n) }))
 		g.Voters, g.Learners, g.Leader = p.Voters, p.Learners, p.Leader
 		g.Members = wire.Membership{Voters: p.Voters, Learners: p.Learners}
 	}
@@ -71,7 +71,7 @@ func zoneOf(v *catalog.View, n wire.NodeID) string { return v.Topology.Nodes[n-1
 // maxInOneZone counts a node without a zone as a zone of its own.
 func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 	for _, n := range voters {
-		highest = max(highest, len(only(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
+		highest = max(highest, len(filter(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
 	}
 	return highest
 }
@@ -80,7 +80,7 @@ func maxInOneZone(v *catalog.View, voters ids) (highest int) {
 func bestSpread(v *catalog.View, voters int) int {
 	best := voters
 	for set := range 1 << len(v.Topology.Nodes) {
-		if chosen := only(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 }); len(chosen) == voters {
+		if chosen := filter(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 }); len(chosen) == voters {
 			best = min(best, maxInOneZone(v, chosen))
 		}
 	}
@@ -98,12 +98,12 @@ func votesOn(v *catalog.View, n wire.NodeID) (groups int) {
 
 // In random clusters with random settings, planning ends under any conditions and copies nothing to a node that is down. When all nodes
 // are back, it ends at the best spread, with every setting met that can be.
-func TestRandomZonesAndWishes(t *testing.T) {
-	worlds := 3000
+func TestRandomZonesAndSettings(t *testing.T) {
+	runs := 3000
 	if testenv.Quick() {
-		worlds /= 10
+		runs /= 10
 	}
-	for seed := range uint64(worlds) {
+	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 25))
 		zones := make([]byte, 1+r.IntN(8))
 		for i := range zones {
@@ -122,27 +122,27 @@ func TestRandomZonesAndWishes(t *testing.T) {
 				w.ReadReplicas = 1 + r.Uint64N(2)
 			}
 		}
-		settle(t, v, placement.Conditions{})
-		some := func(list ids) ids { return only(list, func(wire.NodeID) bool { return r.IntN(3) == 0 }) }
+		converge(t, v, placement.Conditions{})
+		some := func(list ids) ids { return filter(list, func(wire.NodeID) bool { return r.IntN(3) == 0 }) }
 		c := placement.Conditions{Down: some(eligible(v)), Full: some(eligible(v))}
-		c.Overdue = only(c.Down, func(wire.NodeID) bool { return r.IntN(3) > 0 })
+		c.Overdue = filter(c.Down, func(wire.NodeID) bool { return r.IntN(3) > 0 })
 		before := slices.Clone(v.Groups)
-		settle(t, v, c)
+		converge(t, v, c)
 		for g := range v.Live() {
-			if fresh := only(c.Down, func(n wire.NodeID) bool { return g.Wants(n) && !before[g.ID].Wants(n) }); len(fresh) > 0 {
+			if fresh := filter(c.Down, func(n wire.NodeID) bool { return g.Wants(n) && !before[g.ID].Wants(n) }); len(fresh) > 0 {
 				t.Fatalf("seed %d: group %d moved to %v, which are down", seed, g.ID, fresh)
 			}
 		}
-		settle(t, v, placement.Conditions{})
+		converge(t, v, placement.Conditions{})
 		for g := range v.Live() {
-			if err := wishesMet(v, g); err != nil {
+			if err := checkSettings(v, g); err != nil {
 				t.Fatalf("seed %d, zones %s: group %d on %v + %v by %d with %+v: %v", seed, zones, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
 			}
 		}
 	}
 }
 
-func wishesMet(v *catalog.View, g *catalog.Group) error {
+func checkSettings(v *catalog.View, g *catalog.Group) error {
 	nodes, leaderZones := len(v.Topology.Nodes), g.Wishes.LeaderZones
 	if len(leaderZones) == 0 {
 		leaderZones = v.Wishes().LeaderZones
@@ -166,7 +166,7 @@ func TestNoZoneHasAMajority(t *testing.T) {
 		if len((placement.Conditions{}).Unmet(v).AtRisk) == 0 {
 			t.Errorf("%s: no risk is reported before the replicas have moved", zones)
 		}
-		settle(t, v, placement.Conditions{})
+		converge(t, v, placement.Conditions{})
 		if risks := (placement.Conditions{}).Unmet(v).AtRisk; len(risks) > 0 {
 			t.Errorf("%s: at risk are %v", zones, risks)
 		}
@@ -175,7 +175,7 @@ func TestNoZoneHasAMajority(t *testing.T) {
 		}
 	}
 	v := zonedCluster(3, "aabb", 4)
-	settle(t, v, placement.Conditions{})
+	converge(t, v, placement.Conditions{})
 	if risks := slices.Sorted(maps.Keys((placement.Conditions{}).Unmet(v).AtRisk)); !slices.Equal(risks, []string{"a", "b"}) {
 		t.Errorf("with two zones, at risk are %v", risks)
 	}
@@ -197,18 +197,18 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 	} {
 		v := zonedCluster(3, c.zones, 30)
 		v.Groups[0].Wishes.Maintenance = c.maintenance
-		settle(t, v, placement.Conditions{})
+		converge(t, v, placement.Conditions{})
 		for i := range v.Groups[1:] { // a group without a majority cannot move
 			if g := &v.Groups[1+i]; !(placement.Conditions{Down: c.down}).Decides(g.Voters) && len(c.replaced) > 0 {
 				*g = catalog.Group{ID: g.ID, Deleted: true}
 			}
 		}
-		copies := settle(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
+		copies := converge(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
 		// Group 0 keeps a dead voter among three.
-		if replaced := only(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
+		if replaced := filter(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
 			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
 		}
-		if settle(t, v, placement.Conditions{}); votesOn(v, c.down[0]) < 5 {
+		if converge(t, v, placement.Conditions{}); votesOn(v, c.down[0]) < 5 {
 			t.Errorf("%s: node %d is back, and votes in %d groups", c.why, c.down[0], votesOn(v, c.down[0]))
 		}
 	}
@@ -221,22 +221,22 @@ func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 		replaced      bool
 	}{{"-----", 2, 4, true}, {"aabbcc", 6, 5, false}} {
 		v := zonedCluster(3, c.zones, 30)
-		settle(t, v, placement.Conditions{})
-		settle(t, v, placement.Conditions{Down: ids{c.first}, Overdue: ids{c.first}})
+		converge(t, v, placement.Conditions{})
+		converge(t, v, placement.Conditions{Down: ids{c.first}, Overdue: ids{c.first}})
 		both := ids{min(c.first, c.second), max(c.first, c.second)}
-		if copies := settle(t, v, placement.Conditions{Down: both, Overdue: both}); (copies > 0) != c.replaced {
+		if copies := converge(t, v, placement.Conditions{Down: both, Overdue: both}); (copies > 0) != c.replaced {
 			t.Errorf("%s: the loss of node %d after node %d causes %d copies", c.zones, c.second, c.first, copies)
 		}
 	}
 }
 
-func TestMovesToANodeThatIsDownHoldUpNoOthers(t *testing.T) {
+func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 	v := zonedCluster(3, "--------", 40)
 	v.Topology.Nodes = append(v.Topology.Nodes, catalog.Node{ID: 9, Addr: "n:1", Generation: 1, State: catalog.NodeActive})
-	for _, c := range placed(placement.Plan(v)) { // they begin, and never end
+	for _, c := range placeCommands(placement.Plan(v)) { // they begin, and never end
 		v.Groups[c.ID].Voters, v.Groups[c.ID].Learners, v.Groups[c.ID].Leader = c.Voters, c.Learners, c.Leader
 	}
-	if settle(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}}); votesOn(v, 8) > 0 {
+	if converge(t, v, placement.Conditions{Down: ids{8, 9}, Overdue: ids{8}}); votesOn(v, 8) > 0 {
 		t.Errorf("the dead node is still wanted in %d groups", votesOn(v, 8))
 	}
 }
@@ -244,7 +244,7 @@ func TestMovesToANodeThatIsDownHoldUpNoOthers(t *testing.T) {
 func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
 	v := zonedCluster(5, "aabbc", 10)
 	v.Groups[0].Wishes.Replication = 3
-	if settle(t, v, placement.Conditions{Down: ids{5}}); votesOn(v, 5) > 1 {
+	if converge(t, v, placement.Conditions{Down: ids{5}}); votesOn(v, 5) > 1 {
 		t.Errorf("the node that is down is one of three voters in %d groups", votesOn(v, 5)-1)
 	}
 }
@@ -256,7 +256,7 @@ func TestMostEndangeredGroupsMoveFirst(t *testing.T) {
 	for i := range v.Groups[1:40] {
 		v.Groups[1+i] = group(wire.GroupID(1+i), 3, ids{1, 3, 4, 5, 6})
 	}
-	plan := placed(placement.Conditions{Down: ids{1, 2}, Overdue: ids{1}}.Plan(v))
+	plan := placeCommands(placement.Conditions{Down: ids{1, 2}, Overdue: ids{1}}.Plan(v))
 	if i := slices.IndexFunc(plan, func(c catalog.PlaceGroup) bool { return c.ID != wire.MetadataGroup }); plan[i].ID != last.ID {
 		t.Errorf("group %d moves before the one that has two voters down", plan[i].ID)
 	}
@@ -275,7 +275,7 @@ func TestLearnersStayAtLevel3(t *testing.T) {
 	for upgraded, want := range map[bool]ids{true: {4}, false: nil} {
 		v := zonedCluster(3, "----", 0)
 		v.Upgraded, v.Groups = upgraded, append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
-		if settle(t, v, placement.Conditions{}); !slices.Equal(v.Groups[1].Learners, want) {
+		if converge(t, v, placement.Conditions{}); !slices.Equal(v.Groups[1].Learners, want) {
 			t.Errorf("upgraded %v: the learners are %v", upgraded, v.Groups[1].Learners)
 		}
 	}
@@ -288,7 +288,7 @@ func BenchmarkPlanWithZones(b *testing.B) {
 		zones[i] = "abbccccc"[i%8]
 	}
 	fresh, settled := zonedCluster(3, string(zones), 10_000), zonedCluster(3, string(zones), 10_000)
-	settle(b, settled, placement.Conditions{})
+	converge(b, settled, placement.Conditions{})
 	for name, plan := range map[string]func(){
 		"crowded": func() { placement.PlanBulk(fresh, placement.BulkIfLarge) },
 		"content": func() { placement.PlanBulk(settled, placement.BulkIfLarge); placement.Plan(settled) },

@@ -23,10 +23,10 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-var was = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Index: 9}
+var oldMembers = wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Index: 9}
 
-// old is group 0's state at 20 of a cluster of three nodes, one of them removed, with groups 1, 2 and 4; 3 was deleted.
-func old() *catalog.View {
+// oldCatalog is group 0's state at 20 of a cluster of three nodes, one of them removed, with groups 1, 2 and 4; 3 was deleted.
+func oldCatalog() *catalog.View {
 	s := &catalog.View{
 		Settings: catalog.Settings{Groups: 3, Replication: 3}, Topology: catalog.Topology{Version: 4}, Routing: catalog.Routing{Version: 2},
 		Epoch: 7, EpochTerm: 5, Tokens: []catalog.Token{{Hash: [32]byte{1}, Expires: 1 << 40}},
@@ -62,7 +62,7 @@ func bodyOf(id wire.GroupID) []byte {
 
 func snapshotOf(t *testing.T, id wire.GroupID, at wire.Index, body []byte) io.Reader {
 	t.Helper()
-	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 6, Membership: was, Epoch: epochOf(id)}, bytes.NewReader(body), snapshotstream.DefaultChunk)
+	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 6, Membership: oldMembers, Epoch: epochOf(id)}, bytes.NewReader(body), snapshotstream.DefaultChunk)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func save(t *testing.T) string {
 		t.Fatal(err)
 	}
 	var state bytes.Buffer
-	if _, err := old().WriteState(&state); err != nil {
+	if _, err := oldCatalog().WriteState(&state); err != nil {
 		t.Fatal(err)
 	}
 	for id, more := f.Next(); more; id, more = f.Next() {
@@ -143,17 +143,17 @@ func (s *testCluster) config(t *testing.T, id wire.NodeID) Config {
 	return Config{Archive: s.archive, Dir: filepath.Join(t.TempDir(), "deep", "node"), NodeID: id, Nodes: s.nodes, TLS: pki.NewSource(credentials)}
 }
 
-// made is what a data directory holds.
-type made struct {
+// dataDir is what a data directory holds.
+type dataDir struct {
 	view   *catalog.View
 	logs   map[wire.GroupID]wire.GroupState
 	states map[wire.GroupID][]byte
 	heads  map[wire.GroupID]snapshotstream.Header
 }
 
-func inspect(t *testing.T, dir string) made {
+func inspect(t *testing.T, dir string) dataDir {
 	t.Helper()
-	m := made{logs: map[wire.GroupID]wire.GroupState{}, states: map[wire.GroupID][]byte{}, heads: map[wire.GroupID]snapshotstream.Header{}}
+	m := dataDir{logs: map[wire.GroupID]wire.GroupState{}, states: map[wire.GroupID][]byte{}, heads: map[wire.GroupID]snapshotstream.Header{}}
 	var err error
 	if m.view, err = catalog.Inspect(filepath.Join(dir, catalogName), time.Second); err != nil {
 		t.Fatal(err)
@@ -199,8 +199,8 @@ func inspect(t *testing.T, dir string) made {
 func TestRestore(t *testing.T) {
 	for _, n := range []int{1, 3, 5} {
 		s := newTestCluster(t, n)
-		var first *made
-		held, replicas := map[wire.GroupID]int{}, []int{}
+		var first *dataDir
+		copies, replicas := map[wire.GroupID]int{}, []int{}
 		for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
 			cfg := s.config(t, id)
 			read := int64(0)
@@ -230,7 +230,7 @@ func TestRestore(t *testing.T) {
 			}
 			replicas = append(replicas, len(m.states))
 			for g, state := range m.states {
-				held[g]++
+				copies[g]++
 				if !bytes.Equal(state, bodyOf(g)) || m.heads[g].ID != first.heads[g].ID && first.heads[g].Index != 0 {
 					t.Errorf("node %d: group %d has %d bytes of state", id, g, len(state))
 				}
@@ -240,8 +240,8 @@ func TestRestore(t *testing.T) {
 			t.Errorf("replicas on each node: %v", replicas)
 		}
 		for _, g := range []wire.GroupID{1, 2, 4} {
-			if held[g] != min(3, n) {
-				t.Errorf("%d nodes: group %d is on %d", n, g, held[g])
+			if copies[g] != min(3, n) {
+				t.Errorf("%d nodes: group %d is on %d", n, g, copies[g])
 			}
 		}
 		if first.view.Identity.ClusterID == (&birth.Plan{Name: "test", Nodes: s.nodes, Authority: s.ca.Certificate}).ClusterID() {
@@ -255,10 +255,10 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-func checkNode(t *testing.T, m *made, self wire.NodeID) {
+func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 	t.Helper()
 	v := m.view
-	if v.Settings != old().Settings || v.Routing.Shards != old().Routing.Shards || v.Topology.Version < 500_000 || v.Routing.Version < 500_000 || len(v.Tokens) != 0 {
+	if v.Settings != oldCatalog().Settings || v.Routing.Shards != oldCatalog().Routing.Shards || v.Topology.Version < 500_000 || v.Routing.Version < 500_000 || len(v.Tokens) != 0 {
 		t.Errorf("node %d: %+v, topology %d, routing %d, %d tokens", self, v.Settings, v.Topology.Version, v.Routing.Version, len(v.Tokens))
 	}
 	if v.Epoch != 9+EpochMargin || v.EpochTerm != 5 || v.Applied != 20 || v.Identity.NodeID != self || v.Incarnation != 0 {

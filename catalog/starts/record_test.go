@@ -85,7 +85,7 @@ func TestForgottenStarts(t *testing.T) {
 	}
 }
 
-func TestNotesOnlyRise(t *testing.T) {
+func TestRecordedStartsOnlyIncrease(t *testing.T) {
 	var r Record
 	for _, s := range []wire.Start{at(2, 200, 5), at(2, 200, 9), at(2, 200, 0), at(1, 100, 50), at(2, 201, 50), at(0, 0, 0)} {
 		r.Note(2, s)
@@ -100,24 +100,24 @@ func TestFormat1(t *testing.T) {
 	r := twoStarts()
 	r.Note(2, at(3, 4, 5))
 	r.Revert("x")
-	stored := sealed([]byte("\x94\x01\xa1x\x92\x94\x07\x01\x64\x0a\x94\x07\x02\xcc\xc8\x14\x91\x92\x02\x94\x07\x03\x04\x05"))
+	stored := withChecksum([]byte("\x94\x01\xa1x\x92\x94\x07\x01\x64\x0a\x94\x07\x02\xcc\xc8\x14\x91\x92\x02\x94\x07\x03\x04\x05"))
 	back, err := Decode(stored)
 	if err != nil || !bytes.Equal(r.Encode(), stored) || !bytes.Equal(back.Encode(), stored) {
 		t.Errorf("wrote %x, want %x; read %+v, %v", r.Encode(), stored, back, err)
 	}
-	if _, err := Decode(sealed([]byte("\x91\x02"))); err == nil || errors.Is(err, ErrDamaged) {
+	if _, err := Decode(withChecksum([]byte("\x91\x02"))); err == nil || errors.Is(err, ErrDamaged) {
 		t.Errorf("a later format: %v", err)
 	}
 }
 
-func sealed(body []byte) []byte {
+func withChecksum(body []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, crc32.Checksum(body, castagnoli)), body...)
 }
 
 func FuzzDecode(f *testing.F) {
 	f.Add(twoStarts().Encode()[crc32.Size:])
 	f.Fuzz(func(t *testing.T, body []byte) {
-		r, err := Decode(sealed(body))
+		r, err := Decode(withChecksum(body))
 		if err != nil {
 			return
 		}
@@ -128,7 +128,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestFileOutlivesAKill: notes and the reverted mark reach the disk without a call of Save, and damage is reported.
+// TestFileOutlivesAKill: recorded starts and the reverted flag reach the disk without a call of Save, and damage is reported.
 func TestFileOutlivesAKill(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var problems error

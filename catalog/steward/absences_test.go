@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outage returns a function that observes five nodes at a given second. Nodes 2 and 3 are held while both are down.
-func outage() func(second int64, down ...wire.NodeID) placement.Conditions {
+// outageObserver returns a function that observes five nodes at a given second. Nodes 2 and 3 are not replaced while both are down.
+func outageObserver() func(second int64, down ...wire.NodeID) placement.Conditions {
 	v, a := fiveNodes(), Absences{}
 	v.Groups[0].Wishes.ReplaceAfter = 100
 	return func(second int64, down ...wire.NodeID) placement.Conditions {
@@ -20,7 +20,7 @@ func outage() func(second int64, down ...wire.NodeID) placement.Conditions {
 }
 
 func TestFirstNodeBackDoesNotGetItsNeighboursReplicas(t *testing.T) {
-	at := outage()
+	at := outageObserver()
 	at(0, 2, 3)
 	if c := at(60, 2, 3); len(c.Absent) != 2 || len(c.Overdue) > 0 {
 		t.Errorf("group 0 does not come first: %+v", c)
@@ -36,7 +36,7 @@ func TestFirstNodeBackDoesNotGetItsNeighboursReplicas(t *testing.T) {
 }
 
 func TestCrashLoopDoesNotDelayReplacingADeadNeighbour(t *testing.T) {
-	at := outage()
+	at := outageObserver()
 	for second := int64(0); second < 120; second += 10 {
 		at(second, 2, 3)
 		at(second+1, 3)
@@ -46,7 +46,7 @@ func TestCrashLoopDoesNotDelayReplacingADeadNeighbour(t *testing.T) {
 	}
 }
 
-func TestNodeEarnsItsLeadershipsBack(t *testing.T) {
+func TestRestartedNodeRegainsItsLeaderships(t *testing.T) {
 	type peers = map[wire.NodeID]wire.Incarnation
 	g := catalog.Group{ID: 1, Voters: []wire.NodeID{1, 2, 3}, Leader: 2}.Founded()
 	o := Observation{

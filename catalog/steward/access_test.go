@@ -15,7 +15,7 @@ type someKeyspaces struct{ KeyspaceHost }
 
 // A command that version 0.2 cannot read would stop group 0 at such a node.
 func TestAccessWaitsForLevel3(t *testing.T) {
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	s.cfg.Keyspaces = someKeyspaces{}
 	m.view.Topology.Nodes = []catalog.Node{{ID: 2, Addr: "a:1", Generation: 5, State: catalog.NodeActive}}
 	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
@@ -41,7 +41,7 @@ func TestAccessWaitsForLevel3(t *testing.T) {
 }
 
 func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	s.cfg.Keyspaces = someKeyspaces{}
 	ca, err := pki.CreateCA("theirs")
 	if err != nil {

@@ -22,10 +22,10 @@ func (o oneKind) Knows(kind string) error {
 	return nil
 }
 
-// administered is a cluster of nodes 1 to 4: 2 is connected, 3 is not, 4 is removed.
-func administered(t *testing.T) (*Steward, *onlyMeta) {
+// fourNodeSteward is a cluster of nodes 1 to 4: 2 is connected, 3 is not, 4 is removed.
+func fourNodeSteward(t *testing.T) (*Steward, *fakeMeta) {
 	t.Helper()
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	s.cfg.Imports = oneKind{kind: "queue"}
 	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return map[wire.NodeID]wire.Generation{2: 6, 4: 8} }
 	m.view.Topology.Nodes = []catalog.Node{
@@ -39,7 +39,7 @@ func administered(t *testing.T) (*Steward, *onlyMeta) {
 
 // A request that makes no sense is refused before anything is proposed, and the error says why.
 func TestRefusedAdministration(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	a, ctx := s.Admin(), t.Context()
 	m.view.Topology.Nodes[2].State = catalog.NodeLeaving
 	created := func(kind string, voters ...wire.NodeID) error {
@@ -73,7 +73,7 @@ func TestRefusedAdministration(t *testing.T) {
 
 // Similar requests that do make sense succeed: a repetition, or the address of a node that is down or was removed.
 func TestAdministrationThatIsFine(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	a, ctx := s.Admin(), t.Context()
 	_, err := a.CreateGroup(ctx, "queue", []wire.NodeID{2, 1})
 	for name, err := range map[string]error{

@@ -55,7 +55,7 @@ func TestBulkPlanYields(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
-				s, m := administered(t)
+				s, m := fourNodeSteward(t)
 				l := &queuedLog{Meta: m, s: s, afterBarrier: func() {}}
 				s.cfg.Engine, s.cfg.Meta = l, l
 				if c.inherited {
@@ -81,7 +81,7 @@ func TestBulkPlanYields(t *testing.T) {
 
 // busyMeta raises the topology's version before each proposal, while it has reports left.
 type busyMeta struct {
-	*onlyMeta
+	*fakeMeta
 	reports int
 }
 
@@ -89,12 +89,12 @@ func (m *busyMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, err
 	if m.reports--; m.reports >= 0 {
 		m.view.Topology.Version++
 	}
-	return m.onlyMeta.ProposeMeta(ctx, command)
+	return m.fakeMeta.ProposeMeta(ctx, command)
 }
 
 // An eighth of the groups move at once, and each raises the version four times.
 func TestDrainOutlastsMovesUnderWay(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	if _, err := s.Admin().CreateGroups(t.Context(), "", 160); err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestDrainOutlastsMovesUnderWay(t *testing.T) {
 }
 
 func TestUnconfirmedRefusalIsNotFinal(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	s.cfg.Meta = &queuedLog{Meta: m, behind: &wire.Error{Code: wire.CodeNoLeader}}
 	if err := s.Admin().DeleteGroup(t.Context(), 77); wire.CodeOf(err) != wire.CodeNoLeader {
 		t.Error(err)

@@ -73,19 +73,19 @@ func TestSchedule(t *testing.T) {
 
 // A running import may be between storing its snapshot and its log. It delays the removal of leftovers and nothing else.
 func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
-	const stray, deleted, cutOff = 3, 4, 5
+	const orphan, deleted, cutOff = 3, 4, 5
 	view := &catalog.View{
-		Groups:  []catalog.Group{{ID: stray, Deleted: true}, {ID: deleted, Deleted: true}},
+		Groups:  []catalog.Group{{ID: orphan, Deleted: true}, {ID: deleted, Deleted: true}},
 		Imports: []catalog.Import{{ID: cutOff, Node: 1, Token: 9}},
 	}
 	for running := range 3 {
 		o := Observation{
-			Self: 1, View: view, Replicas: []Replica{{Group: deleted}}, Strays: []wire.GroupID{stray, cutOff},
+			Self: 1, View: view, Replicas: []Replica{{Group: deleted}}, Strays: []wire.GroupID{orphan, cutOff},
 			Importing: func(token uint64) bool { return token != 9 }, RunningImports: running,
 		}
 		want := map[wire.GroupID][]Action{deleted: {RemoveReplica{}}, cutOff: {Propose{catalog.EndImport{ID: cutOff, Token: 9}}}}
 		if running == 0 {
-			want[stray] = []Action{RemoveReplica{}}
+			want[orphan] = []Action{RemoveReplica{}}
 		}
 		got := map[wire.GroupID][]Action{}
 		for _, task := range Decide(&o).Tasks {
@@ -97,23 +97,23 @@ func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
 	}
 }
 
-// strayNode has no replicas, and a snapshot of group 3.
-type strayNode struct {
+// orphanNode has no replicas, and a snapshot of group 3.
+type orphanNode struct {
 	Engine
 	listing func() // called by HasSnapshot
 	removed int
 }
 
-func (n *strayNode) Changed() []wire.GroupID                    { return []wire.GroupID{3} }
-func (n *strayNode) Replica(wire.GroupID) (Replica, bool)       { return Replica{}, false }
-func (n *strayNode) HasSnapshot(id wire.GroupID) bool           { n.listing(); return id == 3 }
-func (n *strayNode) Remove(context.Context, wire.GroupID) error { n.removed++; return nil }
+func (n *orphanNode) Changed() []wire.GroupID                    { return []wire.GroupID{3} }
+func (n *orphanNode) Replica(wire.GroupID) (Replica, bool)       { return Replica{}, false }
+func (n *orphanNode) HasSnapshot(id wire.GroupID) bool           { n.listing(); return id == 3 }
+func (n *orphanNode) Remove(context.Context, wire.GroupID) error { n.removed++; return nil }
 
-// An import that begins while the strays are listed may own one of them.
-func TestRunningImportsAreCountedAfterStrays(t *testing.T) {
-	n := &strayNode{}
+// An import that begins while the orphaned groups are listed may own one of them.
+func TestRunningImportsAreCountedAfterOrphans(t *testing.T) {
+	n := &orphanNode{}
 	s := New(Config{
-		Self: 1, Engine: n, Meta: oneView{&catalog.View{Groups: []catalog.Group{{ID: 3, Deleted: true}}}},
+		Self: 1, Engine: n, Meta: fixedMeta{&catalog.View{Groups: []catalog.Group{{ID: 3, Deleted: true}}}},
 		Peers: func() map[wire.NodeID]wire.Generation { return nil },
 	})
 	for want, running := range []bool{true, false} {

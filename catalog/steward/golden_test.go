@@ -15,7 +15,7 @@ func TestGoldenJoining(t *testing.T) {
 	plain := admitRequest{Node: wire.MaxNodeID, Generation: math.MaxUint64, Addr: "n:7", Version: "v1"}
 	withKeyspaces := plain
 	withKeyspaces.Keyspaces = true
-	welcome := admitReply{
+	admitted := admitReply{
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha", View: someView(t),
 		Base: Base{Index: 70_000, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}}},
 	}
@@ -23,7 +23,7 @@ func TestGoldenJoining(t *testing.T) {
 		"admit": plain.append(nil), "admit-keyspaces": withKeyspaces.append(nil), "replace": (*replaceRequest)(&plain).append(nil),
 		"certify":       (&certifyRequest{Node: 300, Secret: []byte("secret"), CSR: make([]byte, 300)}).append(nil),
 		"certify-empty": (&certifyRequest{Secret: []byte{}}).append(nil),
-		"admitted":      welcome.append(nil),
+		"admitted":      admitted.append(nil),
 		"certified":     codec.Marshal(&certifyReply{Certificate: []byte("c")}, joinVersion),
 	} {
 		testenv.Golden(t, name, b)

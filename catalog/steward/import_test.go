@@ -9,24 +9,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// oneView is a group 0 whose view never changes.
-type oneView struct{ v *catalog.View }
+// fixedMeta is a group 0 whose view never changes.
+type fixedMeta struct{ v *catalog.View }
 
-func (o oneView) View() *catalog.View { return o.v }
+func (o fixedMeta) View() *catalog.View { return o.v }
 
-func (o oneView) CatchUp(context.Context) error { return nil }
+func (o fixedMeta) CatchUp(context.Context) error { return nil }
 
-func (o oneView) SubmitHere(context.Context, []byte) func() error { return nil }
+func (o fixedMeta) SubmitHere(context.Context, []byte) func() error { return nil }
 
-func (o oneView) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
+func (o fixedMeta) ProposeMeta(context.Context, []byte) ([]byte, error) { return nil, nil }
 
 // The replica of an import leads before its group exists. It must accept no command, because the import may be cancelled, which would lose
 // acknowledged commands.
 func TestGateOpensForGroups(t *testing.T) {
 	wrong := errors.New("wrong")
 	v := &catalog.View{Imports: []catalog.Import{{ID: 3, Node: 1, Token: 1}}, Groups: []catalog.Group{{ID: 4, Deleted: true}, {ID: 5}}}
-	view := oneView{v}.View
-	vet := func(c []byte) error {
+	view := fixedMeta{v}.View
+	validate := func(c []byte) error {
 		if len(c) == 0 {
 			return wrong
 		}
@@ -37,10 +37,10 @@ func TestGateOpensForGroups(t *testing.T) {
 			t.Errorf("group %d is open", id)
 		}
 	}
-	if err := Gate(view, 5, vet)([]byte("x")); err != nil {
+	if err := Gate(view, 5, validate)([]byte("x")); err != nil {
 		t.Error(err)
 	}
-	if err := Gate(view, 5, vet)(nil); !errors.Is(err, wrong) {
+	if err := Gate(view, 5, validate)(nil); !errors.Is(err, wrong) {
 		t.Error(err)
 	}
 	if err := Gate(view, 5, nil)(nil); err != nil {

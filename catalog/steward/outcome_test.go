@@ -17,7 +17,7 @@ func (noTransfers) Transfer(context.Context, wire.GroupID, wire.NodeID) error {
 
 // A transfer that has recorded its preference may still happen. One that has recorded nothing is simply refused.
 func TestHalfDoneTransferIsUnknown(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	s.cfg.Engine = noTransfers{}
 	m.view.Groups[1].Voters = []wire.NodeID{1, 2}
 	for to, want := range map[wire.NodeID]wire.Code{2: wire.CodeUnknownOutcome, 3: wire.CodeNoLeader} {
@@ -28,7 +28,7 @@ func TestHalfDoneTransferIsUnknown(t *testing.T) {
 }
 
 func TestRemovalUnderWayIsNotRefused(t *testing.T) {
-	s, m := administered(t)
+	s, m := fourNodeSteward(t)
 	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return nil }
 	m.view.Groups[1].Voters = []wire.NodeID{1, 2, 3}
 	m.view.Groups[1].Members.Voters = []wire.NodeID{1, 2, 3}

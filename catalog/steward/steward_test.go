@@ -64,7 +64,7 @@ func (n *slowCreate) Create(context.Context, *catalog.Group) error {
 func TestTaskThatEndsDuringAPassIsNotRepeated(t *testing.T) {
 	n := &slowCreate{finish: make(chan struct{}), observed: func() {}}
 	view := &catalog.View{Groups: []catalog.Group{catalog.Group{ID: 1, Voters: []wire.NodeID{1}}.Founded()}}
-	s := New(Config{Self: 1, Engine: n, Meta: oneView{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
+	s := New(Config{Self: 1, Engine: n, Meta: fixedMeta{view}, Peers: func() map[wire.NodeID]wire.Generation { return nil }})
 	s.startDueTasks(t.Context())
 	n.observed = func() {
 		close(n.finish)

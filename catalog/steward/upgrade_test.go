@@ -12,7 +12,7 @@ import (
 )
 
 func TestRequireUpgraded(t *testing.T) {
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	node := func(id wire.NodeID, upgraded bool) catalog.Node {
 		return catalog.Node{ID: id, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: upgraded}
 	}
@@ -41,8 +41,8 @@ func TestRequireUpgraded(t *testing.T) {
 }
 
 // atLevel2 returns the only node of a cluster at level 2, which knows all levels.
-func atLevel2(t *testing.T) (*Steward, *onlyMeta) {
-	s, m := member(t)
+func atLevel2(t *testing.T) (*Steward, *fakeMeta) {
+	s, m := newTestSteward(t)
 	m.view.Topology.Nodes = []catalog.Node{{ID: 1, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top}}
 	s.cfg.Upgraded = func(catalog.Node) bool { return true }
 	s.cfg.TopLevel = func(catalog.Node) catalog.Level { return level.Top }
@@ -94,8 +94,8 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
 	s, m := atLevel2(t)
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
-	lateFounder := catalog.RaiseLevel{To: level.Top, Founders: []wire.NodeID{1}}
-	for _, c := range []catalog.Change{lateFounder, catalog.RaiseLevel{To: level.Top}, catalog.Upgrade{}} {
+	lateBootstrap := catalog.RaiseLevel{To: level.Top, Founders: []wire.NodeID{1}}
+	for _, c := range []catalog.Change{lateBootstrap, catalog.RaiseLevel{To: level.Top}, catalog.Upgrade{}} {
 		if err := s.Vet(c.Append(nil)); wire.CodeOf(err) != wire.CodeNotApplied {
 			t.Errorf("%#v: %v", c, err)
 		}

@@ -50,11 +50,11 @@ func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 			t.Errorf("length %d: %v", n, err)
 		}
 	}
-	liar := append(binary.BigEndian.AppendUint32(nil, MaxFrameBytes), make([]byte, 100)...)
+	overstated := append(binary.BigEndian.AppendUint32(nil, MaxFrameBytes), make([]byte, 100)...)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range 100 {
-		if _, err := NewFrameReader(bytes.NewReader(liar)).Next(); err != io.ErrUnexpectedEOF {
+		if _, err := NewFrameReader(bytes.NewReader(overstated)).Next(); err != io.ErrUnexpectedEOF {
 			t.Fatal(err)
 		}
 	}

@@ -21,8 +21,8 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// founded runs f on a cluster of one bootstrapped node on a simulated network, which others join by address.
-func founded(t *testing.T, f func(t *testing.T, c *testCluster)) {
+// withBootstrapNode runs f on a cluster of one bootstrapped node on a simulated network, which others join by address.
+func withBootstrapNode(t *testing.T, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
@@ -45,7 +45,7 @@ func (c *testCluster) join(ids ...flotilla.NodeID) {
 	for _, id := range ids {
 		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
 		c.open(id)
-		c.await(id)
+		c.awaitReady(id)
 	}
 }
 
@@ -57,8 +57,8 @@ func (c *testCluster) view(id flotilla.NodeID) (view *catalog.View) {
 	return view
 }
 
-// placed reports whether every group is where it is wanted, with so many voters on eligible nodes, as node id sees it.
-func (c *testCluster) placed(id flotilla.NodeID, voters int) bool {
+// allSettled reports whether every group is where it is wanted, with so many voters on eligible nodes, as node id sees it.
+func (c *testCluster) allSettled(id flotilla.NodeID, voters int) bool {
 	v := c.view(id)
 	for g := range v.Live() {
 		if !g.Settled() || len(g.Voters) != voters || g.ID > 0 && g.Leader == 0 {
@@ -72,7 +72,7 @@ func (c *testCluster) placed(id flotilla.NodeID, voters int) bool {
 // learner, and then a voter where placement wants it. A leaving node loses its replicas, is notified, and cannot come back. No
 // acknowledged write is lost.
 func TestClusterGrowsAndShrinks(t *testing.T) {
-	founded(t, func(t *testing.T, c *testCluster) {
+	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		sums := map[flotilla.GroupID]uint64{}
 		write := func(at flotilla.NodeID) {
 			for g := flotilla.GroupID(1); g <= 2; g++ {
@@ -85,10 +85,10 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 		write(1)
 		c.join(2, 3)
 		write(2)
-		eventually(t, "three vote everywhere", func() bool { return c.placed(1, 3) })
+		eventually(t, "three vote everywhere", func() bool { return c.allSettled(1, 3) })
 		c.join(4, 5)
 		write(5)
-		eventually(t, "groups are spread over five", func() bool { return c.fits(3) })
+		eventually(t, "groups are spread over five", func() bool { return c.dataGroupsSettled(3) })
 		for _, id := range []flotilla.NodeID{1, 2, 3, 4, 5} {
 			write(id)
 		}
@@ -108,8 +108,8 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 			}
 			write(3)
 		}
-		eventually(t, "three vote everywhere, again", func() bool { return c.placed(2, 3) })
-		c.placeAgain(4)
+		eventually(t, "three vote everywhere, again", func() bool { return c.allSettled(2, 3) })
+		c.wantRejoinRefused(4)
 		for _, id := range []flotilla.NodeID{2, 3, 5} {
 			write(id)
 		}
@@ -135,8 +135,8 @@ func (c *testCluster) awaitRemoval(id flotilla.NodeID) {
 	c.close(id)
 }
 
-// fits reports whether every group is settled, data groups with so many voters.
-func (c *testCluster) fits(voters int) bool {
+// dataGroupsSettled reports whether every group is settled, data groups with so many voters.
+func (c *testCluster) dataGroupsSettled(voters int) bool {
 	for g := range c.view(2).Live() {
 		if !g.Settled() || g.ID > 0 && len(g.Voters) != voters {
 			return false
@@ -145,8 +145,8 @@ func (c *testCluster) fits(voters int) bool {
 	return true
 }
 
-// placeAgain checks that a removed node's empty directory does not join under the old id.
-func (c *testCluster) placeAgain(id flotilla.NodeID) {
+// wantRejoinRefused checks that a removed node's empty directory does not join under the old id.
+func (c *testCluster) wantRejoinRefused(id flotilla.NodeID) {
 	c.t.Helper()
 	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
@@ -160,7 +160,7 @@ func (c *testCluster) placeAgain(id flotilla.NodeID) {
 // An embedder iterates over a node's events and over the topology, whose versions only rise, while nodes join and groups are
 // created. The end of its context ends both loops.
 func TestWatches(t *testing.T) {
-	founded(t, func(t *testing.T, c *testCluster) {
+	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
 		versions, moved := make(chan uint64, 1000), make(chan flotilla.GroupID, 1000)
 		ended := make(chan struct{}, 2)
@@ -183,7 +183,7 @@ func TestWatches(t *testing.T) {
 			ended <- struct{}{}
 		}()
 		c.join(2, 3)
-		eventually(t, "three vote everywhere", func() bool { return c.placed(1, 3) })
+		eventually(t, "three vote everywhere", func() bool { return c.allSettled(1, 3) })
 		id, err := c.hosts[2].Admin().CreateGroup(ctx, "", nil)
 		check(t, err)
 		add(t, c.hosts[1], id, 1)
@@ -216,9 +216,9 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 		var full atomic.Bool
 		c.withCatalogDiskFull(3, &full)
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		full.Store(true) // node 3 applies nothing more of group 0
-		c.lead(2, 1)
+		c.makeMetaLeader(2, 1)
 		admin := c.hosts[3].Admin()
 		eventually(t, "node 3 has observed the epoch", func() bool { return c.hosts[3].Administrable() != nil })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -254,7 +254,7 @@ func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 		}
 		c.openAll()
 		for id := range c.hosts {
-			c.await(id)
+			c.awaitReady(id)
 		}
 		check(t, c.hosts[2].Close(t.Context()))
 		delete(c.hosts, 2)
@@ -267,7 +267,7 @@ func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 		defer cancel()
 		eventually(t, "node 4 leads group 0", func() bool { return c.hosts[1].Group(0).TransferLeader(ctx, 4) == nil })
 		c.open(2)
-		c.await(2)
+		c.awaitReady(2)
 	})
 }
 
@@ -310,10 +310,10 @@ func TestCatchUpElectsNobody(t *testing.T) {
 func TestRemovedNodeElectsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		c.close(3)
 		check(t, c.hosts[1].Admin().RemoveNode(t.Context(), 3, flotilla.Gently))
-		eventually(t, "two nodes vote", func() bool { return c.fits(2) })
+		eventually(t, "two nodes vote", func() bool { return c.dataGroupsSettled(2) })
 		time.Sleep(15 * time.Second) // leaders are balanced
 		before := c.groupTerms(1)
 		if h, err := flotilla.Open(t.Context(), c.config(3)); !errors.Is(err, flotilla.ErrRemoved) {
@@ -329,7 +329,7 @@ func TestRemovedNodeElectsNobody(t *testing.T) {
 
 // Many groups are created at once, and keep their data when they spread to a new node in bulk.
 func TestGroupsInBulk(t *testing.T) {
-	founded(t, func(t *testing.T, c *testCluster) {
+	withBootstrapNode(t, func(t *testing.T, c *testCluster) {
 		admin := c.hosts[1].Admin()
 		for n, want := range map[int]flotilla.Code{-1: flotilla.CodeBadRequest, 1 << 14: flotilla.CodeConflict} {
 			if ids, err := admin.CreateGroups(t.Context(), "", n); len(ids) > 0 || flotilla.CodeOf(err) != want {
@@ -342,7 +342,7 @@ func TestGroupsInBulk(t *testing.T) {
 		}
 		add(t, c.hosts[1], ids[129], 7)
 		c.join(2)
-		eventually(t, "all groups have two voters", func() bool { return c.placed(2, 2) })
+		eventually(t, "all groups have two voters", func() bool { return c.allSettled(2, 2) })
 		if got := sum(t, c.hosts[2], ids[129]); got != 7 {
 			t.Errorf("the sum is %d", got)
 		}
@@ -359,8 +359,8 @@ func TestRepeatedCreationMakesNoMachine(t *testing.T) {
 		}
 		c.openAll()
 		made.Store(0)
-		placed, _ := c.hosts[1].View().FindGroup(1)
-		if err := c.probes[1].Steward.Create(t.Context(), &placed); err != nil || made.Load() != 0 {
+		entry, _ := c.hosts[1].View().FindGroup(1)
+		if err := c.probes[1].Steward.Create(t.Context(), &entry); err != nil || made.Load() != 0 {
 			t.Errorf("%d more machines: %v", made.Load(), err)
 		}
 	})

@@ -140,8 +140,8 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	for id := flotilla.NodeID(1); id <= 2; id++ {
 		b.open(id)
 	}
-	b.await(1)
-	b.await(2)
+	b.awaitReady(1)
+	b.awaitReady(2)
 	add(t, b.hosts[1], 1, 1)
 	epoch := b.hosts[1].Epoch()
 	refused, change := &logWaiter{word: []byte("wrong cluster"), seen: make(chan struct{})}, a.change

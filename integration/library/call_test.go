@@ -13,7 +13,7 @@ import (
 )
 
 func TestCallsDoNotStarveWrites(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		transferTo(t, c, 1, 2)
 		var waiting atomic.Int64
 		c.hosts[2].Handle("wait", func(ctx context.Context, _ flotilla.NodeID, _ []byte) ([]byte, error) {

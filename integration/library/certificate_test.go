@@ -42,7 +42,7 @@ func TestNodeRenewsItsOwnCertificate(t *testing.T) {
 }
 
 // With a new CA the node would start, and no peer would accept it.
-func TestOnlyAFounderCreatesACA(t *testing.T) {
+func TestOnlyABootstrapNodeCreatesACA(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		dir := withCADir(c)
 		c.openAll()
@@ -63,7 +63,7 @@ func TestOnlyAFounderCreatesACA(t *testing.T) {
 	})
 }
 
-func TestFoundersWithDifferentCAsReportIt(t *testing.T) {
+func TestInitialMembersWithDifferentCAsReportIt(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, cfg.Dir+"-ca" }
 		c.open(2)

@@ -26,7 +26,7 @@ var (
 func TestForcedMetadataLeaders(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		acquired := func() (n uint64) {
 			for _, h := range c.hosts {
 				n += h.Stats().Engine.Acquisitions
@@ -39,7 +39,7 @@ func TestForcedMetadataLeaders(t *testing.T) {
 			if to == 4 {
 				to = 1
 			}
-			c.lead(to, 1, 2, 3)
+			c.makeMetaLeader(to, 1, 2, 3)
 			for id, h := range c.hosts {
 				if got, want := h.Epoch(), first+flotilla.Epoch(i)+1; got != want {
 					t.Fatalf("change %d: node %d has epoch %d, want %d", i+1, id, got, want)
@@ -52,8 +52,8 @@ func TestForcedMetadataLeaders(t *testing.T) {
 	})
 }
 
-// account is what the writers know of one group. Its sum must lie between acked and acked plus unknown.
-type account struct {
+// writeCounts is what the writers know of one group. Its sum must lie between acked and acked plus unknown.
+type writeCounts struct {
 	mu             sync.Mutex
 	acked, unknown uint64
 }
@@ -69,8 +69,8 @@ func TestRandomRestarts(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		ctx, stop := context.WithCancel(t.Context())
-		var accounts [3]account // by group; 0 stays empty
-		var mu sync.RWMutex     // hosts
+		var accounts [3]writeCounts // by group; 0 stays empty
+		var mu sync.RWMutex         // hosts
 		var wg sync.WaitGroup
 		for id := flotilla.NodeID(1); id <= 5; id++ {
 			for g := flotilla.GroupID(1); g <= 2; g++ {
@@ -106,7 +106,7 @@ func TestRandomRestarts(t *testing.T) {
 			mu.Lock()
 			c.hosts[id] = h
 			mu.Unlock()
-			c.await(id)
+			c.awaitReady(id)
 			for g := 1; g <= 2; g++ { // restarts can follow each other faster than a group elects
 				eventually(t, "a write for each restart", func() bool {
 					accounts[g].mu.Lock()
@@ -126,8 +126,8 @@ func TestRandomRestarts(t *testing.T) {
 	})
 }
 
-// addOnce adds one and notes the outcome.
-func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *account) {
+// addOnce adds one and records the outcome.
+func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *writeCounts) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_, err := h.Group(g).Propose(ctx, []byte("1"))
@@ -145,7 +145,7 @@ func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *accou
 func TestGroupsComeAndGo(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
-			cfg.Kinds = map[string]flotilla.Kind{"doubling": {New: func(flotilla.GroupID) flotilla.StateMachine { return &doubling{} }}}
+			cfg.Kinds = map[string]flotilla.Kind{"doubling": {New: func(flotilla.GroupID) flotilla.StateMachine { return &doublingCounter{} }}}
 		}
 		c.openAll()
 		add(t, c.hosts[1], 1, 1)
@@ -197,10 +197,10 @@ func TestGroupsComeAndGo(t *testing.T) {
 	})
 }
 
-// doubling is a counter that counts double.
-type doubling struct{ counter }
+// doublingCounter is a counter that counts double.
+type doublingCounter struct{ counter }
 
-func (d *doubling) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (d *doublingCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results, err := d.counter.Apply(batch)
 	for i := range results {
 		results[i] = binary.BigEndian.AppendUint64(nil, 2*binary.BigEndian.Uint64(results[i]))

@@ -12,12 +12,12 @@ import (
 )
 
 func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
-	fleet(t, 5, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 5, func(t *testing.T, c *testCluster) {
 		ctx, admin := t.Context(), c.hosts[1].Admin()
 		id := createKeyspace(t, c.hosts[1], "a")
-		placed, _ := c.hosts[1].View().FindGroup(id)
-		c.close(placed.Voters[1])
-		c.close(placed.Voters[2])
+		entry, _ := c.hosts[1].View().FindGroup(id)
+		c.close(entry.Voters[1])
+		c.close(entry.Voters[2])
 		sleepFor(t, 5*time.Second)
 		wantErr(t, admin.DeleteKeyspace(ctx, "a"), &flotilla.Error{Code: flotilla.CodeUnsafe})
 		_, err := admin.CreateKeyspace(ctx, "a")
@@ -30,7 +30,7 @@ func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
 
 // The group is closed as by a node that fails before it notifies group 0.
 func TestInterruptedDeletionFinishes(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		ctx, h := t.Context(), c.hosts[1]
 		id := createKeyspace(t, h, "a")
 		leader, err := h.Group(id).WaitLeader(ctx)
@@ -50,17 +50,17 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 
 // The group closes while group 0 has no majority, so the deletion cannot finish.
 func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
-	fleet(t, 5, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 5, func(t *testing.T, c *testCluster) {
 		ctx := t.Context()
 		id := createKeyspace(t, c.hosts[1], "a")
-		placed, _ := c.hosts[1].View().FindGroup(id)
+		entry, _ := c.hosts[1].View().FindGroup(id)
 		for node := range c.addrs {
-			if node != placed.Voters[0] && node != placed.Voters[1] {
+			if node != entry.Voters[0] && node != entry.Voters[1] {
 				c.close(node)
 			}
 		}
 		sleepFor(t, 5*time.Second)
-		leader, err := c.hosts[placed.Voters[0]].Group(id).WaitLeader(ctx)
+		leader, err := c.hosts[entry.Voters[0]].Group(id).WaitLeader(ctx)
 		check(t, err)
 		h := c.hosts[leader]
 		_, err = h.Call(ctx, leader, "flotilla.close", []byte{byte(id)})

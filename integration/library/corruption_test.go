@@ -42,21 +42,21 @@ func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) 
 }
 
 // bytesInUse returns the length of a file without the zeros at its end. An open log file has hundreds of MiB of them, so it is read
-// in pieces.
+// in chunks.
 func bytesInUse(t *testing.T, name string) (used int) {
 	t.Helper()
 	f, err := os.Open(name)
 	check(t, err)
 	defer f.Close()
-	piece, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	chunk, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
 	for at := 0; ; {
-		n, err := f.Read(piece)
+		n, err := f.Read(chunk)
 		if err == io.EOF {
 			return used
 		}
 		check(t, err)
-		if !bytes.Equal(piece[:n], zeros[:n]) {
-			used = at + len(bytes.TrimRight(piece[:n], "\x00"))
+		if !bytes.Equal(chunk[:n], zeros[:n]) {
+			used = at + len(bytes.TrimRight(chunk[:n], "\x00"))
 		}
 		at += n
 	}
@@ -163,7 +163,7 @@ func TestCorruptionIsRepaired(t *testing.T) {
 		id := flotilla.NodeID(i%3 + 1)
 		other := id%3 + 1
 		generation := c.hosts[other].View().Topology.Nodes[id-1].Generation
-		c.grow(other, want)
+		c.addToEachGroup(other, want)
 		names, used := c.logFiles(id)
 		file := rng.IntN(len(names))
 		for used[file] == 0 {
@@ -185,7 +185,7 @@ func TestCorruptionIsRepaired(t *testing.T) {
 				quarantined++
 			}
 		}
-		c.grow(other, want)
+		c.addToEachGroup(other, want)
 		took, replaced := c.awaitRepaired(id, other, want)
 		longest = max(longest, took)
 		replaced = replaced || c.hosts[other].View().Topology.Nodes[id-1].Generation != generation
@@ -202,8 +202,8 @@ func TestCorruptionIsRepaired(t *testing.T) {
 	t.Logf("%d flips: %v, the longest repair took %v", count, counts, longest)
 }
 
-// grow adds something to each data group at node id.
-func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64) {
+// addToEachGroup adds something to each data group at node id.
+func (c *testCluster) addToEachGroup(id flotilla.NodeID, want map[flotilla.GroupID]uint64) {
 	c.t.Helper()
 	for g := flotilla.GroupID(1); g <= 2; g++ {
 		for range 10 {
@@ -229,7 +229,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
-	c.grow(1, want)
+	c.addToEachGroup(1, want)
 	_, err := c.probes[1].MakeSnapshot(t.Context(), wire.MetadataGroup)
 	check(t, err)
 	c.closeAll()
@@ -299,7 +299,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	}
 }
 
-// This is signalled when a replica is kept as it is.
+// logSignal is a log writer that signals when a node logs that it keeps a replica as it is.
 type logSignal chan struct{}
 
 func (h logSignal) Write(line []byte) (int, error) {
@@ -359,7 +359,7 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	c := newCluster(t, 3)
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
-	c.grow(2, want)
+	c.addToEachGroup(2, want)
 	c.close(1)
 	names, _ := c.logFiles(1)
 	for _, name := range names {
@@ -405,7 +405,7 @@ func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
 	for range 30 {
-		c.grow(2, want)
+		c.addToEachGroup(2, want)
 	}
 	snapshots := func() []string {
 		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)

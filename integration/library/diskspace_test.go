@@ -12,16 +12,16 @@ import (
 	"flotilla"
 )
 
-// fakeKeeper stands in for package server/keyspaces. The node is low on disk space once sizes is set.
-type fakeKeeper struct {
+// fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once sizes is set.
+type fakeKeyspaceStore struct {
 	flotilla.EtcdFiles
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
 }
 
-func (*fakeKeeper) AdmitKeyspace(context.Context) error { return nil }
-func (*fakeKeeper) AdmitReplica(int64) error            { return nil }
+func (*fakeKeyspaceStore) AdmitKeyspace(context.Context) error { return nil }
+func (*fakeKeyspaceStore) AdmitReplica(int64) error            { return nil }
 
-func (k *fakeKeeper) ShortOfRoom() map[flotilla.GroupID]int64 {
+func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 	if sizes := k.sizes.Load(); sizes != nil {
 		return *sizes
 	}
@@ -31,7 +31,7 @@ func (k *fakeKeeper) ShortOfRoom() map[flotilla.GroupID]int64 {
 // No write is needed for a node to give back the log and the snapshots that a keyspace has outlived.
 func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		k := &fakeKeeper{}
+		k := &fakeKeyspaceStore{}
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
 			cfg.EtcdFiles = k

@@ -31,8 +31,8 @@ func (c *testCluster) metaGroup(id flotilla.NodeID) (leader flotilla.NodeID, ter
 	return g.Leader, g.Term
 }
 
-// lead makes node id the leader of group 0 and waits until every node in listeners agrees and has applied its epoch.
-func (c *testCluster) lead(id flotilla.NodeID, listeners ...flotilla.NodeID) {
+// makeMetaLeader makes node id the leader of group 0 and waits until every node in listeners agrees and has applied its epoch.
+func (c *testCluster) makeMetaLeader(id flotilla.NodeID, listeners ...flotilla.NodeID) {
 	c.t.Helper()
 	eventually(c.t, "the node leads group 0", func() bool {
 		now, _ := c.metaGroup(id)
@@ -62,17 +62,17 @@ func (c *testCluster) lead(id flotilla.NodeID, listeners ...flotilla.NodeID) {
 func TestEpochCountsAcquisitions(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		for round := range 30 {
 			to := flotilla.NodeID(round%3 + 1)
 			_, termBefore := c.metaGroup(to)
 			before := c.hosts[to].Epoch()
-			held, _ := c.metaGroup(to)
-			c.lead(to, 1, 2, 3)
+			leader, _ := c.metaGroup(to)
+			c.makeMetaLeader(to, 1, 2, 3)
 			_, term := c.metaGroup(to)
 			rose := c.hosts[to].Epoch() - before
 			switch {
-			case held == to && term == termBefore && rose != 0:
+			case leader == to && term == termBefore && rose != 0:
 				t.Fatalf("round %d: the epoch rose by %d without an election", round, rose)
 			case term == termBefore+1 && rose != 1:
 				t.Fatalf("round %d: one election raised the epoch by %d", round, rose)
@@ -103,7 +103,7 @@ func TestEpochSurvivesKill(t *testing.T) {
 		if h.Epoch() < at {
 			t.Fatalf("started with epoch %d after %d", h.Epoch(), at)
 		}
-		c.await(1)
+		c.awaitReady(1)
 		eventually(t, "the new leadership is counted", func() bool { return h.Epoch() == at+1 })
 	}
 }
@@ -113,12 +113,12 @@ func TestEpochSurvivesKill(t *testing.T) {
 func TestFenceAroundPartition(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.lead(2, 1, 3)
+		c.makeMetaLeader(2, 1, 3)
 		transferTo(t, c, 1, 2)
 		transferTo(t, c, 2, 3)
 		before := c.hosts[3].Epoch()
 		c.sim.Cut(c.addrs[1], c.addrs[3]) // the next leader, and the node that misses it
-		c.lead(1, 2)
+		c.makeMetaLeader(1, 2)
 		eventually(t, "node 3 has observed the new epoch from node 2", func() bool {
 			return c.hosts[3].Stats().Epoch.Observed > before
 		})
@@ -166,7 +166,7 @@ func transferTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotill
 func TestIsolatedNodeIsFenced(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.lead(3, 1, 2) // the one that will be isolated leads
+		c.makeMetaLeader(3, 1, 2) // the one that will be isolated leads
 		before := c.hosts[3].Epoch()
 		c.sim.Cut(c.addrs[1], c.addrs[3])
 		c.sim.Cut(c.addrs[2], c.addrs[3])

@@ -46,7 +46,7 @@ func TestProgramsOwnEtcdFiles(t *testing.T) {
 				c.hosts[1] = h
 				n.Start(h)
 				defer func() { c.close(1); check(t, n.Close()) }()
-				c.await(1)
+				c.awaitReady(1)
 				id, err := h.Admin().CreateKeyspace(t.Context(), "a")
 				check(t, err)
 				expect := func(what string, err error, works bool) {

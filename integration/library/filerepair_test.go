@@ -58,7 +58,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 	}
 	census := disktest.IntactEntries{}
 	k.whileStopped(func(id flotilla.NodeID) {
-		for _, path := range k.copies(id) {
+		for _, path := range k.snapshotFiles(id) {
 			check(t, os.Remove(path))
 		}
 		before, err := os.ReadFile(k.file(id))
@@ -113,7 +113,7 @@ func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
 		k.leaveBehind(1)
 		k.awaitAllKeys(2, 3)
 		k.stops[3]()
-		k.lose(2)
+		k.restartWithoutFile(2)
 		k.start(1)
 		time.Sleep(5 * time.Second) // of fake time, until the two are connected
 		got, err := k.serializable(2, etcdRequest(mvccwire.OpRange, "k", "l"))
@@ -124,13 +124,13 @@ func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
 }
 
 // The file was set aside after a transient read error, and the copies are gone.
-func TestOnlyReplicaTakesItsFileBack(t *testing.T) {
+func TestSoleReplicaRecoversItsQuarantinedFile(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
 		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
 		k.start(1)
 		defer func() { k.stops[1]() }()
-		c.await(1)
+		c.awaitReady(1)
 		var err error
 		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		for ; err == nil && k.keys < 80; k.keys++ {
@@ -139,7 +139,7 @@ func TestOnlyReplicaTakesItsFileBack(t *testing.T) {
 		}
 		check(t, err)
 		k.stops[1]()
-		check(t, os.RemoveAll(filepath.Dir(k.copies(1)[0])))
+		check(t, os.RemoveAll(filepath.Dir(k.snapshotFiles(1)[0])))
 		check(t, os.Rename(k.file(1), k.file(1)+".damaged"))
 		k.start(1)
 		if s, _ := c.hosts[1].Replica(k.id); s.Err == nil {

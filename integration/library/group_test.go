@@ -62,7 +62,7 @@ func TestSixthNodeFollowsGroupZero(t *testing.T) {
 		if len(g.Voters) != 5 || len(g.Learners) != 2 {
 			t.Fatalf("group 0 has voters %v and learners %v, want five and two", g.Voters, g.Learners)
 		}
-		c.lead(2, 1, 7) // learners apply what the new leader says
+		c.makeMetaLeader(2, 1, 7) // learners apply what the new leader says
 	})
 }
 
@@ -186,7 +186,7 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		for id := range c.hosts {
-			c.await(id)
+			c.awaitReady(id)
 		}
 		g, _ := c.view(4).FindGroup(1)
 		if g.Members.Contains(4) {

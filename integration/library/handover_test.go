@@ -22,19 +22,19 @@ func TestHandOversFailNoProposal(t *testing.T) {
 		c.openAll()
 		c.close(1)
 		c.open(1)
-		c.await(1)
+		c.awaitReady(1)
 		for _, h := range c.hosts {
 			for _, id := range h.Groups() {
 				_, err := h.Group(id).WaitLeader(t.Context())
 				check(t, err)
 			}
 		}
-		astray := func(id flotilla.GroupID) bool {
-			placed, _ := c.hosts[1].View().FindGroup(id)
+		misplaced := func(id flotilla.GroupID) bool {
+			entry, _ := c.hosts[1].View().FindGroup(id)
 			s, _ := c.hosts[1].Replica(id)
-			return id != 0 && placed.Leader == 1 && s.Leader != 1
+			return id != 0 && entry.Leader == 1 && s.Leader != 1
 		}
-		moving := slices.DeleteFunc(c.hosts[1].Groups(), func(id flotilla.GroupID) bool { return !astray(id) })
+		moving := slices.DeleteFunc(c.hosts[1].Groups(), func(id flotilla.GroupID) bool { return !misplaced(id) })
 		if len(moving) < groups/8 {
 			t.Fatalf("only %d leaders are left to move", len(moving))
 		}
@@ -54,7 +54,7 @@ func TestHandOversFailNoProposal(t *testing.T) {
 				})
 			}
 		}
-		for balancing.Err() == nil && slices.ContainsFunc(moving, astray) {
+		for balancing.Err() == nil && slices.ContainsFunc(moving, misplaced) {
 			backOff(balancing)
 		}
 		if balancing.Err() != nil {

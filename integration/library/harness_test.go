@@ -171,7 +171,7 @@ func (c *testCluster) openAll() {
 		c.open(id)
 	}
 	for id := range c.addrs {
-		c.await(id)
+		c.awaitReady(id)
 	}
 	// Ready covers group 0 alone, and a split vote may delay a data group. Some tests break groups on purpose, so the wait may run out.
 	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
@@ -184,8 +184,8 @@ func (c *testCluster) openAll() {
 	}
 }
 
-// await waits until node id is ready.
-func (c *testCluster) await(id flotilla.NodeID) {
+// awaitReady waits until node id is ready.
+func (c *testCluster) awaitReady(id flotilla.NodeID) {
 	c.t.Helper()
 	h := c.hosts[id]
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

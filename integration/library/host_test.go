@@ -139,7 +139,7 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 		t.Fatalf("propose without a leader: %v, want CodeNoLeader at once", err)
 	}
 	c.open(2)
-	c.await(1)
+	c.awaitReady(1)
 	if got := sum(t, lone, 1); got != want {
 		t.Fatalf("the sum is %d, want %d", got, want)
 	}

@@ -149,7 +149,7 @@ func TestRestartAfterNewCA(t *testing.T) {
 	check(t, err)
 	c.ca = ca
 	c.open(1)
-	c.await(1)
+	c.awaitReady(1)
 }
 
 // A first start is refused if a required setting is missing.
@@ -187,7 +187,7 @@ func TestFirstStartNeeds(t *testing.T) {
 		})
 	}
 	c.open(1)
-	c.await(1)
+	c.awaitReady(1)
 }
 
 // TestDirectoryInUse: a second node on the same directory is told which process holds it, and the first goes on.
@@ -270,7 +270,7 @@ func TestRejoinAfterFullDisk(t *testing.T) {
 			t.Fatalf("open with a full disk: %v", err)
 		}
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 	})
 }
 
@@ -286,7 +286,7 @@ func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
 		c.reopenSuperseded(3)
 		eventually(t, "node 3 leads group 0", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil })
 		c.open(5)
-		c.await(5)
+		c.awaitReady(5)
 		if leader := c.hosts[5].Status().Groups[0].Leader; leader != 3 {
 			t.Errorf("node 5 was not ready until node %d led group 0", leader)
 		}
@@ -318,7 +318,7 @@ func (c *testCluster) reopenSuperseded(id flotilla.NodeID) {
 	}
 	c.close(id)
 	c.open(id)
-	c.await(id)
+	c.awaitReady(id)
 }
 
 // TestOpenCancelled: Open ends with its context and leaves nothing behind.
@@ -357,7 +357,7 @@ func TestOpenUndoesEachStep(t *testing.T) {
 				t.Fatalf("open succeeded after %d questions: the steps do not ask", steps)
 			}
 			c.hosts[1] = h
-			c.await(1)
+			c.awaitReady(1)
 			return
 		}
 		if !errors.Is(err, context.Canceled) {
@@ -405,7 +405,7 @@ func TestListMovesCluster(t *testing.T) {
 }
 
 // A majority moves first. Later the list, still in place, does not undo another change of address.
-func TestListActsOnce(t *testing.T) {
+func TestAddressListIsAppliedOnce(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		c.closeAll()
@@ -421,11 +421,11 @@ func TestListActsOnce(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Advertise = list, list[cfg.NodeID] }
 		c.open(1)
 		c.open(2)
-		c.await(1)
-		c.await(2)
+		c.awaitReady(1)
+		c.awaitReady(2)
 		c.wantAddresses(addresses{1: list[1], 2: list[2], 3: unmoved})
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		c.wantAddresses(list)
 
 		c.addrs[3] = "127.0.12.3:7400"

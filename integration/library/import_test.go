@@ -23,26 +23,26 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// notes is a machine with a large state: each command is a line, a query summarises the lines.
-type notes struct {
+// lineLog is a machine with a large state: each command is a line, a query summarises the lines.
+type lineLog struct {
 	lines    []string
 	restored func() // by the machine's own goroutine
 }
 
-func (n *notes) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (n *lineLog) Apply(batch []flotilla.Command) ([][]byte, error) {
 	for _, c := range batch {
 		n.lines = append(n.lines, string(c.Data))
 	}
 	return make([][]byte, len(batch)), nil
 }
 
-func (n *notes) Query([]byte) ([]byte, error) { return []byte(strings.Join(n.lines, "\n")), nil }
+func (n *lineLog) Query([]byte) ([]byte, error) { return []byte(strings.Join(n.lines, "\n")), nil }
 
-func (n *notes) Freeze() (flotilla.Frozen, error) {
+func (n *lineLog) Freeze() (flotilla.Frozen, error) {
 	return frozenCounter{bytes.NewReader([]byte(strings.Join(n.lines, "\n")))}, nil
 }
 
-func (n *notes) Restore(_ flotilla.Index, state io.Reader) error {
+func (n *lineLog) Restore(_ flotilla.Index, state io.Reader) error {
 	b, err := io.ReadAll(state)
 	if err != nil {
 		return err
@@ -57,15 +57,15 @@ func (n *notes) Restore(_ flotilla.Index, state io.Reader) error {
 	return nil
 }
 
-func withNotes(cfg *flotilla.Config) {
+func withLineLog(cfg *flotilla.Config) {
 	cfg.SnapshotThreshold, cfg.SnapshotChunk = 16<<10, 4<<10
 	cfg.Kinds = map[string]flotilla.Kind{
-		"notes": {New: func(flotilla.GroupID) flotilla.StateMachine { return &notes{} }},
+		"notes": {New: func(flotilla.GroupID) flotilla.StateMachine { return &lineLog{} }},
 		"plain": {New: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} }},
 	}
 }
 
-// exported returns an export of a new group of n notes.
+// exported returns an export of a new group with n lines.
 func exported(t *testing.T, c *testCluster, n int, more ...string) (export []byte, answer string) {
 	t.Helper()
 	id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "notes", nil)
@@ -88,10 +88,10 @@ func exported(t *testing.T, c *testCluster, n int, more ...string) (export []byt
 	}
 	var out bytes.Buffer
 	exportAnywhere(t, c, id, &out)
-	return out.Bytes(), ask(t, c.hosts[1], id)
+	return out.Bytes(), querySummary(t, c.hosts[1], id)
 }
 
-func ask(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
+func querySummary(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -111,13 +111,13 @@ func ask(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
 func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer string) {
 	t.Helper()
 	for n, h := range c.hosts {
-		if got := ask(t, h, id); got != answer {
+		if got := querySummary(t, h, id); got != answer {
 			t.Fatalf("node %d: %d bytes instead of %d", n, len(got), len(answer))
 		}
 	}
 	_, err := propose(c.hosts[1], id, "one more")
 	check(t, err)
-	if got := ask(t, c.hosts[1], id); got != answer+"\none more" {
+	if got := querySummary(t, c.hosts[1], id); got != answer+"\none more" {
 		t.Fatal("it does not go on")
 	}
 	g, _ := c.hosts[1].View().FindGroup(id)
@@ -131,7 +131,7 @@ func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer str
 func TestImportGroup(t *testing.T) { simulated(t, 3, testImportGroup) }
 
 func testImportGroup(t *testing.T, c *testCluster) {
-	c.change = withNotes
+	c.change = withLineLog
 	c.openAll()
 	export, answer := exported(t, c, 3000)
 	ctx, stop := context.WithCancel(t.Context())
@@ -160,19 +160,19 @@ func testImportGroup(t *testing.T, c *testCluster) {
 	for _, id := range ids {
 		checkImported(t, c, id, answer)
 	}
-	if got := ask(t, c.hosts[1], 3); got != answer {
+	if got := querySummary(t, c.hosts[1], 3); got != answer {
 		t.Fatal("the group that was exported is another one")
 	}
 
 	other := c.another(1)
-	other.change = withNotes
+	other.change = withLineLog
 	other.openAll()
 	id, err := other.hosts[1].Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export))
 	check(t, err)
 	checkImported(t, other, id, answer)
 	other.close(1)
 	other.openAll()
-	if got := ask(t, other.hosts[1], id); got != answer+"\none more" {
+	if got := querySummary(t, other.hosts[1], id); got != answer+"\none more" {
 		t.Fatal("a restart changes it")
 	}
 }
@@ -222,7 +222,7 @@ func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flo
 // A refused import leaves nothing behind, and its error says why. Input that is no export does not even use up an id.
 func TestImportRefused(t *testing.T) {
 	c := newCluster(t, 1)
-	c.change = withNotes
+	c.change = withLineLog
 	c.openAll()
 	h := c.hosts[1]
 	good, _ := exported(t, c, 200)
@@ -305,11 +305,11 @@ func cutOffAt(t *testing.T, step string) {
 		}
 	}
 	c.change = func(cfg *flotilla.Config) {
-		withNotes(cfg)
+		withLineLog(cfg)
 		cfg.Kinds["notes"] = flotilla.Kind{New: func(g flotilla.GroupID) flotilla.StateMachine {
 			made.Store(g, true)
 			here("reserved")
-			return &notes{restored: func() { here("restored") }}
+			return &lineLog{restored: func() { here("restored") }}
 		}}
 	}
 	c.openAll()
@@ -369,13 +369,13 @@ func TestCancelledImportLeavesNothing(t *testing.T) {
 	var meanwhile func(flotilla.GroupID)
 	var before func()
 	c.change = func(cfg *flotilla.Config) {
-		withNotes(cfg)
+		withLineLog(cfg)
 		kinds := maps.Clone(cfg.Kinds)
 		kinds["notes"] = flotilla.Kind{New: func(g flotilla.GroupID) flotilla.StateMachine {
 			if before != nil {
 				before()
 			}
-			return &notes{restored: func() {
+			return &lineLog{restored: func() {
 				if meanwhile != nil {
 					meanwhile(g)
 				}

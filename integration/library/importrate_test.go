@@ -9,7 +9,7 @@ import (
 )
 
 func TestImportOutrunsSnapshotRate(t *testing.T) {
-	fleet(t, 2, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 2, func(t *testing.T, c *testCluster) {
 		began := time.Now()
 		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 128<<20)))
 		check(t, err)

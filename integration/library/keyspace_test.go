@@ -22,18 +22,18 @@ import (
 	"flotilla/salvage"
 )
 
-// withKeyspaces makes notes the machine of keyspaces.
+// withKeyspaces makes lineLog the machine of keyspaces.
 func withKeyspaces(cfg *flotilla.Config) {
 	withDurableCounters(cfg)
 	cfg.Keyspaces = true
 	cfg.EtcdAddr = fmt.Sprintf("http://127.0.0.%d:2379", cfg.NodeID)
 	cfg.Kinds = map[string]flotilla.Kind{catalog.KeyspaceKind: {
-		New: func(flotilla.GroupID) flotilla.StateMachine { return &notes{} },
+		New: func(flotilla.GroupID) flotilla.StateMachine { return &lineLog{} },
 	}}
 }
 
-// fleet runs f on n nodes with keyspaces, when the leaders are stable.
-func fleet(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
+// withKeyspaceCluster runs f on n nodes with keyspaces, when the leaders are stable.
+func withKeyspaceCluster(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	simulated(t, n, func(t *testing.T, c *testCluster) {
 		c.change = withKeyspaces
@@ -58,7 +58,7 @@ func (c *testCluster) wantKeyspace(name, content string) {
 	for node, h := range c.hosts {
 		g, err := h.Keyspace(c.t.Context(), name)
 		check(c.t, err)
-		if got := ask(c.t, h, g.ID()); got != content {
+		if got := querySummary(c.t, h, g.ID()); got != content {
 			c.t.Errorf("node %d reads %.40q from %s, want %.40q", node, got, name, content)
 		}
 	}
@@ -72,7 +72,7 @@ func wantErr(t *testing.T, err, want error) {
 }
 
 func TestKeyspaceNames(t *testing.T) {
-	fleet(t, 4, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 4, func(t *testing.T, c *testCluster) {
 		ctx, admin := t.Context(), c.hosts[2].Admin()
 		first := createKeyspace(t, c.hosts[1], "a")
 		c.wantKeyspace("a", "a")
@@ -82,9 +82,9 @@ func TestKeyspaceNames(t *testing.T) {
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 
 		made := make(chan flotilla.GroupID, len(c.hosts))
-		var rivals sync.WaitGroup
+		var creators sync.WaitGroup
 		for _, h := range c.hosts {
-			rivals.Go(func() {
+			creators.Go(func() {
 				if id, err := h.Admin().CreateKeyspace(ctx, "a"); err == nil {
 					made <- id
 				} else {
@@ -92,7 +92,7 @@ func TestKeyspaceNames(t *testing.T) {
 				}
 			})
 		}
-		rivals.Wait()
+		creators.Wait()
 		if len(made) != 1 || <-made == first {
 			t.Error("want one winner, with a new group")
 		}
@@ -118,7 +118,7 @@ func TestKeyspaceServesAtOnce(t *testing.T) {
 			kind := cfg.Kinds[catalog.KeyspaceKind]
 			kind.New = func(flotilla.GroupID) flotilla.StateMachine {
 				sleepFor(t, time.Duration(cfg.NodeID-1)*10*time.Millisecond)
-				return &notes{}
+				return &lineLog{}
 			}
 			cfg.Kinds[catalog.KeyspaceKind] = kind
 		}
@@ -127,7 +127,7 @@ func TestKeyspaceServesAtOnce(t *testing.T) {
 		for i := range 16 {
 			began, node := time.Now(), flotilla.NodeID(1+i/4)
 			id := createKeyspace(t, c.hosts[node], fmt.Sprint("k", i))
-			ask(t, c.hosts[node], id)
+			querySummary(t, c.hosts[node], id)
 			if took := time.Since(began); took > 150*time.Millisecond {
 				t.Errorf("keyspace %d at node %d took %v", i, node, took)
 			}
@@ -136,7 +136,7 @@ func TestKeyspaceServesAtOnce(t *testing.T) {
 }
 
 func TestKeyspacesShareCommits(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		const n = 200
 		began := time.Now()
 		var all sync.WaitGroup
@@ -168,7 +168,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 			}
 		}
 		c.openAll()
-		c.lead(1, 1, 2, 3)
+		c.makeMetaLeader(1, 1, 2, 3)
 		_, err := c.hosts[2].Admin().CreateKeyspace(t.Context(), "a")
 		_, raw := c.hosts[2].Group(0).Propose(t.Context(), catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: "a", Voters: []flotilla.NodeID{1}}.Append(nil))
 		for _, err := range []error{err, raw} {
@@ -179,7 +179,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 		c.close(3)
 		old = 4
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		sleepFor(t, 2*time.Second)
 		createKeyspace(t, c.hosts[2], "a")
 
@@ -195,7 +195,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 }
 
 func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
-	fleet(t, 1, func(t *testing.T, a *testCluster) {
+	withKeyspaceCluster(t, 1, func(t *testing.T, a *testCluster) {
 		createKeyspace(t, a.hosts[1], "kept")
 		gone := createKeyspace(t, a.hosts[1], "gone")
 		check(t, a.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"))
@@ -206,7 +206,7 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 			Dirs: []string{a.dirOf(1)}, Archive: salvaged,
 			NewMachine: func(_ flotilla.GroupID, kind string) (flotilla.StateMachine, error) {
 				if kind == catalog.KeyspaceKind {
-					return &notes{}, nil
+					return &lineLog{}, nil
 				}
 				return &durableCounter{}, nil
 			},
@@ -227,7 +227,7 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 }
 
 func TestImportKeyspaceState(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		ctx, admin, state := t.Context(), c.hosts[2].Admin(), strings.Repeat("line\n", 60_000)
 		_, err := admin.ImportKeyspaceState(ctx, "a", iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, os.ErrClosed)
@@ -247,8 +247,8 @@ func TestKeyspaceElsewhere(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { withKeyspaces(cfg); cfg.Replication = 1 }
 		c.openAll()
 		id := createKeyspace(t, c.hosts[1], "a")
-		placed, _ := c.hosts[1].View().FindGroup(id)
-		home, away := c.hosts[placed.Leader], c.hosts[3-placed.Leader]
+		entry, _ := c.hosts[1].View().FindGroup(id)
+		home, away := c.hosts[entry.Leader], c.hosts[3-entry.Leader]
 		_, err := away.Keyspace(t.Context(), "a")
 		check(t, err)
 		large := bytes.Repeat([]byte("x"), flotilla.MaxKeyspaceCommand+1)
@@ -260,22 +260,22 @@ func TestKeyspaceElsewhere(t *testing.T) {
 			_, err = h.Group(1).Propose(t.Context(), large[:1700<<10])
 			wantErr(t, err, &flotilla.Error{Code: flotilla.CodeTooLarge})
 		}
-		if ask(t, away, id) != ask(t, home, id) {
+		if querySummary(t, away, id) != querySummary(t, home, id) {
 			t.Error("the answers differ")
 		}
-		if p, err := away.Group(id).Position(t.Context()); err != nil || p.Leader != placed.Leader || p.Term != 1 || p.Applied < 7 {
+		if p, err := away.Group(id).Position(t.Context()); err != nil || p.Leader != entry.Leader || p.Term != 1 || p.Applied < 7 {
 			t.Errorf("position %+v, %v", p, err)
 		}
 	})
 }
 
-// verbose answers each command with more than a frame of the forward lane holds.
-type verbose struct{ notes }
+// largeReplyMachine answers each command with more than a frame of the forward lane holds.
+type largeReplyMachine struct{ lineLog }
 
-const verboseAnswer = 9 << 20
+const largeReplyBytes = 9 << 20
 
-func (*verbose) Apply(batch []flotilla.Command) ([][]byte, error) {
-	return slices.Repeat([][]byte{make([]byte, verboseAnswer)}, len(batch)), nil
+func (*largeReplyMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
+	return slices.Repeat([][]byte{make([]byte, largeReplyBytes)}, len(batch)), nil
 }
 
 func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
@@ -284,7 +284,7 @@ func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
 			withKeyspaces(cfg)
 			cfg.NoGoexit, cfg.Replication = true, 1
 			cfg.Kinds[catalog.KeyspaceKind] = flotilla.Kind{
-				New: func(flotilla.GroupID) flotilla.StateMachine { return &verbose{} },
+				New: func(flotilla.GroupID) flotilla.StateMachine { return &largeReplyMachine{} },
 				Vet: func([]byte) error { return nil },
 			}
 		}
@@ -293,7 +293,7 @@ func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
 		for node, h := range c.hosts {
 			g, err := h.Keyspace(t.Context(), "a")
 			check(t, err)
-			if result, err := g.Propose(t.Context(), []byte("x")); err != nil || len(result.Value) != verboseAnswer {
+			if result, err := g.Propose(t.Context(), []byte("x")); err != nil || len(result.Value) != largeReplyBytes {
 				t.Errorf("node %d: %d bytes, %v", node, len(result.Value), err)
 			}
 		}
@@ -301,7 +301,7 @@ func TestSmallForwardedCommandWithALargeAnswer(t *testing.T) {
 }
 
 func TestDamagedMachineIsRepaired(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		h := c.hosts[3]
 		feed := h.Follow()
 		defer feed.Close()
@@ -326,7 +326,7 @@ func TestDamagedMachineIsRepaired(t *testing.T) {
 }
 
 func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		createKeyspace(t, c.hosts[3], "a")
 		file := filepath.Join(c.dirOf(3), flotilla.KeyspaceDir, "3.db")
 		plant := func() {
@@ -341,7 +341,7 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 		c.close(3)
 		check(t, birth.MarkSuperseded(c.dirOf(3), view))
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		_, err := os.Stat(file)
 		wantErr(t, err, os.ErrNotExist)
 		c.wantKeyspace("a", "a")
@@ -356,12 +356,12 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 	})
 }
 
-// A node that is down from a keyspace's deletion until its tombstone is swept still ends its replica, and no other.
-func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
+// A node that is down from a keyspace's deletion until its tombstone is garbage-collected still ends its replica, and no other.
+func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { withKeyspaces(cfg); cfg.SnapshotThreshold = 64 << 10 }
 		c.openAll()
-		c.lead(1, 1, 2, 3)
+		c.makeMetaLeader(1, 1, 2, 3)
 		stays, goes := createKeyspace(t, c.hosts[3], "stays"), createKeyspace(t, c.hosts[3], "goes")
 		c.close(3)
 		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "goes"))
@@ -424,14 +424,14 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 }
 
 func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
+	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		createKeyspace(t, c.hosts[1], "first")
 		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "first"))
 		c.closeAll()
 		h := c.open(1)
 		c.open(2)
-		c.await(1)
-		c.await(2)
+		c.awaitReady(1)
+		c.awaitReady(2)
 		sleepFor(t, time.Second)
 		if got := h.EtcdAddr(3); got != "http://127.0.0.3:2379" {
 			t.Errorf("node 3 serves etcd at %q", got)

@@ -59,7 +59,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 	defer c.openWithStore(2)()
 	stop := c.openWithStore(3)
 	defer stop()
-	c.lead(1, 1, 2, 3)
+	c.makeMetaLeader(1, 1, 2, 3)
 	id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 	check(t, err)
 	check(t, c.hosts[2].Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20))
@@ -98,7 +98,7 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
 		stop := c.openWithStore(1)
 		defer func() { stop() }()
-		c.await(1)
+		c.awaitReady(1)
 		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		check(t, err)
 		for name, at := range map[string]int64{"header": 8, "body": 5000} {
@@ -138,7 +138,7 @@ func TestFileOutlastsItsReplicaUntilTheNextIsComplete(t *testing.T) {
 		for id := flotilla.NodeID(1); id <= 3; id++ {
 			defer c.openWithStore(id)()
 		}
-		c.lead(1, 1, 2, 3)
+		c.makeMetaLeader(1, 1, 2, 3)
 		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		check(t, err)
 		_, err = propose(c.hosts[3], id, string(etcdRequest(mvccwire.OpPut, "k", "the value")))

@@ -29,7 +29,7 @@ func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 		for id, h := range k.hosts {
 			_, err := h.Group(k.id).Snapshot(t.Context())
 			check(t, err)
-			corruptValue(t, k.copies(id)[0])
+			corruptValue(t, k.snapshotFiles(id)[0])
 		}
 		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
 		var last flotilla.NodeID
@@ -39,7 +39,7 @@ func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 			left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
 			return len(g.Members.Members()) == 1 && len(left) == 1
 		})
-		k.lose(last)
+		k.restartWithoutFile(last)
 		k.awaitAllKeys(last)
 	})
 }

@@ -231,14 +231,14 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 		}
 		c.close(1)
 		c.open(1)
-		c.await(1)
+		c.awaitReady(1)
 		if got := add(t, c.hosts[1], 1, 10); got != 17 {
 			t.Errorf("after a restart the sum is %d, want 17: something was applied twice or not at all", got)
 		}
 		c.close(1)
 		machines[1] = &early
 		c.open(1)
-		c.await(1)
+		c.awaitReady(1)
 		if got := add(t, c.hosts[1], 1, 100); got != 117 {
 			t.Errorf("after a crash that took the end the sum is %d, want 117", got)
 		}
@@ -254,7 +254,7 @@ func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 		c.close(1)
 		machines[1] = &persistentCounter{}
 		c.open(1)
-		c.await(1)
+		c.awaitReady(1)
 		if got := add(t, c.hosts[1], 1, 1); got != want+1 {
 			t.Errorf("after the rebuild the machine's sum is %d, want %d", got, want+1)
 		}
@@ -269,10 +269,10 @@ func (k *persistentCounter) Close() error {
 	return nil
 }
 
-// tolerant is a counter that refuses what it cannot read in the result, where its caller sees it.
-type tolerant struct{ counter }
+// tolerantCounter is a counter that refuses what it cannot read in the result, where its caller sees it.
+type tolerantCounter struct{ counter }
 
-func (m *tolerant) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (m *tolerantCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results := make([][]byte, len(batch))
 	for i := range batch {
 		one, err := m.counter.Apply(batch[i : i+1])
@@ -299,7 +299,7 @@ func TestCorrectedMachineRecovers(t *testing.T) {
 		c.awaitQuarantine(1)
 		add(t, c.hosts[1], 2, 1) // the other group has no part in it
 		c.restart(func(cfg *flotilla.Config) {
-			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &tolerant{} }
+			cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &tolerantCounter{} }
 		})
 		if got := add(t, c.hosts[2], 1, 2); got != 7 {
 			t.Errorf("after the correction the sum is %d, want 7", got)

@@ -54,7 +54,7 @@ func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 
 // A program may take its time to open a superseded node again. Each further replacement of the disk meanwhile would have group 0
 // remove the node and add it again.
-func TestDiskIsGivenUpOnce(t *testing.T) {
+func TestSupersededDiskIsReplacedOnce(t *testing.T) {
 	for name, marks := range map[string]bool{"the directory is marked": true, "the mark cannot be written": false} {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {

@@ -83,14 +83,14 @@ func TestCatalogWithoutSpace(t *testing.T) {
 		var full atomic.Bool
 		c.withCatalogDiskFull(3, &full)
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		node, before := c.hosts[3], c.hosts[3].Epoch()
 		eventually(t, "the node leads group 1, and is to", func() bool {
 			return node.Group(1).TransferLeader(t.Context(), 3) == nil && node.Status().Groups[1].Leader == 3
 		})
 		full.Store(true)
-		c.lead(2, 1)
-		c.lead(1, 2)
+		c.makeMetaLeader(2, 1)
+		c.makeMetaLeader(1, 2)
 		sleepFor(t, 5*time.Second)
 		if now := node.Epoch(); now != before || node.Err() != nil || node.Stats().Engine.Quarantined != 0 {
 			t.Errorf("without space: epoch %d, then %d; %v; %d groups quarantined", before, now, node.Err(), node.Stats().Engine.Quarantined)
@@ -100,7 +100,7 @@ func TestCatalogWithoutSpace(t *testing.T) {
 		eventually(t, "the node has the epoch of the others", func() bool {
 			return node.Epoch() == c.hosts[1].Epoch() && node.Epoch() >= before+2
 		})
-		c.lead(3, 1, 2)
+		c.makeMetaLeader(3, 1, 2)
 	})
 }
 
@@ -118,7 +118,7 @@ func TestCommittedButUnstoredCommandHasUnknownOutcome(t *testing.T) {
 		var full atomic.Bool
 		c.withCatalogDiskFull(3, &full)
 		c.openAll()
-		c.lead(1, 2, 3)
+		c.makeMetaLeader(1, 2, 3)
 		full.Store(true)
 		before := len(c.hosts[1].Groups())
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)

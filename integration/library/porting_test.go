@@ -21,10 +21,10 @@ import (
 	"flotilla/catalog/birth"
 )
 
-// reporting is a Durable machine that can tell whether it is empty.
-type reporting struct{ *persistentCounter }
+// reportingCounter is a Durable machine that can tell whether it is empty.
+type reportingCounter struct{ *persistentCounter }
 
-func (r reporting) HasState() bool { return r.sum != 0 }
+func (r reportingCounter) HasState() bool { return r.sum != 0 }
 
 // withMachine gives one group at one node the machine m, and all others an empty Durable one.
 func withMachine(node flotilla.NodeID, group flotilla.GroupID, m flotilla.StateMachine) func(*flotilla.Config) {
@@ -61,7 +61,7 @@ func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want erro
 func TestForeignStateIsNeverErased(t *testing.T) {
 	for _, index := range []flotilla.Index{0, 500} {
 		simulated(t, 3, func(t *testing.T, c *testCluster) {
-			old := reporting{&persistentCounter{counter: counter{sum: 999}, applied: index}}
+			old := reportingCounter{&persistentCounter{counter: counter{sum: 999}, applied: index}}
 			c.change = withMachine(1, 1, old)
 			for range 2 {
 				if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrForeignState) {
@@ -107,7 +107,7 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 		check(t, birth.MarkSuperseded(c.dirOf(3), view))
 		time.Sleep(2 * time.Second)
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		sum(t, c.hosts[3], 1)
 		if c.close(3); own.sum != 5 {
 			t.Errorf("the sum is %d, want 5", own.sum)
@@ -115,10 +115,12 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 	})
 }
 
-// unfreezable is a Durable machine whose state cannot be copied.
-type unfreezable struct{ *persistentCounter }
+// unfreezableCounter is a Durable machine whose state cannot be copied.
+type unfreezableCounter struct{ *persistentCounter }
 
-func (unfreezable) Freeze() (flotilla.Frozen, error) { return nil, errors.New("an unknown format") }
+func (unfreezableCounter) Freeze() (flotilla.Frozen, error) {
+	return nil, errors.New("an unknown format")
+}
 
 // A node whose machines keep their files on another disk comes back by itself after the loss of its data directory.
 func TestMachineOutlivesTheDataDirectory(t *testing.T) {
@@ -137,7 +139,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				case "ahead of the group":
 					own.applied = 500
 				case "impossible to copy":
-					c.change = withMachine(3, 1, unfreezable{own})
+					c.change = withMachine(3, 1, unfreezableCounter{own})
 				}
 				time.Sleep(2 * time.Second)
 				wantFailure(t, c.open(3), flotilla.ErrSuperseded)
@@ -150,7 +152,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 					}
 					return
 				}
-				c.await(3)
+				c.awaitReady(3)
 				sum(t, c.hosts[3], 1)
 				c.close(3)
 				copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
@@ -168,7 +170,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 }
 
 // Each file costs several syncs, and a node may have thousands of idle groups.
-func TestRestartRewritesNoRecordOfCustody(t *testing.T) {
+func TestRestartRewritesNoMachineRecord(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.change = withMachine(0, 0, nil)
 		c.openAll()
@@ -192,7 +194,7 @@ func TestRestartRewritesNoRecordOfCustody(t *testing.T) {
 
 func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		m := reporting{&persistentCounter{}}
+		m := reportingCounter{&persistentCounter{}}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.Groups = 1
 			withMachine(3, 1, m)(cfg)
@@ -211,10 +213,10 @@ func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 	})
 }
 
-// unindexed is a Durable machine that cannot tell whether it is empty.
-type unindexed struct{ notes }
+// unindexedMachine is a Durable machine that cannot tell whether it is empty.
+type unindexedMachine struct{ lineLog }
 
-func (*unindexed) Applied() flotilla.Index { return 0 }
+func (*unindexedMachine) Applied() flotilla.Index { return 0 }
 
 func TestStateWithoutAnIndexIsCopiedAndNamed(t *testing.T) {
 	logger, logged := errorLog(t)
@@ -222,7 +224,7 @@ func TestStateWithoutAnIndexIsCopiedAndNamed(t *testing.T) {
 		const old = "the data of an earlier program"
 		c.change = func(cfg *flotilla.Config) {
 			cfg.Logger, cfg.Groups = logger, 1
-			withMachine(1, 1, &unindexed{notes{lines: []string{old}}})(cfg)
+			withMachine(1, 1, &unindexedMachine{lineLog{lines: []string{old}}})(cfg)
 		}
 		c.openAll()
 		time.Sleep(3 * time.Second)
@@ -290,7 +292,7 @@ func existingState(state string, failure error) func(io.Writer) error {
 
 func TestGroupIsFoundedOnce(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.change = withNotes
+		c.change = withLineLog
 		c.openAll()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -309,7 +311,7 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 		calls.Wait()
 		check(t, errors.Join(errs[:]...))
 		for _, id := range ids {
-			wantOnlyNotes(t, c, id)
+			wantOnlyLines(t, c, id)
 		}
 		checkImported(t, c, ids[0], "old")
 		if id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("", io.EOF)); id != ids[0] || err != nil {
@@ -318,7 +320,7 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 	})
 }
 
-func wantOnlyNotes(t *testing.T, c *testCluster, id flotilla.GroupID) {
+func wantOnlyLines(t *testing.T, c *testCluster, id flotilla.GroupID) {
 	t.Helper()
 	for g := range c.hosts[1].View().Live() {
 		if (g.Kind == "notes") != (g.ID == id) {
@@ -327,11 +329,11 @@ func wantOnlyNotes(t *testing.T, c *testCluster, id flotilla.GroupID) {
 	}
 }
 
-func TestFoundingIsRepeatedAfterAKill(t *testing.T) {
+func TestFoundGroupIsRepeatedAfterAKill(t *testing.T) {
 	for _, after := range []time.Duration{3, 7, 11, 40, 150} {
 		t.Run(fmt.Sprint(after*time.Millisecond), func(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
-				c.change = withNotes
+				c.change = withLineLog
 				c.openAll()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -341,11 +343,11 @@ func TestFoundingIsRepeatedAfterAKill(t *testing.T) {
 				check(t, c.hosts[2].Kill())
 				first.Wait()
 				c.open(2)
-				c.await(2)
+				c.awaitReady(2)
 				id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("old", nil))
 				check(t, err)
 				time.Sleep(2 * time.Second)
-				wantOnlyNotes(t, c, id)
+				wantOnlyLines(t, c, id)
 				checkImported(t, c, id, "old")
 			})
 		})

@@ -39,8 +39,8 @@ func (c *testCluster) image(id flotilla.NodeID) string {
 	return dir
 }
 
-// putBack replaces a part of a stopped node's directory, or all of it, by that of an image.
-func (c *testCluster) putBack(id flotilla.NodeID, image, part string) {
+// restoreImage replaces a part of a stopped node's directory, or all of it, by that of an image.
+func (c *testCluster) restoreImage(id flotilla.NodeID, image, part string) {
 	check(c.t, os.RemoveAll(filepath.Join(c.dirOf(id), part)))
 	check(c.t, os.Rename(filepath.Join(image, part), filepath.Join(c.dirOf(id), part)))
 }
@@ -92,7 +92,7 @@ func TestRevertedDirectory(t *testing.T) {
 				want := add(t, c.hosts[1], 1, 10)
 				c.close(3)
 				c.close(1)
-				c.putBack(3, image, tc.part)
+				c.restoreImage(3, image, tc.part)
 				c.open(2)
 				c.open(3)
 				c.wantNoLeaders()
@@ -102,7 +102,7 @@ func TestRevertedDirectory(t *testing.T) {
 				c.close(3)
 				c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg) } // a restart names neither node nor cluster
 				c.open(3)
-				c.await(3)
+				c.awaitReady(3)
 				if got := sum(t, c.hosts[3], 1); got != want {
 					t.Errorf("sum %d, want %d", got, want)
 				}
@@ -130,7 +130,7 @@ func TestCloneStaysOut(t *testing.T) {
 		}
 		delete(c.addrs, 4)
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		if add(t, c.hosts[3], 1, 1) != 2 || c.registered(3) != generation {
 			t.Error("the clone has displaced node 3")
 		}
@@ -146,7 +146,7 @@ func TestLoneNodeRefusesAnOlderLog(t *testing.T) {
 		c.openAll()
 		add(t, c.hosts[1], 1, 1)
 		c.close(1)
-		c.putBack(1, image, "log")
+		c.restoreImage(1, image, "log")
 		h, err := flotilla.Open(t.Context(), c.config(1))
 		if err == nil {
 			c.hosts[1] = h
@@ -171,7 +171,7 @@ func TestDivergedReplicaIsRebuilt(t *testing.T) {
 		for _, id := range []flotilla.NodeID{1, 3} {
 			check(t, c.hosts[id].Kill())
 		}
-		c.putBack(3, image, "")
+		c.restoreImage(3, image, "")
 		for id := range c.addrs {
 			check(t, os.Remove(filepath.Join(c.dirOf(id), starts.FileName)))
 		}
@@ -216,7 +216,7 @@ func TestJoinRightAfterAKill(t *testing.T) {
 			cfg.InitialCluster, cfg.Groups, cfg.Join = nil, 0, []string{c.addrs[1], c.addrs[2]}
 		}
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 	})
 }
 
@@ -232,14 +232,14 @@ func TestMoveIsNotUndone(t *testing.T) {
 		wantMoved := func() {
 			t.Helper()
 			c.open(3)
-			c.await(3)
+			c.awaitReady(3)
 			if n, _ := c.view(3).Topology.Find(3); n.Addr != c.addrs[3] || n.Version != "next" {
 				t.Fatalf("registered as %+v", n)
 			}
 			c.close(3)
 		}
 		wantMoved()
-		c.putBack(3, image, "")
+		c.restoreImage(3, image, "")
 		wantFailure(t, c.open(3), flotilla.ErrSuperseded)
 		c.close(3)
 		wantMoved()
@@ -251,7 +251,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		image, clone := c.image(3), c.image(3)
 		c.rejoinEmpty(3)
-		c.await(3)
+		c.awaitReady(3)
 		c.close(3)
 
 		c.addrs[4] = "127.0.10.4:7400"
@@ -264,7 +264,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 		c.close(4)
 
 		c.close(2)
-		c.putBack(3, image, "")
+		c.restoreImage(3, image, "")
 		h = c.open(3)
 		time.Sleep(10 * time.Second)
 		if health := h.Health(); health.Disk != nil || health.Alive != nil {
@@ -274,7 +274,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 		wantFailure(t, h, flotilla.ErrSuperseded)
 		c.close(3)
 		c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		if got := sum(t, c.hosts[3], 1); got != 1 {
 			t.Errorf("sum %d, want 1", got)
 		}
@@ -292,7 +292,7 @@ func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 		c.close(3)
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]} }
 		joined := c.open(3).View().Identity
-		c.await(3)
+		c.awaitReady(3)
 		c.close(3)
 		if c.open(3).View().Identity != joined || sum(t, c.hosts[3], 1) != 1 {
 			t.Error("a directory that has taken part was not kept")
@@ -300,7 +300,7 @@ func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 	})
 }
 
-// A group with a single voter takes writes while its node waits for the other founders.
+// A group with a single voter takes writes while its node waits for the other initial members.
 func TestJoinKeepsWritesOfANewlyFoundedNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 1 }

@@ -149,14 +149,14 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
 		c.openAll()
-		c.lead(1, 1, 2, 3)
+		c.makeMetaLeader(1, 1, 2, 3)
 		c.close(3)
 		for n := range flotilla.NodeID(100) {
 			admin, host := c.hosts[1].Admin(), fmt.Sprintf("127.0.11.%d", n)
 			check(t, admin.AddNode(t.Context(), 100+n, host+":7000"))
 			check(t, admin.MoveNode(t.Context(), 100+n, host+":8000"))
 		}
-		c.lead(2, 1, 2) // the epoch rises
+		c.makeMetaLeader(2, 1, 2) // the epoch rises
 		if made := c.hosts[2].Stats().Engine.SnapshotsMade; made == 0 {
 			t.Fatal("no snapshot was made: this test would show nothing")
 		}
@@ -178,7 +178,7 @@ func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 		}
 		c.close(3)
 		again := c.open(3)
-		c.await(3)
+		c.awaitReady(3)
 		if again.View().Digest() != c.hosts[2].View().Digest() {
 			t.Error("after a restart its state is another one")
 		}
@@ -198,7 +198,7 @@ func TestOlderSnapshotFile(t *testing.T) {
 				want := map[flotilla.GroupID]uint64{}
 				snapshotsAfter := func(rounds int) []string {
 					for range rounds {
-						c.grow(1, want)
+						c.addToEachGroup(1, want)
 					}
 					_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
 					check(t, err)
@@ -332,7 +332,7 @@ func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.B
 func TestExportWithoutAReplicaNamesAVoter(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.await(4)
+		c.awaitReady(4)
 		g, _ := c.view(4).FindGroup(1)
 		if g.Members.Contains(4) {
 			t.Fatalf("node 4 has a replica: %v", g.Members)

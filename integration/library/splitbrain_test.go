@@ -13,8 +13,8 @@ import (
 	"flotilla"
 )
 
-// lostFounder runs f after node 1 has founded a cluster, 2 and 3 have joined, and 1 has lost its disk.
-func lostFounder(t *testing.T, name string, wait time.Duration, f func(t *testing.T, c *testCluster)) {
+// withLostBootstrapNode runs f after node 1 has bootstrapped a cluster, 2 and 3 have joined, and 1 has lost its disk.
+func withLostBootstrapNode(t *testing.T, name string, wait time.Duration, f func(t *testing.T, c *testCluster)) {
 	t.Run(name, func(t *testing.T) {
 		simulated(t, 4, func(t *testing.T, c *testCluster) {
 			c.change = func(cfg *flotilla.Config) {
@@ -24,7 +24,7 @@ func lostFounder(t *testing.T, name string, wait time.Duration, f func(t *testin
 				}
 			}
 			for id := range flotilla.NodeID(3) {
-				c.await(c.open(id + 1).NodeID())
+				c.awaitReady(c.open(id + 1).NodeID())
 			}
 			check(t, c.hosts[1].Kill())
 			check(t, os.RemoveAll(c.dirOf(1)))
@@ -33,16 +33,16 @@ func lostFounder(t *testing.T, name string, wait time.Duration, f func(t *testin
 	})
 }
 
-func wantSplit(t *testing.T, err error) {
+func wantSplitBrain(t *testing.T, err error) {
 	t.Helper()
 	if !errors.As(err, new(*flotilla.UnsafeError)) || errors.Is(err, flotilla.ErrSuperseded) {
 		t.Fatalf("got %v, want a stop that keeps the data", err)
 	}
 }
 
-func TestSecondFounding(t *testing.T) {
+func TestSecondBootstrap(t *testing.T) {
 	for name, advertise := range map[string]string{"it never serves": "", "nor under another cluster id": "127.0.10.9:7400"} {
-		lostFounder(t, name, 2*time.Second, func(t *testing.T, c *testCluster) {
+		withLostBootstrapNode(t, name, 2*time.Second, func(t *testing.T, c *testCluster) {
 			change := c.change
 			c.change = func(cfg *flotilla.Config) { change(cfg); cfg.Advertise = advertise }
 			h := c.open(1)
@@ -50,36 +50,36 @@ func TestSecondFounding(t *testing.T) {
 			case <-h.Ready():
 			case <-h.Failed():
 			}
-			wantSplit(t, h.Err())
+			wantSplitBrain(t, h.Err())
 			time.Sleep(2 * time.Second)
 			if got := c.hosts[2].Health().Foreign; slices.Contains(got, 1) != (advertise != "") {
 				t.Errorf("nodes of another cluster: %v", got)
 			}
 		})
 	}
-	lostFounder(t, "a late peer stops it and its writes stay", 0, func(t *testing.T, c *testCluster) {
+	withLostBootstrapNode(t, "a late peer stops it and its writes stay", 0, func(t *testing.T, c *testCluster) {
 		c.close(2)
 		c.close(3)
 		add(t, c.open(1), 1, 7)
 		c.open(2)
 		time.Sleep(2 * time.Second)
-		wantSplit(t, c.hosts[1].Err())
+		wantSplitBrain(t, c.hosts[1].Err())
 		if _, err := propose(c.hosts[1], 1, "1"); err == nil {
 			t.Error("the stopped node took a write")
 		}
 		c.closeAll()
 		_, err := flotilla.Open(t.Context(), c.config(1))
-		wantSplit(t, err)
+		wantSplitBrain(t, err)
 		check(t, os.Remove(filepath.Join(c.dirOf(1), "split")))
 		if got := sum(t, c.open(1), 1); got != 7 {
 			t.Errorf("sum %d, want 7", got)
 		}
 	})
-	lostFounder(t, "a stale node does not stop a grown cluster", 0, func(t *testing.T, c *testCluster) {
+	withLostBootstrapNode(t, "a stale node does not stop a grown cluster", 0, func(t *testing.T, c *testCluster) {
 		c.close(2)
 		c.close(3)
 		c.open(1)
-		c.await(c.open(4).NodeID())
+		c.awaitReady(c.open(4).NodeID())
 		c.open(2)
 		time.Sleep(5 * time.Second)
 		check(t, c.hosts[1].Err())
@@ -94,7 +94,7 @@ func TestPeersNameARevertedNode(t *testing.T) {
 		time.Sleep(time.Second)
 		c.close(3)
 		c.close(2) // without a majority node 3 cannot rejoin
-		c.putBack(3, image, "")
+		c.restoreImage(3, image, "")
 		c.open(3)
 		time.Sleep(3 * time.Second)
 		if got := c.hosts[1].Health().Reverted; !slices.Equal(got, []flotilla.NodeID{3}) {

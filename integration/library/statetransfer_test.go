@@ -38,19 +38,19 @@ func withLargeKeyspace(t *testing.T, test func(*testing.T, *largeKeyspace)) {
 			k.start(id)
 			defer func() { k.stops[id]() }()
 		}
-		c.lead(1, 1, 2, 3)
+		c.makeMetaLeader(1, 1, 2, 3)
 		var err error
 		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		check(t, err)
-		k.grow()
+		k.writeManyKeys()
 		test(t, k)
 	})
 }
 
 func (k *largeKeyspace) start(id flotilla.NodeID) { k.stops[id] = k.openWithStore(id) }
 
-// grow writes enough for several snapshots.
-func (k *largeKeyspace) grow() {
+// writeManyKeys writes enough for several snapshots.
+func (k *largeKeyspace) writeManyKeys() {
 	for range 80 {
 		k.keys++
 		put := string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", k.keys)))
@@ -65,16 +65,16 @@ func (k *largeKeyspace) grow() {
 func (k *largeKeyspace) leaveBehind(id flotilla.NodeID) {
 	k.stops[id]()
 	time.Sleep(10 * time.Second) // until the leader keeps no entries for it
-	k.grow()
+	k.writeManyKeys()
 }
 
-func (k *largeKeyspace) copies(id flotilla.NodeID) []string {
+func (k *largeKeyspace) snapshotFiles(id flotilla.NodeID) []string {
 	files, _ := filepath.Glob(filepath.Join(k.dirOf(id), "snap", k.id.String(), "*.snap"))
 	return files
 }
 
-// lose restarts nodes without the keyspace's file.
-func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
+// restartWithoutFile restarts nodes without the keyspace's file.
+func (k *largeKeyspace) restartWithoutFile(ids ...flotilla.NodeID) {
 	for _, id := range ids {
 		k.stops[id]()
 		check(k.t, os.Remove(filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")))
@@ -99,7 +99,7 @@ func (k *largeKeyspace) fetchSlowly() {
 	k.slowDownTransfers()
 	k.stops[3]()
 	k.start(3)
-	k.lose(1, 2)
+	k.restartWithoutFile(1, 2)
 }
 
 func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
@@ -137,12 +137,14 @@ func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 		}
 		_, err = snapshotstream.Verify(&file)
 		check(t, err)
-		k.grow()
-		eventually(t, "no node has a copy", func() bool { return len(slices.Concat(k.copies(1), k.copies(2), k.copies(3))) == 0 })
+		k.writeManyKeys()
+		eventually(t, "no node has a copy", func() bool {
+			return len(slices.Concat(k.snapshotFiles(1), k.snapshotFiles(2), k.snapshotFiles(3))) == 0
+		})
 
 		_, err = k.hosts[1].Group(k.id).Snapshot(t.Context())
-		if check(t, err); len(k.copies(1)) != 1 {
-			t.Errorf("a snapshot that was asked for has left %v", k.copies(1))
+		if check(t, err); len(k.snapshotFiles(1)) != 1 {
+			t.Errorf("a snapshot that was asked for has left %v", k.snapshotFiles(1))
 		}
 	})
 }
@@ -153,9 +155,9 @@ func TestOneIntactReplicaRepairsTheOthers(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				before, _ := k.hosts[1].View().FindGroup(k.id)
-				k.lose(intact%3+1, (intact+1)%3+1)
+				k.restartWithoutFile(intact%3+1, (intact+1)%3+1)
 				k.awaitAllKeys(1, 2, 3)
-				k.grow()
+				k.writeManyKeys()
 				k.awaitAllKeys(1, 2, 3)
 				k.expectMembers(before)
 			})
@@ -170,7 +172,7 @@ func TestStateIsFetchedFromAReplicaThatHasEnough(t *testing.T) {
 		k.awaitAllKeys(2, 3)
 		before, _ := k.hosts[2].View().FindGroup(k.id)
 		k.stops[3]()
-		k.lose(2)
+		k.restartWithoutFile(2)
 		k.start(1)
 		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with an intact majority gets
 		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
@@ -196,10 +198,10 @@ func TestLastVoterKeepsACopy(t *testing.T) {
 		eventually(t, "one voter is left, and has a copy", func() bool {
 			g, _ := k.hosts[1].View().FindGroup(k.id)
 			last = g.Members.Voters[0]
-			return len(g.Members.Members()) == 1 && len(k.copies(last)) > 0
+			return len(g.Members.Members()) == 1 && len(k.snapshotFiles(last)) > 0
 		})
-		k.grow()
-		k.lose(last)
+		k.writeManyKeys()
+		k.restartWithoutFile(last)
 		k.awaitAllKeys(last)
 	})
 }
@@ -209,7 +211,7 @@ func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[1]()
-		k.lose(2, 3)
+		k.restartWithoutFile(2, 3)
 		time.Sleep(time.Minute) // of fake time: both have used up their attempts by then
 		k.start(1)
 		time.Sleep(5 * time.Minute) // so that a replica which gives up late is seen too
@@ -247,13 +249,13 @@ func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 	}
 }
 
-// interrupted is a buffer that calls first before its first write.
-type interrupted struct {
+// hookedWriter is a buffer that calls first before its first write.
+type hookedWriter struct {
 	got   bytes.Buffer
 	first func()
 }
 
-func (w *interrupted) Write(p []byte) (int, error) {
+func (w *hookedWriter) Write(p []byte) (int, error) {
 	if first := w.first; first != nil {
 		w.first = nil
 		first()
@@ -265,13 +267,13 @@ func (w *interrupted) Write(p []byte) (int, error) {
 func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		defer c.openWithStore(1)()
-		c.await(1)
+		c.awaitReady(1)
 		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 		check(t, err)
 		_, err = propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, "k", strings.Repeat("v", 1<<20))))
 		check(t, err)
-		w := &interrupted{first: func() {
-			for _, file := range (&largeKeyspace{testCluster: c, id: id}).copies(1) {
+		w := &hookedWriter{first: func() {
+			for _, file := range (&largeKeyspace{testCluster: c, id: id}).snapshotFiles(1) {
 				damage(t, file, 900<<10, 1)
 			}
 			_, err := propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, "l", "v")))
@@ -288,10 +290,10 @@ func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
 }
 
 // Nothing that a node waits for can repair such a keyspace, and its other tenants must not lose the node over it.
-func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
+func TestKeyspaceThatIsLostEverywhereBlocksNothing(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
-		k.lose(1, 2, 3)
+		k.restartWithoutFile(1, 2, 3)
 		time.Sleep(time.Minute) // of fake time, until every node has failed to get the state from its peers
 		for id, h := range k.hosts {
 			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
@@ -311,7 +313,7 @@ func TestKeyspaceThatMayYetBeRepairedIsDeletedOnlyByForce(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[3]()
-		k.lose(1, 2)
+		k.restartWithoutFile(1, 2)
 		time.Sleep(time.Minute) // of fake time, until group 0 has a leader again
 		if err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "--unsafe-force") {
 			t.Errorf("the deletion ends with: %v", err)
@@ -325,7 +327,7 @@ func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(1)
 		k.awaitAllKeys(2, 3)
-		k.lose(2, 3)
+		k.restartWithoutFile(2, 3)
 		k.start(1)
 		time.Sleep(time.Minute) // of fake time, until both have found that node 1 lacks too much
 		err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a")
@@ -354,7 +356,7 @@ func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.slowDownTransfers()
 		k.stops[3]()
-		k.lose(1, 2)
+		k.restartWithoutFile(1, 2)
 		time.Sleep(10 * time.Second) // of fake time, for failed attempts
 		k.start(3)
 		k.expectUnreadyBeforeTheTransfer()
@@ -362,9 +364,10 @@ func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 }
 
 // expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just started, reads its large state.
+// Health.Borrowing lists the groups for which a node is fetching the state from another.
 func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 	k.t.Helper()
-	eventually(k.t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
+	eventually(k.t, "node 1 expects a state transfer", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
 	time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
 	if len(k.hosts[1].Transfers()) > 0 {
 		k.t.Fatal("the state was expected only when its transfer began")
@@ -393,7 +396,7 @@ func TestRefusedTransfersKeepNoNodeUnreadyAndCostNoAttempts(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.slowDownTransfers()
 		k.hosts[3].Handle("flotilla.lend", refuseToServe)
-		k.lose(1, 2)
+		k.restartWithoutFile(1, 2)
 		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
 			if len(k.hosts[1].Health().Borrowing) > 0 {
 				t.Fatalf("node 1 expects a state after %v", time.Since(began))
@@ -414,7 +417,7 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.hosts[2].Handle("flotilla.lend", refuseToServe)
-		k.lose(3)
+		k.restartWithoutFile(3)
 		k.hosts[3].Handle("flotilla.lend", func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
 			select {
 			case <-time.After(3 * time.Second):
@@ -422,7 +425,7 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 			}
 			return refuseToServe(ctx, from, request)
 		})
-		k.lose(1)
+		k.restartWithoutFile(1)
 		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
 			if len(k.hosts[1].Health().Borrowing) > 0 {
 				t.Fatalf("node 1 expects a state after %v", time.Since(began))
@@ -435,7 +438,7 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 func TestPeersThatLackTheStateKeepNoNodeUnready(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(3)
-		k.lose(1, 2)
+		k.restartWithoutFile(1, 2)
 		k.start(3)
 		for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
 			if len(k.hosts[1].Health().Borrowing) > 0 {
@@ -499,7 +502,7 @@ func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 		k.change = func(cfg *flotilla.Config) {
 			cfg.SnapshotThreshold, cfg.Logger = 4<<10, slog.New(slog.NewTextHandler(&log, nil))
 		}
-		k.lose(1, 2)
+		k.restartWithoutFile(1, 2)
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			recv := filepath.Join(k.dirOf(id), "recv")
 			check(t, errors.Join(os.RemoveAll(recv), os.WriteFile(recv, nil, 0o600)))

@@ -38,7 +38,7 @@ func TestDisksReplacedAsSoonAsReady(t *testing.T) {
 		add(t, c.hosts[1], 1, 5)
 		for id := flotilla.NodeID(1); id <= 3; id++ {
 			c.rejoinEmpty(id)
-			c.await(id)
+			c.awaitReady(id)
 			for g := range c.hosts[id].View().Live() {
 				if !g.Settled() {
 					t.Fatalf("node %d is ready with group %+v", id, g)
@@ -90,7 +90,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 		for _, id := range stopped {
 			c.close(id)
 		}
-		c.await(lost)
+		c.awaitReady(lost)
 		if health := c.hosts[lost].Health(); !health.Frozen || !slices.Contains(health.Rebuilding, 1) {
 			t.Errorf("without group 0: %+v", health)
 		}
@@ -129,7 +129,7 @@ func TestExpiryIsLogged(t *testing.T) {
 func TestTopologyOnlyRises(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.await(1)
+		c.awaitReady(1)
 		sequence := c.hosts[1].Topology(t.Context())
 		check(t, c.hosts[1].Admin().AddNode(t.Context(), 8, "127.0.10.8:1"))
 		time.AfterFunc(time.Second, func() { // when the loop below waits
@@ -153,7 +153,7 @@ func TestTopologyOnlyRises(t *testing.T) {
 func TestListeningEndsWithTheNode(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		c.await(1)
+		c.awaitReady(1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		h := c.hosts[1]
@@ -195,7 +195,7 @@ func TestVersionsOfAllNodes(t *testing.T) {
 		c.close(2)
 		release = "v1.1.0"
 		c.open(2)
-		c.await(2)
+		c.awaitReady(2)
 		shown("v1.0.0-node1", "v1.1.0-node2", "v1.0.0-node3")
 	})
 	for _, version := range []string{"v1\x1b[2J", "two words", string(make([]byte, 65)), "vé"} {

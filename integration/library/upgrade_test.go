@@ -27,7 +27,7 @@ func (c *testCluster) restartOnly(ids ...flotilla.NodeID) {
 		c.open(id)
 	}
 	for _, id := range ids {
-		c.await(id)
+		c.awaitReady(id)
 	}
 	sleepFor(c.t, time.Second) // until all have applied the new epoch
 }
@@ -42,7 +42,7 @@ func (c *testCluster) wantLevel(want level.Level) {
 }
 
 func TestNewClusterServesAtTheTopLevel(t *testing.T) {
-	for _, n := range []int{1, 3, 7} { // of seven founders, two are learners of group 0
+	for _, n := range []int{1, 3, 7} { // of seven initial members, two are learners of group 0
 		simulated(t, n, func(_ *testing.T, c *testCluster) {
 			c.openAll()
 			c.wantLevel(level.Top)

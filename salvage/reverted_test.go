@@ -31,8 +31,8 @@ func started(t *testing.T, dir string) *starts.Record {
 func TestOlderCopyIsNotComplete(t *testing.T) {
 	type record = starts.Record
 	for name, tc := range map[string]struct {
-		change func(own *record, seen *wire.Start)
-		older  bool
+		change   func(own *record, seen *wire.Start)
+		reverted bool
 	}{
 		"as it was left":         {func(*record, *wire.Start) {}, false},
 		"record behind the log":  {func(r *record, s *wire.Start) { early := *s; early.Commits = 0; *r = record{}; r.Begin(early) }, false},
@@ -43,7 +43,7 @@ func TestOlderCopyIsNotComplete(t *testing.T) {
 		"found while it ran":     {func(r *record, _ *wire.Start) { r.Revert("a peer said so") }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := config(t, disk{node: 1, log: "1a"}, disk{node: 2, log: "1a"})
+			cfg := config(t, dirSpec{node: 1, log: "1a"}, dirSpec{node: 2, log: "1a"})
 			own, other := started(t, cfg.Dirs[0]), started(t, cfg.Dirs[1])
 			seen := own.Own()
 			tc.change(own, &seen)
@@ -51,14 +51,14 @@ func TestOlderCopyIsNotComplete(t *testing.T) {
 			for i, r := range []*record{own, other} {
 				check(t, os.WriteFile(filepath.Join(cfg.Dirs[i], starts.FileName), r.Encode(), 0o600))
 			}
-			if tc.older {
-				refused(t, cfg, salvage.ErrLoss)
+			if tc.reverted {
+				wantRefused(t, cfg, salvage.ErrLoss)
 			}
-			cfg.AcceptLoss = tc.older
+			cfg.AcceptLoss = tc.reverted
 			report, err := salvage.Save(t.Context(), cfg)
 			check(t, err)
 			named := strings.Contains(strings.Join(report.Notes, "\n"), cfg.Dirs[0])
-			if named != tc.older || (report.Groups[1].Verdict == salvage.Uncertain) != tc.older || saved(t, cfg.Archive) != "a" {
+			if named != tc.reverted || (report.Groups[1].Verdict == salvage.Uncertain) != tc.reverted || saved(t, cfg.Archive) != "a" {
 				t.Errorf("%+v", report)
 			}
 		})

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestWishesAndZonesAreKept(t *testing.T) {
+func TestSettingsAndZonesAreKept(t *testing.T) {
 	c, path := bootstrapped(t)
 	cluster := Wishes{Replication: 5, LeaderZones: []string{"a", "b"}, ReplaceAfter: 60, Maintenance: nodes(2)}
 	own := Wishes{Replication: 1, ReadReplicas: 1}
@@ -18,7 +18,7 @@ func TestWishesAndZonesAreKept(t *testing.T) {
 	wantOutcomes(t, apply(t, c, 1, SetZone{1, "a"}, SetZone{1, "a"}, SetZone{2, "no zone"}, SetZone{9, "a"}), Done, Unchanged, RefusedInvalid, RefusedUnknown)
 	apply(t, c, 1, PlaceGroup{ID: 3, Voters: nodes(1), Learners: nodes(2)}, RegisterNode{ID: 1, Generation: 7, Addr: "a:1", Version: MarkVersion("")})
 
-	wantCarried(t, c, path)
+	wantRoundTrips(t, c, path)
 	c = open(t, path, Options{})
 	v := c.View()
 	plain, _ := v.FindGroup(1)
@@ -41,7 +41,7 @@ func TestOnlyNewClustersReplaceNodesUnasked(t *testing.T) {
 		}
 		register(first)
 		register(MarkVersion(strings.Repeat("4", maxVersion)))
-		wantCarried(t, c, path)
+		wantRoundTrips(t, c, path)
 		if v := open(t, path, Options{}).View(); v.ReplaceAfter() != want || v.Upgraded {
 			t.Errorf("founded by %s: nodes are replaced after %v, want %v; the gate is passed: %v", first, v.ReplaceAfter(), want, v.Upgraded)
 		}

@@ -166,10 +166,10 @@ func withChecks(t *testing.T, n int, kind string, change func(*flotilla.Config),
 				c.stop(id)
 			}
 		}()
-		c.lead(1, c.hosts[1].Reached()...)
+		c.makeMetaLeader(1, c.hosts[1].Reached()...)
 		if c.new == nil {
 			for id := range c.addrs {
-				c.await(id)
+				c.awaitReady(id)
 			}
 			c.group = createKeyspace(t, c.hosts[1], "a")
 		}
@@ -232,8 +232,8 @@ func (c *checkedCluster) diverge(values map[flotilla.NodeID]string) {
 	}
 }
 
-// shows reports whether the replica on a node is a voter in service, and has the value.
-func (c *checkedCluster) shows(id flotilla.NodeID, value string) bool {
+// hasValue reports whether the replica on a node is a voter in service, and has the value.
+func (c *checkedCluster) hasValue(id flotilla.NodeID, value string) bool {
 	s, here := c.hosts[id].Replica(c.group)
 	if !here || s.Err != nil || !slices.Contains(s.Voters, id) {
 		return false
@@ -274,8 +274,8 @@ func TestDivergedReplicaIsFoundAndRebuilt(t *testing.T) {
 
 func testHealing(t *testing.T, c *checkedCluster, odd flotilla.NodeID) {
 	c.diverge(map[flotilla.NodeID]string{odd: "evil"})
-	eventually(t, "the fault bites", func() bool { return c.shows(odd, "evil") })
-	eventually(t, "all replicas have the value", func() bool { return c.shows(1, "good") && c.shows(2, "good") && c.shows(3, "good") })
+	eventually(t, "the fault bites", func() bool { return c.hasValue(odd, "evil") })
+	eventually(t, "all replicas have the value", func() bool { return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good") })
 	if state, err := os.ReadFile(c.evidence(odd, ".state")); !bytes.Contains(state, []byte("evil")) {
 		t.Errorf("the evidence lacks the wrong value: %v", err)
 	}
@@ -287,7 +287,7 @@ func testHealing(t *testing.T, c *checkedCluster, odd flotilla.NodeID) {
 	c.write("last", "value")
 	time.Sleep(5 * checkInterval)
 	c.wantFindings([]flotilla.NodeID{odd}, nil)
-	if s := c.hosts[odd].Stats().Checks; !c.shows(odd, "good") || s.Agreed == 0 || s.Outvoted > 0 {
+	if s := c.hosts[odd].Stats().Checks; !c.hasValue(odd, "good") || s.Agreed == 0 || s.Outvoted > 0 {
 		t.Fatalf("after a restart the new replica does not agree: %+v", s)
 	}
 	check(t, os.RemoveAll(filepath.Dir(c.evidence(odd, ""))))
@@ -304,7 +304,7 @@ func TestDivergedReplicaStaysOutOverARestart(t *testing.T) {
 				if s, _ := c.hosts[3].Replica(c.group); !errors.Is(s.Err, flotilla.ErrDamaged) {
 					t.Fatalf("the replica has started with error %v", s.Err)
 				}
-				eventually(t, "it is rebuilt", func() bool { return c.shows(3, "good") })
+				eventually(t, "it is rebuilt", func() bool { return c.hasValue(3, "good") })
 			})
 		})
 	}
@@ -325,7 +325,7 @@ func testDispute(t *testing.T, c *checkedCluster) {
 	c.wantFindings(nil, []flotilla.NodeID{1, 2, 3})
 	time.Sleep(5 * checkInterval)
 	after, _ := c.hosts[1].Replica(c.group)
-	if !c.shows(1, "good") || !c.shows(2, "evil") || !c.shows(3, "ugly") || after.Members.Index != before.Members.Index {
+	if !c.hasValue(1, "good") || !c.hasValue(2, "evil") || !c.hasValue(3, "ugly") || after.Members.Index != before.Members.Index {
 		t.Fatalf("a replica was touched: %+v", after)
 	}
 	if c.new == nil {
@@ -340,7 +340,7 @@ func testDispute(t *testing.T, c *checkedCluster) {
 	check(t, os.MkdirAll(filepath.Dir(c.evidence(2, "")), 0o700))
 	check(t, os.WriteFile(c.evidence(2, ".out"), nil, 0o600))
 	c.start(2)
-	eventually(t, "all have the chosen state", func() bool { return c.shows(2, "good") && c.shows(3, "good") })
+	eventually(t, "all have the chosen state", func() bool { return c.hasValue(2, "good") && c.hasValue(3, "good") })
 	time.Sleep(2 * checkInterval)
 	c.wantFindings([]flotilla.NodeID{3}, nil)
 }
@@ -350,14 +350,14 @@ func TestTwoVotersThatDifferBothStay(t *testing.T) {
 		c.diverge(map[flotilla.NodeID]string{2: "evil"})
 		time.Sleep(10 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
-		if !c.shows(1, "good") || !c.shows(2, "evil") {
+		if !c.hasValue(1, "good") || !c.hasValue(2, "evil") {
 			t.Fatal("a replica was touched")
 		}
 	})
 }
 
 // The absent voter may side with either of the others, so the keyspace goes on taking writes until it is back.
-func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
+func TestAbsentVoterDecidesWhenItRestarts(t *testing.T) {
 	withChecks(t, 3, "keyspace", nil, func(t *testing.T, c *checkedCluster) {
 		c.stop(3)
 		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
@@ -365,11 +365,11 @@ func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
 		c.write("k", "good")
 		time.Sleep(5 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
-		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != nil || !c.shows(2, "evil") {
+		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != nil || !c.hasValue(2, "evil") {
 			t.Fatalf("a put is answered with %v, or a replica was touched", err)
 		}
 		c.start(3)
-		eventually(t, "node 2 is rebuilt", func() bool { return c.shows(2, "good") })
+		eventually(t, "node 2 is rebuilt", func() bool { return c.hasValue(2, "good") })
 		time.Sleep(2 * checkInterval)
 		c.wantFindings([]flotilla.NodeID{2}, nil)
 	})
@@ -512,7 +512,7 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 				for id := range c.addrs {
 					c.stop(id)
 					c.start(id)
-					c.await(id)
+					c.awaitReady(id)
 				}
 				time.Sleep(10 * checkInterval)
 				for range 100 {

@@ -26,14 +26,14 @@ type loadSim struct {
 	// disks has the free space of a node without replicas, if that is not ample.
 	disks map[wire.NodeID]int64
 
-	scales     placement.Scales
+	aggregator placement.Scales
 	conditions placement.Conditions
 	// moved counts how often each group was placed again.
 	moved map[wire.GroupID]int
 }
 
 func newLoadSim(t testing.TB, v *catalog.View) *loadSim {
-	settle(t, v, placement.Conditions{})
+	converge(t, v, placement.Conditions{})
 	return &loadSim{
 		t: t, v: v, r: rand.New(rand.NewPCG(1, 23)),
 		weights: map[wire.GroupID]placement.Weight{}, disks: map[wire.NodeID]int64{}, moved: map[wire.GroupID]int{},
@@ -65,21 +65,21 @@ func (m *loadSim) work(g *catalog.Group, n wire.NodeID) int64 {
 }
 
 func (m *loadSim) reading(n wire.NodeID) placement.Reading {
-	room, known := m.disks[n]
+	freeBytes, known := m.disks[n]
 	if !known {
-		room = 1 << 50
+		freeBytes = 1 << 50
 	}
 	work, sizes := map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
 	for g := range m.v.Live() {
 		w := m.weights[g.ID]
 		if g.Wants(n) {
-			sizes[g.ID], room = w.Bytes, room-3*w.Bytes
+			sizes[g.ID], freeBytes = w.Bytes, freeBytes-3*w.Bytes
 		}
 		if g.Leader == n && w.Work > 0 {
 			work[g.ID] = m.count(w.Work)
 		}
 	}
-	return placement.NewReading(room, work, sizes)
+	return placement.NewReading(freeBytes, work, sizes)
 }
 
 // count returns the rate that ten seconds show of that many requests a minute.
@@ -100,15 +100,15 @@ func (m *loadSim) rounds(count int) (moving int) {
 				readings[n.ID] = m.reading(n.ID)
 			}
 		}
-		c.Load, c.Tight = m.scales.Weigh(readings, true)
-		if plan := placed(c.Plan(m.v)); len(plan) > 0 {
-			carryOut(m.v, plan)
+		c.Load, c.Tight = m.aggregator.Weigh(readings, true)
+		if plan := placeCommands(c.Plan(m.v)); len(plan) > 0 {
+			applyPlan(m.v, plan)
 		} else {
 			from := *m.v
 			from.Groups = before
-			relief := c.Relieve(&from)
-			carryOut(m.v, relief.Commands)
-			c.Shifts = relief.Shifts(m.v)
+			rebalancing := c.Relieve(&from)
+			applyPlan(m.v, rebalancing.Commands)
+			c.Shifts = rebalancing.Shifts(m.v)
 		}
 		still := true
 		for i, g := range m.v.Groups {
@@ -162,7 +162,7 @@ func TestBusyGroupsSpreadAndConverge(t *testing.T) {
 			t.Errorf("%s: at risk are %v", zones, risks)
 		}
 
-		m.scales = placement.Scales{} // another node leads group 0
+		m.aggregator = placement.Scales{} // another node leads group 0
 		if clear(m.weights); m.rounds(10) > 0 {
 			t.Errorf("%s: groups have moved back when the load ended", zones)
 		}
@@ -214,9 +214,9 @@ func TestMovesThatFailLeaveNoShifts(t *testing.T) {
 	m.v.Groups[0].Wishes.CountOnly = true
 	m.rounds(5)
 	m.v.Groups[0].Wishes.CountOnly = false
-	relief := m.conditions.Relieve(m.v)
-	if shifts := relief.Shifts(m.v); len(relief.Commands) == 0 || len(shifts) > 0 {
-		t.Errorf("%d commands that were never proposed have left %v", len(relief.Commands), shifts)
+	rebalancing := m.conditions.Relieve(m.v)
+	if shifts := rebalancing.Shifts(m.v); len(rebalancing.Commands) == 0 || len(shifts) > 0 {
+		t.Errorf("%d commands that were never proposed have left %v", len(rebalancing.Commands), shifts)
 	}
 }
 
@@ -226,11 +226,11 @@ func TestSmallGroupsAreShedAndComeBack(t *testing.T) {
 	for id := range wire.GroupID(500) {
 		m.weights[id+1] = placement.Weight{Bytes: 900 << 10}
 	}
-	held := m.sum(m.bytes)[0]
+	usedBytes := m.sum(m.bytes)[0]
 	for n := range wire.NodeID(5) {
-		m.disks[n+1] = 3*held + 3*(256*mib+held/2)/2 + 20*mib
+		m.disks[n+1] = 3*usedBytes + 3*(256*mib+usedBytes/2)/2 + 20*mib
 	}
-	m.disks[1] = 3 * held
+	m.disks[1] = 3 * usedBytes
 	if m.rounds(40); len(m.moved) == 0 || m.rounds(10) > 0 {
 		t.Errorf("%d groups have moved, and it does not converge", len(m.moved))
 	}
@@ -291,8 +291,8 @@ func TestAFillingDiskSheds(t *testing.T) {
 		for _, n := range m.v.Topology.Nodes {
 			m.disks[n.ID] = c.others
 		}
-		held := m.sum(m.bytes)[0]
-		m.disks[1] = 3*held + gib
+		usedBytes := m.sum(m.bytes)[0]
+		m.disks[1] = 3*usedBytes + gib
 		m.rounds(10)
 		reading := m.reading(1)
 		if shed := len(m.moved); c.sheds && (reading.Filling() || shed > 3) || !c.sheds && shed > 0 {
@@ -335,12 +335,12 @@ func TestANewNodeGetsItsShareOfBusyGroups(t *testing.T) {
 
 // Under any constant load, the moves for zones, numbers, work, bytes and space end, and every setting is still met.
 func TestRandomLoads(t *testing.T) {
-	worlds := 2000
+	runs := 2000
 	if testenv.Quick() {
-		worlds /= 10
+		runs /= 10
 	}
 	moves := 0
-	for seed := range uint64(worlds) {
+	for seed := range uint64(runs) {
 		r := rand.New(rand.NewPCG(seed, 23))
 		m := randomLoadSim(t, r, int(seed%5))
 		for tries := 0; m.rounds(4) > 0; tries++ {
@@ -349,14 +349,14 @@ func TestRandomLoads(t *testing.T) {
 			}
 		}
 		for g := range m.v.Live() {
-			if err := wishesMet(m.v, g); err != nil {
+			if err := checkSettings(m.v, g); err != nil {
 				t.Fatalf("seed %d: group %d on %v + %v by %d with %+v: %v", seed, g.ID, g.Voters, g.Learners, g.Leader, g.Wishes, err)
 			}
 		}
 		moves += len(m.moved)
 	}
-	if moves < 2*worlds {
-		t.Errorf("only %d groups have moved in %d worlds", moves, worlds)
+	if moves < 2*runs {
+		t.Errorf("only %d groups have moved in %d worlds", moves, runs)
 	}
 }
 
@@ -378,9 +378,9 @@ func randomLoadSim(t *testing.T, r *rand.Rand, zoneCount int) *loadSim {
 	for id := range wire.GroupID(len(v.Groups) - 1) {
 		m.weights[id+1] = placement.Weight{Work: r.Int64N(2) << r.IntN(16), Bytes: r.Int64N(2) << (18 + r.IntN(16))}
 	}
-	for i, held := range m.sum(m.bytes) {
+	for i, usedBytes := range m.sum(m.bytes) {
 		if r.IntN(3) == 0 {
-			m.disks[wire.NodeID(i+1)] = 3*held + r.Int64N(held+gib)
+			m.disks[wire.NodeID(i+1)] = 3*usedBytes + r.Int64N(usedBytes+gib)
 		}
 	}
 	if r.IntN(3) == 0 {

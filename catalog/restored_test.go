@@ -13,9 +13,9 @@ import (
 
 // A catalog that is initialized from another cluster's state holds all of it, also after a restart. Refound refuses a catalog
 // with an identity, and a state that was not prepared for a new cluster.
-func TestRefound(t *testing.T) {
+func TestInitializeFromRestoredState(t *testing.T) {
 	source, _ := bootstrapped(t)
-	history(t, source)
+	applyEveryKind(t, source)
 	state, err := ReadState(source.View().Applied, bytes.NewReader(stateOf(t, source.View())))
 	must(t, err)
 	if state.Born || state.Identity != (Identity{}) || state.Digest() != source.View().Digest() || state.Applied != source.View().Applied {
@@ -57,7 +57,7 @@ func TestRefound(t *testing.T) {
 // FuzzReadState: no bytes make ReadState panic, and what it accepts survives a round trip.
 func FuzzReadState(f *testing.F) {
 	source, _ := bootstrapped(f)
-	history(f, source)
+	applyEveryKind(f, source)
 	f.Add(stateOf(f, source.View()))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		s, err := ReadState(5, bytes.NewReader(in))

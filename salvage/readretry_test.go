@@ -11,10 +11,10 @@ import (
 )
 
 func TestFailedReadIsRepeatedAndNamed(t *testing.T) {
-	cfg := config(t, disk{node: 1, log: "1a 1b 1c", commit: 3, compacted: 2})
+	cfg := config(t, dirSpec{node: 1, log: "1a 1b 1c", commit: 3, compacted: 2})
 	cfg.AcceptLoss, cfg.Replace = true, true
 	for failures, stays := range map[int]bool{1: false, 100: true} {
-		k := file("AB", 1, nil)
+		k := diskState("AB", 1, nil)
 		write := k.Write
 		k.Write = func(w io.Writer) error {
 			if failures--; failures >= 0 {

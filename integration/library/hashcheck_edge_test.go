@@ -17,12 +17,12 @@ import (
 func TestVoteOfAReplicaOutOfServiceOutvotesNobody(t *testing.T) {
 	withChecks(t, 3, "embedder", nil, func(t *testing.T, c *checkedCluster) {
 		check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
-		h2, h3, strike := c.hosts[2], c.hosts[3], make(chan bool, 1)
-		strike <- true
-		close(strike)
+		h2, h3, injectOnce := c.hosts[2], c.hosts[3], make(chan bool, 1)
+		injectOnce <- true
+		close(injectOnce)
 		c.faults[3].onFreeze(func(s flotilla.Frozen, format string) (flotilla.Frozen, string, error) {
 			return frozenFunc{s, func(w io.Writer) (int64, error) {
-				if h3.Stats().Checks.Outvoted == 1 && <-strike {
+				if h3.Stats().Checks.Outvoted == 1 && <-injectOnce {
 					time.Sleep(300 * time.Millisecond)
 					h2.ReportDamage(c.group, errors.New("corrupt"))
 					time.Sleep(time.Millisecond)
@@ -31,8 +31,8 @@ func TestVoteOfAReplicaOutOfServiceOutvotesNobody(t *testing.T) {
 			}}, format, nil
 		})
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
-		eventually(t, "all have the value", func() bool { return c.shows(1, "good") && c.shows(2, "good") && c.shows(3, "good") })
-		if len(strike) > 0 {
+		eventually(t, "all have the value", func() bool { return c.hasValue(1, "good") && c.hasValue(2, "good") && c.hasValue(3, "good") })
+		if len(injectOnce) > 0 {
 			t.Fatal("the fault was never met")
 		}
 	})
@@ -59,31 +59,31 @@ func TestOutvotedReplicaCanBeReinstated(t *testing.T) {
 		c.start(2)
 		check(t, os.Remove(c.evidence(3, ".txt")))
 		check(t, os.Remove(c.evidence(3, ".state")))
-		eventually(t, "it is rebuilt", func() bool { return c.shows(3, "good") })
+		eventually(t, "it is rebuilt", func() bool { return c.hasValue(3, "good") })
 	})
 }
 
-func TestSparedReplicaIsReportedUntilTheEvidenceIsMoved(t *testing.T) {
+func TestDivergedReplicaIsKeptUntilOldEvidenceIsMoved(t *testing.T) {
 	withChecks(t, 3, "embedder", nil, func(t *testing.T, c *checkedCluster) {
 		check(t, os.MkdirAll(filepath.Dir(c.evidence(3, "")), 0o700))
 		check(t, os.WriteFile(c.evidence(3, ".state"), []byte("earlier"), 0o600))
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
-		eventually(t, "it is reported", func() bool { return len(c.hosts[3].Health().Spared) == 1 && c.shows(3, "evil") })
+		eventually(t, "it is reported", func() bool { return len(c.hosts[3].Health().Spared) == 1 && c.hasValue(3, "evil") })
 		check(t, os.Remove(c.evidence(3, ".state")))
-		eventually(t, "it is rebuilt", func() bool { return c.shows(3, "good") && len(c.hosts[3].Health().Spared) == 0 })
+		eventually(t, "it is rebuilt", func() bool { return c.hasValue(3, "good") && len(c.hosts[3].Health().Spared) == 0 })
 	})
 }
 
-// A version without checks makes the next replica and leaves the mark.
-func TestLeftoverMarkSparesTheNextReplica(t *testing.T) {
+// A version without hash checks creates the next replica and leaves the divergence marker file behind.
+func TestLeftoverMarkerDoesNotAffectTheNextReplica(t *testing.T) {
 	withChecks(t, 3, "embedder", nil, func(t *testing.T, c *checkedCluster) {
 		c.outvoteAndKill()
-		mark, err := os.ReadFile(c.evidence(3, ".out"))
+		marker, err := os.ReadFile(c.evidence(3, ".out"))
 		check(t, err)
 		c.start(3)
-		eventually(t, "it is rebuilt", func() bool { return c.shows(3, "good") })
+		eventually(t, "it is rebuilt", func() bool { return c.hasValue(3, "good") })
 		c.stop(3)
-		check(t, os.WriteFile(c.evidence(3, ".out"), mark, 0o600))
+		check(t, os.WriteFile(c.evidence(3, ".out"), marker, 0o600))
 		c.start(3)
 		if s, here := c.hosts[3].Replica(c.group); !here || s.Err != nil {
 			t.Fatalf("the new replica has started with error %v", s.Err)

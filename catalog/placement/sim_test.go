@@ -11,10 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// world is a small cluster in which plans are made and carried out: catalogs that lag, leaders that die, disks that are lost.
+// simCluster is a small cluster in which plans are made and carried out: catalogs that lag, leaders that die, disks that are lost.
 // Consensus is assumed: a change takes effect at once where a majority of the voters is up and has its replica. It checks
 // what is done at each step; the first thing that is wrong stays in err.
-type world struct {
+type simCluster struct {
 	r *rand.Rand
 	// log holds the catalog after each command; each node has applied it up to applied.
 	log     []*catalog.View
@@ -25,11 +25,11 @@ type world struct {
 	groups     map[wire.GroupID]*groupState
 	// faultFree: nothing fails, no node lags, leaders are settled.
 	faultFree bool
-	busy      bool // something happened in this round
+	active    bool // something happened in this round
 	trace     func(string, ...any)
-	// tally counts what happened.
-	tally map[string]int
-	err   error
+	// counts counts what happened.
+	counts map[string]int
+	err    error
 }
 
 // groupState is a group as its own log has it.
@@ -45,7 +45,7 @@ type groupState struct {
 	broken map[wire.NodeID]bool
 }
 
-func (w *world) fail(format string, args ...any) {
+func (w *simCluster) fail(format string, args ...any) {
 	if w.err == nil {
 		w.err = fmt.Errorf(format, args...)
 	}
@@ -53,31 +53,36 @@ func (w *world) fail(format string, args ...any) {
 }
 
 // view is the catalog as node n has it.
-func (w *world) view(n wire.NodeID) *catalog.View {
+func (w *simCluster) view(n wire.NodeID) *catalog.View {
 	if w.faultFree {
 		return w.now()
 	}
 	return w.log[w.applied[n]]
 }
 
-func (w *world) chance(percent int) bool { return w.r.IntN(100) < percent }
+func (w *simCluster) chance(percent int) bool { return w.r.IntN(100) < percent }
 
 // now is the catalog as of the last command.
-func (w *world) now() *catalog.View { return w.log[len(w.log)-1] }
+func (w *simCluster) now() *catalog.View { return w.log[len(w.log)-1] }
 
-func (w *world) node(n wire.NodeID) catalog.Node { node, _ := w.now().Topology.Find(n); return node }
+func (w *simCluster) node(n wire.NodeID) catalog.Node {
+	node, _ := w.now().Topology.Find(n)
+	return node
+}
 
-func (w *world) functional(t *groupState, n wire.NodeID) bool {
+func (w *simCluster) functional(t *groupState, n wire.NodeID) bool {
 	return w.up[n] && t.replicas[n] && !t.broken[n]
 }
 
-func (w *world) intact(t *groupState, n wire.NodeID) bool {
+func (w *simCluster) intact(t *groupState, n wire.NodeID) bool {
 	return t.replicas[n] && !t.broken[n] && w.node(n).State != catalog.NodeRemoved
 }
 
-func majority(list ids, has func(n wire.NodeID) bool) bool { return 2*len(only(list, has)) > len(list) }
+func majority(list ids, has func(n wire.NodeID) bool) bool {
+	return 2*len(filter(list, has)) > len(list)
+}
 
-func only(list ids, has func(n wire.NodeID) bool) (out ids) {
+func filter(list ids, has func(n wire.NodeID) bool) (out ids) {
 	for _, n := range list {
 		if has(n) {
 			out = append(out, n)
@@ -87,7 +92,7 @@ func only(list ids, has func(n wire.NodeID) bool) (out ids) {
 }
 
 // apply has group 0 apply c.
-func (w *world) apply(c catalog.Change) catalog.Outcome {
+func (w *simCluster) apply(c catalog.Change) catalog.Outcome {
 	data, err := catalog.Encode(c)
 	if err != nil {
 		w.fail("%+v: %v", c, err)
@@ -105,16 +110,16 @@ func (w *world) apply(c catalog.Change) catalog.Outcome {
 		w.fail("%+v: version %d after %d, %v", c, next.Topology.Version, v.Topology.Version, err)
 	}
 	if result.Outcome == catalog.Done {
-		w.busy = true
+		w.active = true
 		w.log = append(w.log, &next)
 		w.trace("%T%+v", c, c)
 	}
 	return result.Outcome
 }
 
-// lead returns the leader of t, NoNode if a majority is missing.
-func (w *world) lead(t *groupState) wire.NodeID {
-	can := only(t.members.Voters, func(n wire.NodeID) bool { return w.functional(t, n) })
+// leaderOf returns the leader of t, NoNode if a majority is missing.
+func (w *simCluster) leaderOf(t *groupState) wire.NodeID {
+	can := filter(t.members.Voters, func(n wire.NodeID) bool { return w.functional(t, n) })
 	switch {
 	case 2*len(can) <= len(t.members.Voters):
 		return wire.NoNode
@@ -124,10 +129,10 @@ func (w *world) lead(t *groupState) wire.NodeID {
 	return t.leader
 }
 
-// adopt makes next the membership of t.
-func (w *world) adopt(t *groupState, next wire.Membership) {
+// setMembers makes next the membership of t.
+func (w *simCluster) setMembers(t *groupState, next wire.Membership) {
 	w.trace("group %d: %v + %v @%d", t.id, next.Voters, next.Learners, next.Index)
-	w.busy = true
+	w.active = true
 	t.members, t.index = next, next.Index
 	for n := range t.counted {
 		if !next.Contains(n) {
@@ -137,8 +142,8 @@ func (w *world) adopt(t *groupState, next wire.Membership) {
 }
 
 // step has the leader of t do what it is to do next.
-func (w *world) step(t *groupState) {
-	leader := w.lead(t)
+func (w *simCluster) step(t *groupState) {
+	leader := w.leaderOf(t)
 	if leader == wire.NoNode {
 		return
 	}
@@ -151,7 +156,7 @@ func (w *world) step(t *groupState) {
 	case placement.Report:
 		if w.faultFree || w.chance(70) {
 			w.apply(catalog.ReportMembers{ID: t.id, Members: t.members})
-			w.tally["reported"]++
+			w.counts["reported"]++
 		}
 	case placement.Change:
 		w.change(t, v, &s.Changes)
@@ -161,25 +166,25 @@ func (w *world) step(t *groupState) {
 		}
 		if w.functional(t, s.To) && (w.faultFree || w.chance(70)) {
 			w.trace("group %d: led by %d", t.id, s.To)
-			t.leader, w.busy = s.To, true
-			w.tally["handed over"]++
+			t.leader, w.active = s.To, true
+			w.counts["handed over"]++
 		}
 	}
 }
 
-// heard reports whether a node with catalog v hears n: not if n's disk is another than v says, nor if it was removed.
-func (w *world) heard(v *catalog.View, n wire.NodeID) bool {
+// isConnected reports whether a node with catalog v hears n: not if n's disk is another than v says, nor if it was removed.
+func (w *simCluster) isConnected(v *catalog.View, n wire.NodeID) bool {
 	node, _ := v.Topology.Find(n)
 	return w.up[n] && node.Generation == w.generation[n] && node.State != catalog.NodeRemoved
 }
 
 // serves reports whether a leader with catalog v hears from n that serves t.
-func (w *world) serves(t *groupState, v *catalog.View, n wire.NodeID) bool {
-	return w.heard(v, n) && t.replicas[n] && !t.broken[n]
+func (w *simCluster) serves(t *groupState, v *catalog.View, n wire.NodeID) bool {
+	return w.isConnected(v, n) && t.replicas[n] && !t.broken[n]
 }
 
 // change carries out a set of changes that was decided on by v.
-func (w *world) change(t *groupState, v *catalog.View, set *wire.ChangeSet) {
+func (w *simCluster) change(t *groupState, v *catalog.View, set *wire.ChangeSet) {
 	was := t.members
 	next, err := membership.Next(was, t.index+1, set)
 	switch {
@@ -210,17 +215,17 @@ func (w *world) change(t *groupState, v *catalog.View, set *wire.ChangeSet) {
 		}
 	}
 	if w.faultFree || w.chance(80) {
-		w.tally[fmt.Sprintf("changed, kind %d", set.Changes[0].Kind)]++
+		w.counts[fmt.Sprintf("changed, kind %d", set.Changes[0].Kind)]++
 		if slices.Contains(g.Lost, set.Changes[0].Node) {
-			w.tally["removed as lost"]++
+			w.counts["removed as lost"]++
 		}
-		w.adopt(t, next)
+		w.setMembers(t, next)
 	}
 }
 
 // promote makes a voter of a learner that has caught up, as the loop does.
-func (w *world) promote(t *groupState) {
-	leader := w.lead(t)
+func (w *simCluster) promote(t *groupState) {
+	leader := w.leaderOf(t)
 	for _, n := range t.members.Learners {
 		if leader == wire.NoNode || !w.functional(t, n) || !placement.Promotable(w.view(leader), t.id, n) || !w.faultFree && w.chance(50) {
 			continue
@@ -230,14 +235,14 @@ func (w *world) promote(t *groupState) {
 		if err != nil || next.Joint() {
 			w.fail("group %d: promote %d in %+v: %v", t.id, n, t.members, err)
 		}
-		w.adopt(t, next)
-		w.tally["promoted"]++
+		w.setMembers(t, next)
+		w.counts["promoted"]++
 		return
 	}
 }
 
 // syncReplicas has node n create and destroy its replicas, as far as it has come in the log.
-func (w *world) syncReplicas(n wire.NodeID) {
+func (w *simCluster) syncReplicas(n wire.NodeID) {
 	if w.chance(70) {
 		w.applied[n] = len(w.log) - 1
 	}
@@ -263,17 +268,17 @@ func (w *world) syncReplicas(n wire.NodeID) {
 		if g, _ := w.now().FindGroup(id); !g.Deleted && t.members.Contains(n) && !slices.Contains(g.Lost, n) {
 			w.fail("group %d: node %d ends its replica, a member of %+v", id, n, t.members)
 		}
-		w.lose(t, n)
+		w.destroyReplica(t, n)
 	}
 	slices.Sort(broken)
 	for _, b := range placement.Broken(v, n, broken) {
 		b.Generation = w.generation[n]
-		w.tally[fmt.Sprintf("broken: %v", w.apply(b))]++
+		w.counts[fmt.Sprintf("broken: %v", w.apply(b))]++
 	}
 	for _, ended := range placement.Ended(v, n, here) {
 		ended.Generation = w.generation[n]
 		w.apply(ended)
-		w.tally["ended"]++
+		w.counts["ended"]++
 	}
 	// Its replica of group 0 comes with the answer to its request to join, when it is a member there.
 	if meta, _ := w.now().FindGroup(wire.MetadataGroup); meta.Hosted(n) && !w.groups[0].replicas[n] {
@@ -281,27 +286,27 @@ func (w *world) syncReplicas(n wire.NodeID) {
 	}
 }
 
-func (w *world) create(t *groupState, n wire.NodeID) {
+func (w *simCluster) create(t *groupState, n wire.NodeID) {
 	if t.counted[n] {
 		w.fail("group %d: node %d makes a replica again, a member of %+v since it had one", t.id, n, t.members)
 	}
 	w.trace("group %d: replica at %d", t.id, n)
-	t.replicas[n], w.busy = true, true
+	t.replicas[n], w.active = true, true
 }
 
-// lose destroys n's replica.
-func (w *world) lose(t *groupState, n wire.NodeID) {
+// destroyReplica destroys n's replica.
+func (w *simCluster) destroyReplica(t *groupState, n wire.NodeID) {
 	if t.replicas[n] && t.members.Contains(n) {
 		t.counted[n] = true
 	}
 	delete(t.replicas, n)
 	delete(t.broken, n)
-	w.busy = true
+	w.active = true
 }
 
 // round runs one iteration of every node's control loop.
-func (w *world) round() {
-	w.busy = false
+func (w *simCluster) round() {
+	w.active = false
 	w.plan()
 	for _, id := range w.ids() {
 		t := w.groups[id]
@@ -318,7 +323,7 @@ func (w *world) round() {
 }
 
 // ids returns the groups in a random order that is the same for the same seed.
-func (w *world) ids() []wire.GroupID {
+func (w *simCluster) ids() []wire.GroupID {
 	var out []wire.GroupID
 	for i := range w.now().Groups {
 		out = append(out, w.now().Groups[i].ID)

@@ -10,9 +10,9 @@ import (
 	"flotilla/salvage"
 )
 
-// rescuable is a damaged file. Each question mark in its state stands for a part that no other file has.
-func rescuable(state string) salvage.Kept {
-	k := file(state, 1, errors.New("a wrong bit"))
+// repairable is a damaged file. Each question mark in its state stands for a part that no other file has.
+func repairable(state string) salvage.Kept {
+	k := diskState(state, 1, errors.New("a wrong bit"))
 	k.Rescue = func(w io.Writer, _ []string) (loss salvage.Loss, err error) {
 		if n := strings.Count(state, "?"); n > 0 {
 			loss = salvage.Loss{Keys: [][]byte{[]byte("k")}, Notes: []string{"some is gone"}, Share: float64(n) / float64(len(state))}
@@ -24,17 +24,17 @@ func rescuable(state string) salvage.Kept {
 	return k
 }
 
-func TestSaveRescuesDamagedFiles(t *testing.T) {
-	corrupted, gap := disk{node: 1, log: "1a 1rotten", corrupt: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+func TestSaveRepairsDamagedFiles(t *testing.T) {
+	corrupted, gap := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}, dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	for name, tc := range map[string]struct {
-		disk  disk
+		disk  dirSpec
 		files []salvage.Kept
 		want  string
 	}{
-		"an older one becomes whole": {gap, []salvage.Kept{rescuable("A?C"), rescuable("AB")}, "ABcd"},
-		"a key is gone":              {gap, []salvage.Kept{rescuable("??C"), rescuable("A?C")}, "A?Cd!"},
-		"the log's tail has all":     {disk{node: 1, log: "1a 1b 1c", commit: 1}, []salvage.Kept{rescuable("A?C")}, "abc"},
-		"most is gone":               {corrupted, []salvage.Kept{rescuable("??C"), file("AB", 1, nil)}, "AB"},
+		"an older one becomes whole": {gap, []salvage.Kept{repairable("A?C"), repairable("AB")}, "ABcd"},
+		"a key is gone":              {gap, []salvage.Kept{repairable("??C"), repairable("A?C")}, "A?Cd!"},
+		"the log's tail has all":     {dirSpec{node: 1, log: "1a 1b 1c", commit: 1}, []salvage.Kept{repairable("A?C")}, "abc"},
+		"most is gone":               {corrupted, []salvage.Kept{repairable("??C"), diskState("AB", 1, nil)}, "AB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, tc.disk)

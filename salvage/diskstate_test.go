@@ -14,8 +14,8 @@ import (
 	"flotilla/salvage"
 )
 
-// file is a machine's state of group 1, with one letter for each entry.
-func file(state string, term flotilla.Term, damage error) salvage.Kept {
+// diskState is a machine's state of group 1, with one letter for each entry.
+func diskState(state string, term flotilla.Term, damage error) salvage.Kept {
 	return salvage.Kept{Path: state, Group: 1, Index: flotilla.Index(len(state)), Term: term, Write: func(w io.Writer) error {
 		_, err := io.WriteString(w, state)
 		return errors.Join(err, damage)
@@ -23,20 +23,20 @@ func file(state string, term flotilla.Term, damage error) salvage.Kept {
 }
 
 func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
-	cfg := config(t, disk{node: 1, log: "1a 1b", commit: 2, snapshot: "XY"}, disk{node: 2, log: "1a 1b", commit: 2})
+	cfg := config(t, dirSpec{node: 1, log: "1a 1b", commit: 2, snapshot: "XY"}, dirSpec{node: 2, log: "1a 1b", commit: 2})
 	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
-		return map[string][]salvage.Kept{cfg.Dirs[0]: {file("XYZ", 1, nil)}}[dir], nil
+		return map[string][]salvage.Kept{cfg.Dirs[0]: {diskState("XYZ", 1, nil)}}[dir], nil
 	}
-	mark := hashcheck.MarkerPath(cfg.Dirs[0], 1)
-	check(t, os.MkdirAll(filepath.Dir(mark), 0o700))
-	check(t, os.WriteFile(mark, []byte("0\n"), 0o600))
+	marker := hashcheck.MarkerPath(cfg.Dirs[0], 1)
+	check(t, os.MkdirAll(filepath.Dir(marker), 0o700))
+	check(t, os.WriteFile(marker, []byte("0\n"), 0o600))
 	report, err := salvage.Save(t.Context(), cfg)
 	check(t, err)
 	if got := saved(t, cfg.Archive); got != "ab" {
 		t.Errorf("saved %q, want what the logs give: %+v", got, report)
 	}
 
-	check(t, os.WriteFile(mark, []byte("7\n"), 0o600))
+	check(t, os.WriteFile(marker, []byte("7\n"), 0o600))
 	check(t, os.Remove(cfg.Archive))
 	report, err = salvage.Save(t.Context(), cfg)
 	check(t, err)
@@ -46,24 +46,24 @@ func TestSaveLeavesOutTheStateOfADivergedReplica(t *testing.T) {
 }
 
 func TestSaveUsesTheFileOfAMachine(t *testing.T) {
-	corrupted, gap := disk{node: 1, log: "1a 1rotten", corrupt: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
-	foreign := file("XYZ", 1, nil)
+	corrupted, gap := dirSpec{node: 1, log: "1a 1rotten", corrupt: "rotten"}, dirSpec{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	foreign := diskState("XYZ", 1, nil)
 	foreign.Err = errors.New("of another cluster")
-	aside := file("XYZ", 1, nil)
-	aside.Doubtful = true
+	quarantined := diskState("XYZ", 1, nil)
+	quarantined.Doubtful = true
 	for name, tc := range map[string]struct {
-		disk  disk
+		disk  dirSpec
 		files []salvage.Kept
 		want  string
 	}{
-		"the log is damaged":      {corrupted, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
-		"the log continues it":    {gap, []salvage.Kept{file("AB", 1, nil)}, "ABcd"},
-		"the log knows its term":  {gap, []salvage.Kept{file("ABC", 0, nil)}, "ABCd"},
-		"the log has as much":     {disk{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{file("AB", 1, nil)}, "ab"},
-		"the newest is damaged":   {corrupted, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
-		"the newest was given up": {gap, []salvage.Kept{aside, file("AB", 1, nil)}, "ABcd"},
-		"only that one is left":   {gap, []salvage.Kept{aside}, "XYZd"},
-		"the newest is foreign":   {corrupted, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
+		"the log is damaged":      {corrupted, []salvage.Kept{diskState("A", 1, nil), diskState("AB", 1, nil)}, "AB"},
+		"the log continues it":    {gap, []salvage.Kept{diskState("AB", 1, nil)}, "ABcd"},
+		"the log knows its term":  {gap, []salvage.Kept{diskState("ABC", 0, nil)}, "ABCd"},
+		"the log has as much":     {dirSpec{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{diskState("AB", 1, nil)}, "ab"},
+		"the newest is damaged":   {corrupted, []salvage.Kept{diskState("AB?", 1, errors.New("a wrong bit")), diskState("AB", 1, nil)}, "AB"},
+		"the newest was given up": {gap, []salvage.Kept{quarantined, diskState("AB", 1, nil)}, "ABcd"},
+		"only that one is left":   {gap, []salvage.Kept{quarantined}, "XYZd"},
+		"the newest is foreign":   {corrupted, []salvage.Kept{foreign, diskState("AB", 1, nil)}, "AB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, tc.disk)
@@ -83,8 +83,8 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 
 // Node 1 led in term 1, and has a long tail that was never committed. The others have shortened their logs without a snapshot file.
 func TestFileOfAMachineBeatsAStaleTail(t *testing.T) {
-	stale := disk{node: 1, log: "1a 1x 1y 1z", commit: 1}
-	intact := disk{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}
+	stale := dirSpec{node: 1, log: "1a 1x 1y 1z", commit: 1}
+	intact := dirSpec{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}
 	other := intact
 	other.node = 3
 	cfg := config(t, stale, intact, other)
@@ -93,7 +93,7 @@ func TestFileOfAMachineBeatsAStaleTail(t *testing.T) {
 		if dir == cfg.Dirs[0] {
 			return nil, nil
 		}
-		return []salvage.Kept{file("abc", 2, nil)}, nil
+		return []salvage.Kept{diskState("abc", 2, nil)}, nil
 	}
 	report, err := salvage.Save(t.Context(), cfg)
 	check(t, err)

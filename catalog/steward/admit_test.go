@@ -15,22 +15,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// onlyMeta is group 0 of one node: what is proposed is applied at once, and counted.
-type onlyMeta struct {
+// fakeMeta is group 0 of one node: what is proposed is applied at once, and counted.
+type fakeMeta struct {
 	Meta
 	mu       sync.Mutex
 	view     catalog.View
 	proposed int
 }
 
-func (m *onlyMeta) View() *catalog.View {
+func (m *fakeMeta) View() *catalog.View {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.view
 	return &v
 }
 
-func (m *onlyMeta) ProposeMeta(_ context.Context, command []byte) ([]byte, error) {
+func (m *fakeMeta) ProposeMeta(_ context.Context, command []byte) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	at := m.view.Applied + 1
@@ -42,16 +42,16 @@ func (m *onlyMeta) ProposeMeta(_ context.Context, command []byte) ([]byte, error
 	return results[0], nil
 }
 
-func (m *onlyMeta) CatchUp(context.Context) error { return nil }
+func (m *fakeMeta) CatchUp(context.Context) error { return nil }
 
-func (m *onlyMeta) count() int {
+func (m *fakeMeta) count() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.proposed
 }
 
-// member is a steward that keeps the CA's key.
-func member(t *testing.T) (*Steward, *onlyMeta) {
+// newTestSteward is a steward that keeps the CA's key.
+func newTestSteward(t *testing.T) (*Steward, *fakeMeta) {
 	t.Helper()
 	ca, err := pki.CreateCA("alpha")
 	if err != nil {
@@ -65,7 +65,7 @@ func member(t *testing.T) (*Steward, *onlyMeta) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &onlyMeta{view: someView(t)}
+	m := &fakeMeta{view: someView(t)}
 	m.view.Topology.Nodes[0].Generation = 5
 	return New(Config{
 		Self: 1, Meta: m, TLS: pki.NewSource(c),
@@ -108,7 +108,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 // just made the token, but does not become a member.
 func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		s, m := member(t)
+		s, m := newTestSteward(t)
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
 		if err != nil {
 			t.Fatal(err)
@@ -158,7 +158,7 @@ func TestAddressesOfJoiners(t *testing.T) {
 		"", "n", "n:", ":7", "n:0", "n:65536", "n:seven", "0.0.0.0:7", "[::]:7", "n\x1b[2J:7", "n\r\n:7", "n m:7", "\u202en:7", "n:7\x00",
 		strings.Repeat("n", maxText) + ":7",
 	} {
-		s, m := member(t)
+		s, m := newTestSteward(t)
 		q := admitRequest{Node: 7, Generation: 5, Addr: addr, Version: "v1"}
 		if _, err := s.HandleJoin(t.Context(), 7, q.append(nil)); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != 0 {
 			t.Errorf("node 7 joins at %q: %v, %d proposals", addr, err, m.count())
@@ -173,7 +173,7 @@ func TestAddressesOfJoiners(t *testing.T) {
 
 // A cluster has MaxNodes nodes at most. A further node is refused with that reason, while a known one is still admitted.
 func TestNodesThatAClusterCanHave(t *testing.T) {
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	for id := wire.NodeID(2); id <= MaxNodes; id++ {
 		m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: id, Addr: "n:7", State: catalog.NodeListed})
 	}
@@ -198,7 +198,7 @@ func TestNodesThatAClusterCanHave(t *testing.T) {
 
 // A node makes a token only if its key is that of the CA by which joiners verify the members.
 func TestTokenNeedsTheKeyOfTheClustersCA(t *testing.T) {
-	s, m := member(t)
+	s, m := newTestSteward(t)
 	admin := s.Admin()
 	text, err := admin.JoinToken(t.Context())
 	if err != nil {

@@ -29,7 +29,8 @@ const (
 
 	// auditInterval is the time between two reads of all keys. It is well below the time in which every hot key is rewritten.
 	auditInterval = 10 * time.Second
-	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then stays unchanged for hours in old files and snapshots.
+	// Most writes cycle through the hot keys. Every coldInterval-th goes to a cold key, which then stays unchanged for
+	// hours in old files and snapshots.
 	hotKeys, coldKeys, coldInterval = 512, 2048, 50
 )
 

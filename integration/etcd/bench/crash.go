@@ -17,8 +17,9 @@ import (
 )
 
 var (
-	kills            = flag.Int("kills", 9, "crash: kills of each system's leader")
-	putTimeout       = flag.Duration("try", 50*time.Millisecond, "crash: time after which the client gives up a put, which is also how exact the gap is")
+	kills      = flag.Int("kills", 9, "crash: kills of each system's leader")
+	putTimeout = flag.Duration("try", 50*time.Millisecond,
+		"crash: time after which the client gives up a put, which is also how exact the gap is")
 	timeBetweenKills = flag.Duration("between", 3*time.Second, "crash: time of writes before each kill, in which a restarted node settles")
 )
 

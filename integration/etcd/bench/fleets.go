@@ -96,7 +96,8 @@ func checkOpenFiles(cells []subject) error {
 			files = 2*files + perEtcd*cell.Tenants
 		}
 		if uint64(files+otherFiles) > limit.Cur {
-			return fmt.Errorf("%s, %s: the clients need %d open files and may have %d; raise ulimit -n", cell.Load, cell.size(), files+otherFiles, limit.Cur)
+			return fmt.Errorf("%s, %s: the clients need %d open files and may have %d; raise ulimit -n",
+				cell.Load, cell.size(), files+otherFiles, limit.Cur)
 		}
 	}
 	return nil

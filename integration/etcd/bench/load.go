@@ -49,7 +49,8 @@ func (p pool) shared(clients, keys int, r workload.Request) *load {
 func (p pool) separate(clients int, rate float64, mix workload.Mix, r workload.Request) *load {
 	tenants := make([]workload.Tenant, clients)
 	for i := range tenants {
-		tenants[i] = workload.Tenant{Name: fmt.Sprint("client ", i), Subprefix: fmt.Sprint("c", i, "/"), Conns: []workload.Conn{p.of(i).ActiveConnection()}}
+		conns := []workload.Conn{p.of(i).ActiveConnection()}
+		tenants[i] = workload.Tenant{Name: fmt.Sprint("client ", i), Subprefix: fmt.Sprint("c", i, "/"), Conns: conns}
 	}
 	if rate > 0 {
 		clients = 1 // a paced load counts them per tenant

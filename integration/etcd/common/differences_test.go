@@ -90,7 +90,8 @@ func compare(results map[string]result, list []difference, kind string) (counts 
 		counts[got.outcome]++
 		switch {
 		case got.outcome != want.outcome:
-			mismatches = append(mismatches, fmt.Sprintf("%s: got %s, want %s (%s)\n%s", name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
+			mismatches = append(mismatches,
+				fmt.Sprintf("%s: got %s, want %s (%s)\n%s", name, cmp.Or(got.outcome, "no result"), want.outcome, want.why, got.output))
 		case !strings.Contains(got.output, want.says):
 			mismatches = append(mismatches, fmt.Sprintf("%s: its output lacks %q (%s)\n%s", name, want.says, want.why, got.output))
 		}

@@ -111,7 +111,8 @@ func paced(rate float64, kinds ...workload.Kind) workload.Config {
 func TestEveryKindIsSentAtItsRate(t *testing.T) {
 	simulate(t, func(b *testNode) {
 		steady := []workload.Kind{
-			workload.Put, workload.Get, workload.Update, workload.List, workload.Count, workload.Grant, workload.Progress, workload.Status, workload.Compact,
+			workload.Put, workload.Get, workload.Update, workload.List, workload.Count, workload.Grant, workload.Progress,
+			workload.Status, workload.Compact,
 		}
 		cfg := paced(5, append(steady, workload.Create, workload.Delete)...)
 		cfg.Mix.Resources, cfg.Mix.Watches = 2, 4
@@ -250,7 +251,8 @@ func TestALoadStopsAtMaxGrowth(t *testing.T) {
 		tenant.MaxGrowth = 4096
 		r, _, err := b.play(paced(200, workload.Put), tenant)
 		st, _ := pb.NewMaintenanceClient(tenant.Conns[0]).Status(b.Context(), &pb.StatusRequest{})
-		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 || r.Failed != 0 || st.DbSize > tenant.MaxGrowth {
+		if !errors.Is(err, workload.ErrNoQuota) || errors.Is(err, workload.ErrWrong) || r.All.Count == 0 || r.Failed != 0 ||
+			st.DbSize > tenant.MaxGrowth {
 			b.Errorf("%+v, %v, and a size of %d", r, err, st.DbSize)
 		}
 	})

@@ -171,7 +171,8 @@ func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 
 // pages moves request through its range.
 func pages(
-	ctx context.Context, read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), request *pb.RangeRequest, visit func(*pb.RangeResponse) error,
+	ctx context.Context, read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error),
+	request *pb.RangeRequest, visit func(*pb.RangeResponse) error,
 ) error {
 	for {
 		page, err := read(ctx, request)

@@ -11,15 +11,15 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Limits on answers, in bytes. The text of mvccwire.ErrAnswerTooLarge names them.
+// Limits on responses, in bytes. The text of mvccwire.ErrAnswerTooLarge names them.
 const (
-	maxQueryAnswer   = 1 << 30
-	maxCommandAnswer = 64 << 20 // a command beyond it is refused, so it is part of the format
+	maxQueryResponse   = 1 << 30
+	maxCommandResponse = 64 << 20 // a command beyond it is refused, so it is part of the format
 
-	// Batches differ between replicas, so their size must not decide what is applied. Beyond maxBatchAnswers, a command takes
-	// effect, but its answer is dropped if it is longer than smallAnswer.
-	maxBatchAnswers = 256 << 20
-	smallAnswer     = 1 << 10
+	// Batches differ between replicas, so their size must not decide what is applied. Beyond maxBatchResponses, a command takes
+	// effect, but its response is dropped if it is longer than smallResponse.
+	maxBatchResponses = 256 << 20
+	smallResponse     = 1 << 10
 )
 
 // Apply implements flotilla.StateMachine. The changes are in memory when it returns, and reach the file later. It fails only if
@@ -28,7 +28,7 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.ApplyMetered(batch, nil)
 }
 
-// ApplyMetered is Apply within what meter allows. A command whose answer gets no memory still takes effect, and is
+// ApplyMetered is Apply within what meter allows. A command whose response gets no memory still takes effect, and is
 // answered with ErrAnswerDropped. A nil meter allows everything.
 func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	if len(batch) == 0 {
@@ -62,7 +62,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	if large {
 		d.overflow.to = m.store
 	}
-	results := d.applyAll(batch, m.store.batchAnswers)
+	results := d.applyAll(batch, m.store.batchResponses)
 	if large {
 		m.commitLarge(d)
 	}
@@ -73,7 +73,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
 		return nil, err
 	}
-	m.store.notifyApplied(m.group, before, d.Revision, d.notices) // wakes the watches; see Observer
+	m.store.notifyApplied(m.group, before, d.Revision, d.leaseEvents) // wakes the watches; see Observer
 	return results, nil
 }
 
@@ -85,20 +85,20 @@ func (m *Machine) forgetDraft() {
 	_ = m.publish(&v) // a machine that has failed holds no changes
 }
 
-func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
+func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 	results := make([][]byte, len(batch))
 	d.out = make([]byte, 0, 24*len(batch))
 	for i, c := range batch {
-		d.beginAnswer(maxCommandAnswer)
-		d.advance()
+		d.beginResponse(maxCommandResponse)
+		d.reportProgress()
 		err := d.apply(c)
 		if d.data.Err != nil {
 			return nil
 		}
-		if err == nil && (d.skipped > 0 || len(d.out) > smallAnswer && d.kept+int64(len(d.out)) > int64(maxAnswers)) {
+		if err == nil && (d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
 			err = mvccwire.ErrAnswerDropped
 		}
-		results[i] = d.endAnswer(err)
+		results[i] = d.endResponse(err)
 		d.kept += int64(len(results[i]))
 		d.applied, d.term = int64(c.Index), int64(c.Term)
 	}
@@ -107,21 +107,21 @@ func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 
 // apply carries out all of a command or nothing. Its error is a Refusal.
 func (d *draft) apply(c flotilla.Command) error {
-	before, notices := d.head, len(d.notices)
+	before, leaseEvents := d.head, len(d.leaseEvents)
 	err := d.command(c)
 	if err == nil {
-		d.Revision = d.now()
+		d.Revision = d.currentRevision()
 	} else {
-		d.head, d.notices = before, d.notices[:notices]
+		d.head, d.leaseEvents = before, d.leaseEvents[:leaseEvents]
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
 		}
 		if reason, diverged := err.(divergence); diverged {
-			err = d.noteDivergence(reason, c.Data)
+			err = d.recordDivergence(reason, c.Data)
 		}
 	}
 	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
-	d.settleAlarm(before.freeBytes(), err)
+	d.updateAlarm(before.freeBytes(), err)
 	return err
 }
 
@@ -138,7 +138,7 @@ func (d *draft) command(c flotilla.Command) error {
 			return mvccwire.ErrRetired
 		}
 	}
-	if err := d.guardCommand(op, message); err != nil {
+	if err := d.checkLinkedCommand(op, message); err != nil {
 		return err
 	}
 	if op == mvccwire.OpLink || op == mvccwire.OpReplay {

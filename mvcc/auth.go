@@ -285,11 +285,11 @@ func (d *draft) describeAuth(r *authRequest) error {
 			items = append(items, p.Append(nil))
 		}
 	}
-	return d.answerList(field, slices.Values(items))
+	return d.appendList(field, slices.Values(items))
 }
 
 func (d *draft) listNames(field int, table byte) error {
-	return d.answerList(field, func(yield func([]byte) bool) {
+	return d.appendList(field, func(yield func([]byte) bool) {
 		d.eachEntry(table, "", func(name, _ []byte) bool { return yield(name) })
 	})
 }

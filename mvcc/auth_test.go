@@ -393,7 +393,7 @@ func BenchmarkRights(b *testing.B) {
 	}
 }
 
-func TestARememberedReadServesOneUserUntilRightsChange(t *testing.T) {
+func TestACachedPermissionServesOneUserUntilRightsChange(t *testing.T) {
 	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	r.expect(nil, addUser("bob"))
 	get := request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a1")})

@@ -10,7 +10,7 @@ import (
 )
 
 // Users and roles are in tables of the file, like keys, so they take no memory while nobody asks for them. A role's permissions
-// are there twice: as they were granted, for the answers of the Auth service, and merged into disjoint intervals, so that a check
+// are there twice: as they were granted, for the responses of the Auth service, and merged into disjoint intervals, so that a check
 // is one seek however many the role has. The intervals follow from the role, and are in no snapshot.
 
 // access is what a request does with keys. Its numbers are those of etcd's Permission.Type, which adds readWrite.
@@ -23,8 +23,8 @@ const (
 	readWrite = 2
 )
 
-// maxSpelledRole is the longest name of a role that the table of intervals stores in full. It stores the SHA-256 of a longer one.
-const maxSpelledRole = 64
+// maxUnhashedRole is the longest name of a role that the table of intervals stores in full. It stores the SHA-256 of a longer one.
+const maxUnhashedRole = 64
 
 // What follows the role and the access in a key of the table of intervals.
 const (
@@ -44,9 +44,9 @@ func roleKey(b []byte, name string) []byte { return append(append(b, tableRoles)
 
 // intervalsKey returns what the keys of a role's intervals for one access begin with.
 func intervalsKey(b, role []byte, a access) []byte {
-	if len(role) > maxSpelledRole {
+	if len(role) > maxUnhashedRole {
 		sum := sha256.Sum256(role)
-		return append(append(append(b, tableIntervals, maxSpelledRole+1), sum[:]...), byte(a))
+		return append(append(append(b, tableIntervals, maxUnhashedRole+1), sum[:]...), byte(a))
 	}
 	return append(append(append(b, tableIntervals, byte(len(role))), role...), byte(a))
 }
@@ -111,7 +111,7 @@ func (d *draft) role(name string) (_ state.Role, found bool) {
 // eachEntry yields the names and values of the table of users or of roles, from a name on.
 func (d *draft) eachEntry(table byte, from string, yield func(name, value []byte) bool) {
 	d.data.Scan(append([]byte{table}, from...), []byte{table + 1}, func(key, value []byte) bool {
-		d.stepOver(len(value))
+		d.stepBytesRead(len(value))
 		return yield(key[1:], value)
 	})
 }

@@ -104,7 +104,7 @@ func BenchmarkFleet(b *testing.B) {
 		r.tick(mvcc.TicksPerSecond)
 	})
 	b.ReportMetric(float64(testenv.LiveHeap()-before)/(1<<20), "heap-MiB")
-	r.tick(untilRest)
+	r.tick(tickUntilIdle)
 	rest := testenv.LiveHeap()
 	fleet = nil
 	r.store.Abandon()

@@ -28,7 +28,7 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 		if s := r.Summary(); s.Revision != 1006 || s.Compacted != 1006 || !proto.Equal(keys(r), keys(old)) {
 			t.Fatalf("%+v with %v, want revision 1006 and %v", s, keys(r), keys(old))
 		}
-		r.tick(untilRest)
+		r.tick(tickUntilIdle)
 	}
 	r.make(1).apply(request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 7}), put("a", 1))
 	if left := keys(r).Kvs; len(left) != 1 || left[0].ModRevision != 1008 {

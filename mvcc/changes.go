@@ -19,7 +19,7 @@ type Event struct {
 // eventOverhead is what an Event takes in a list that grows, besides its records.
 const eventOverhead = 128
 
-// Changes is a piece of a keyspace's history.
+// Changes is a part of a keyspace's history.
 type Changes struct {
 	Events    []Event // whole revisions, in order
 	Through   int64   // no event up to this revision is missing; at most Revision
@@ -27,7 +27,7 @@ type Changes struct {
 	Compacted int64   // if not 0, the history begins only here, and there are no Events
 }
 
-// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes , however large that
+// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes, however large that
 // is. If from is in the future, it leaves the file closed.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
@@ -65,7 +65,7 @@ func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest
 	return s.Changes, err
 }
 
-// SliceQuery asks for a piece of the history of a bounded size.
+// SliceQuery asks for a part of the history of a bounded size.
 type SliceQuery struct {
 	// The slice begins in revision From, after the first Skip changes. Skip is 0 or the Rest of the slice before.
 	From, Skip int64

@@ -6,7 +6,8 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// compact hides the history before revision and takes it off the size, with one lookup. The sweep removes it later.
+// compact hides the history before revision and takes it off the size, with one lookup. The sweep, a garbage collection in the background,
+// removes it from the file later.
 func (d *draft) compact(revision int64) error {
 	if revision == d.Compacted {
 		return mvccwire.ErrCompacted
@@ -22,7 +23,7 @@ func (d *draft) compact(revision int64) error {
 	return nil
 }
 
-// sweep records how far compacted history has been removed from the file. It differs between replicas, and affects no answer.
+// sweep records how far compacted history has been removed from the file. It differs between replicas, and affects no response.
 type sweep struct {
 	goal    int64    // the compact revision that it works towards or has reached; the history after it is whole
 	next    position // the first record that it has not dealt with
@@ -33,10 +34,10 @@ type sweep struct {
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
-// addSweepDebt makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
-func (m *Machine) addSweepDebt(written int64) {
+// addSweepWork makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
+func (m *Machine) addSweepWork(written int64) {
 	if m.view.Load().sweep.running {
-		m.plan.owed += 2 * written
+		m.plan.pendingBytes += 2 * written
 	}
 }
 
@@ -48,16 +49,16 @@ const sweepShare = 4
 // After a slice that has done more than was due, it runs none until the excess is used up.
 func (m *Machine) advanceSweep() error {
 	p, perTick := &m.plan, m.store.options.FlushBytes
-	for p.owed += perTick; p.owed > 0; {
-		work, err := m.sweepSlice(p.goal)
+	for p.pendingBytes += perTick; p.pendingBytes > 0; {
+		work, err := m.sweepSlice(p.sweepGoal)
 		if err != nil {
-			p.owed -= perTick // as it was, so that the next call tries again
+			p.pendingBytes -= perTick // as it was, so that the next call tries again
 			return err
 		}
-		p.owed -= max(work, perTick)
+		p.pendingBytes -= max(work, perTick)
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
-			p.sweep, p.owed = 0, 0
+			p.sweep, p.pendingBytes = 0, 0
 		}
 	}
 	return nil

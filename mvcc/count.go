@@ -42,7 +42,7 @@ func (m *milestones) add(key []byte, left int64) {
 // next returns the position of the first milestone after key.
 func (t *rangeCount) next(key []byte) int {
 	i, found := slices.BinarySearchFunc(t.keys, key, bytes.Compare)
-	return i + int(flag(found))
+	return i + int(boolToInt(found))
 }
 
 // memory includes the keys that t shares with other cached counts.
@@ -81,7 +81,7 @@ func (d *draft) countCached(s span, revision int64) int64 {
 	if i < len(t.keys) {
 		s.end, beyond = t.keys[i], t.left[i]
 	}
-	count, added := d.placeMilestones(s, revision, beyond)
+	count, added := d.sampleMilestones(s, revision, beyond)
 	if len(added.keys) > 0 {
 		t.keys, t.left = slices.Concat(t.keys[:i], added.keys, t.keys[i:]), slices.Concat(t.left[:i], added.left, t.left[i:])
 		known = nil
@@ -92,15 +92,15 @@ func (d *draft) countCached(s span, revision int64) int64 {
 	return count
 }
 
-// placeMilestones scans s, and returns its count and new milestones within it. beyond is the number of keys between the end of s and
+// sampleMilestones scans s, and returns its count and new milestones within it. beyond is the number of keys between the end of s and
 // the end of the whole range, and is included in all counts.
-func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, placed milestones) {
+func (d *draft) sampleMilestones(s span, revision, beyond int64) (count int64, sampled milestones) {
 	keys, last := tree.Reader{Map: d.data.Map}, int64(0)
 	visit := func(key, value []byte) bool {
 		d.step()
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
 			if count-last >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				placed.add(bytes.Clone(key[1:]), -count) // the total is added below
+				sampled.add(bytes.Clone(key[1:]), -count) // the total is added below
 				last = count
 				if !keys.Once { // the second scan goes on from here
 					return false
@@ -111,17 +111,17 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 		return d.data.Err == nil
 	}
 	// The keys up to the first milestone will be counted again. The others will not, so they stay out of the cache of nodes.
-	if keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit); len(placed.keys) > 0 {
+	if keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit); len(sampled.keys) > 0 {
 		keys.Once = true
-		keys.Scan(latestKey(nil, placed.keys[0]), s.tableEnd(), visit)
+		keys.Scan(latestKey(nil, sampled.keys[0]), s.tableEnd(), visit)
 	}
 	if d.data.Err == nil {
 		d.data.Err = keys.Err
 	}
-	for i := range placed.left {
-		placed.left[i] += count + beyond
+	for i := range sampled.left {
+		sampled.left[i] += count + beyond
 	}
-	return count + beyond, placed
+	return count + beyond, sampled
 }
 
 // rangeCountAt returns the cached count for end and revision, together with its entry. Failing that, it derives one from the count
@@ -139,41 +139,41 @@ func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *c
 	case nearest.revision == revision:
 		return nearest.rangeCount, nearest
 	}
-	return rangeCount{end: nearest.end, revision: revision, milestones: d.carry(&nearest.rangeCount, revision)}, nil
+	return rangeCount{end: nearest.end, revision: revision, milestones: d.milestonesAt(&nearest.rangeCount, revision)}, nil
 }
 
 func (t *rangeCount) distance(revision int64) int64 {
 	return max(t.revision-revision, revision-t.revision)
 }
 
-// carry returns the milestones of t as they are at another revision. It returns none if the changes in between take longer to read
+// milestonesAt returns the milestones of t as they are at another revision. It returns none if the changes in between take longer to read
 // than the keys take to count.
-func (d *draft) carry(t *rangeCount, revision int64) milestones {
+func (d *draft) milestonesAt(t *rangeCount, revision int64) milestones {
 	steps := t.left[0]
 	if t.distance(revision) > steps/recordSteps {
 		return milestones{}
 	}
 	gains := make([]int64, 1+len(t.keys)) // net new keys between milestones, indexed by rangeCount.next; gains[0] is ignored
-	var place int                         // the index in gains of the last record's key
+	var slot int                          // the index in gains of the last record's key
 	var obsolete int64                    // head.obsolete after the last record, if that has replaced no pair
 	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not show
 	// the latter, because an imported history may have gaps. But draft.index raises head.obsolete when it replaces a pair, and each
-	// record has the value from before its change. So settle makes the subtraction one record late, when that value is known.
-	settle := func(after int64) { gains[place], place = gains[place]-flag(after > obsolete), 0 }
+	// record has the value from before its change. So subtractReplaced makes the subtraction one record late, when that value is known.
+	subtractReplaced := func(after int64) { gains[slot], slot = gains[slot]-boolToInt(after > obsolete), 0 }
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
 	d.data.Once = true
 	d.eachRecord(position{min(t.revision, revision) + 1, 0}, d.Revision, func(r record) bool {
-		if settle(r.obsolete); r.revision > max(t.revision, revision) {
+		if subtractReplaced(r.obsolete); r.revision > max(t.revision, revision) {
 			return false
 		}
 		if key := r.decode().Key; t.end == "\x00" || string(key) < t.end {
-			place, obsolete = t.next(key), r.obsolete+flag(r.deleted)*int64(len(r.pair)+recordOverhead)
-			gains[place] += flag(!r.deleted)
+			slot, obsolete = t.next(key), r.obsolete+boolToInt(r.deleted)*int64(len(r.pair)+recordOverhead)
+			gains[slot] += boolToInt(!r.deleted)
 		}
 		steps -= recordSteps + int64(len(r.pair)/(recordSteps*stepBytes))
 		return steps >= 0 && d.data.Err == nil
 	})
-	if settle(d.obsolete); steps < 0 {
+	if subtractReplaced(d.obsolete); steps < 0 {
 		return milestones{}
 	}
 	left, gain := gains[1:], int64(0) // each gain is read before a count takes its place

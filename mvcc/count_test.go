@@ -163,7 +163,7 @@ func TestAPagedListIsLinear(t *testing.T) {
 			}
 		}
 		if left%5000 == 0 {
-			r.tick(untilRest)
+			r.tick(tickUntilIdle)
 		}
 		cheaply(countAll(0))
 		got := cheaply(page)
@@ -210,7 +210,7 @@ func TestAnInterruptedCountIsNotCached(t *testing.T) {
 	}
 	check("stopped", stop, func() error { return stop })
 	check("restored", nil, func() error { return r.Restore(r.index, bytes.NewReader(saved)) })
-	r.tick(untilRest)
+	r.tick(tickUntilIdle)
 	file, err := os.ReadFile(r.path())
 	must(t, err)
 	must(t, os.WriteFile(r.path(), bytes.ReplaceAll(file, []byte("k001999"), []byte("k001998")), 0o600))

@@ -15,7 +15,7 @@ import (
 )
 
 // A failed read is handled in two steps, so that a transient error costs no rebuild. The first step only stops the machine, and marks the
-// file as suspect in the Store. The node then reopens the machine (flotilla.ErrReopen), and load reads the suspect place once more. If it
+// file as suspect in the Store. The node then reopens the machine (flotilla.ErrReopen), and load reads the suspect node once more. If it
 // is intact, the machine continues from its file. If not, the file is set aside and the machine begins empty, so the node restores its own
 // snapshot and applies its log. Without a snapshot, it keeps reading the file that was set aside, and repairs it (repair.go).
 
@@ -29,30 +29,30 @@ type fileError struct {
 func (e *fileError) Error() string   { return e.text }
 func (e *fileError) Unwrap() []error { return e.causes }
 
-// hidePath returns err without the path of the data directory in its text. errors.Is also finds each of marks in the result.
-func (s *Store) hidePath(err error, marks ...error) error {
+// hidePath returns err without the path of the data directory in its text. errors.Is also finds each of sentinels in the result.
+func (s *Store) hidePath(err error, sentinels ...error) error {
 	text := strings.ReplaceAll(err.Error(), s.dir, filepath.Base(s.dir))
 	if parent := filepath.Dir(s.dir); len(parent) > 1 {
 		text = strings.ReplaceAll(text, parent, ".")
 	}
-	return &fileError{text: text, causes: append(marks, err)}
+	return &fileError{text: text, causes: append(sentinels, err)}
 }
 
 // classify turns an error of a file into one that the node acts on, and that lets a reader try another replica. A lack of space
 // or descriptors has the call repeated. Anything else has the machine reopened. Errors that are not of a file pass unchanged.
 func (m *Machine) classify(err error) error {
-	code, marks := flotilla.CodeStorage, []error{flotilla.ErrReopen}
+	code, sentinels := flotilla.CodeStorage, []error{flotilla.ErrReopen}
 	switch {
 	case err == nil || errors.As(err, new(*fileError)):
 		return err
 	case fileutil.IsDiskFull(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
-		err, marks = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err), nil
+		err, sentinels = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err), nil
 	case errors.Is(err, tree.ErrDamaged):
-		code, marks = flotilla.CodeQuarantined, append(marks, flotilla.ErrDamaged)
+		code, sentinels = flotilla.CodeQuarantined, append(sentinels, flotilla.ErrDamaged)
 	case !errors.As(err, new(syscall.Errno)) && !errors.As(err, new(*fs.PathError)):
 		return err
 	}
-	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, marks...)}
+	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, sentinels...)}
 }
 
 // handleFileError is classify for an error of f. If f is the machine's file and is damaged, the machine stops.
@@ -102,21 +102,21 @@ func (s *Store) suspectReason(g flotilla.GroupID) error {
 // machine stops. The file is as after a crash. It is not suspect, and the next start of the node uses it.
 func (m *Machine) guardPanic(work string, f func() error) error {
 	o := &m.store.options
-	fault := o.Guard.Do(m.group, work, f)
-	if !guard.Aborted(fault) {
-		return fault
+	panicErr := o.Guard.Do(m.group, work, f)
+	if !guard.Aborted(panicErr) {
+		return panicErr
 	}
 	first := false
 	_ = o.Guard.Do(m.group, "closing the file", func() error {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if first = m.err == nil; first {
-			m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: fault})
+			m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: panicErr})
 		}
 		return nil
 	})
 	if first && o.Damaged != nil {
-		o.Damaged(m.group, fault)
+		o.Damaged(m.group, panicErr)
 	}
 	return m.failure()
 }

@@ -49,13 +49,13 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 	}
 }
 
-func TestOldFileGetsItsNameAndServesNoOther(t *testing.T) {
+func TestOldFileGetsItsOwnerAndServesNoOther(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	old, err := os.ReadFile(filepath.Join("testdata", "format1", "1.tree"))
 	must(t, err)
 	must(t, os.WriteFile(r.path(), old, 0o600))
 	r.store.Identify(wire.ClusterID{1})
-	r.make(1).tick(untilRest)
+	r.make(1).tick(tickUntilIdle)
 	must(t, r.Flush())
 	unnamed, err := os.ReadFile(r.path())
 	must(t, err)
@@ -91,7 +91,7 @@ func TestReadsOfTheFileAreReportedToTheEngine(t *testing.T) {
 			begun++
 			return func() { ended++ }
 		})
-		r.tick(untilRest)
+		r.tick(tickUntilIdle)
 		begun, ended = 0, 0
 		if r.query(request(mvccwire.OpRange, everything(0))); begun < 3 || ended != begun {
 			t.Errorf("a scan of a %s file has begun %d reads and ended %d", file, begun, ended)

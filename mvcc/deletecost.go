@@ -21,7 +21,7 @@ func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (
 			t.add(key, leased)
 			return t.cost() <= limit && ctx.Err() == nil
 		}
-		spans, lease := deleted(command)
+		spans, lease := deleteTargets(command)
 		for i := 0; i < len(spans) && t.cost() <= limit && ctx.Err() == nil; i++ {
 			d.eachKey(spans[i], d.Revision, func(key []byte, v version) bool { return count(key, v.lease != 0) })
 		}
@@ -33,8 +33,8 @@ func (m *Machine) DeleteCost(ctx context.Context, command []byte, limit int64) (
 	return t.cost(), err
 }
 
-// deleted returns the ranges that a command may delete, or the lease that it may end.
-func deleted(command []byte) (spans []span, lease int64) {
+// deleteTargets returns the ranges that a command may delete, or the lease that it may end.
+func deleteTargets(command []byte) (spans []span, lease int64) {
 	switch op, message := split(command); op {
 	case mvccwire.OpDeleteRange:
 		if r, err := parseDelete(message); err == nil {
@@ -83,10 +83,10 @@ type deletions struct {
 
 func (t *deletions) add(key []byte, leased bool) {
 	const layerOverhead = 256
-	t.keys, t.hashed = t.keys+1, t.hashed+flag(len(key) > maxHistoryKey)
+	t.keys, t.hashed = t.keys+1, t.hashed+boolToInt(len(key) > maxHistoryKey)
 	t.latest += filesize.OfKey(key)
 	t.added += int64(len(key)) + filesize.Entry + filesize.OfHistory(key)
-	t.layer += (2+flag(leased))*int64(len(key)) + layerOverhead
+	t.layer += (2+boolToInt(leased))*int64(len(key)) + layerOverhead
 }
 
 func (t *deletions) cost() int64 {

@@ -15,7 +15,7 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 	start, count := len(d.out), 0
 	for rest, more := r.span, true; more; count += len(hits) {
 		hits, more = hits[:0], false
-		d.eachKey(rest, d.now(), func(key []byte, v version) bool {
+		d.eachKey(rest, d.currentRevision(), func(key []byte, v version) bool {
 			if more = len(hits) == deleteSlice; more {
 				rest.key = key
 			} else {
@@ -24,7 +24,7 @@ func (d *draft) deleteRange(r *deleteRequest) error {
 			return !more
 		})
 		if r.withPrev {
-			if err := d.answerPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
+			if err := d.appendPairs(etcdfield.DeleteRangeResponsePrevKvs, hits); err != nil {
 				return err
 			}
 		}

@@ -1,6 +1,6 @@
 // Package mvcc is the state machine of a keyspace: etcd's data model of revisions, transactions and leases, as a flotilla.Durable.
 //
-// A node has one Store, and in it a Machine for each replica. Requests and answers are those of package mvccwire, snapshots those
+// A node has one Store, and in it a Machine for each replica. Requests and responses are those of package mvccwire, snapshots those
 // of package state. The package keeps no goroutine and reads no clock: its owner calls Store.Tick.
 //
 // A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in a file. Each Apply publishes
@@ -86,7 +86,7 @@
 // Memory:
 //
 //	meter.go        Meter: asking the owner before an allocation
-//	answer.go       building an answer, or only measuring it if there is no memory
+//	response.go     building a response, or only measuring it if there is no memory
 //	countcache.go   which counts of ranges a node remembers
 //	largebatch.go   a batch whose changes do not fit in memory
 //

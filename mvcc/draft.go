@@ -25,13 +25,13 @@ type draft struct {
 	work    int64 // in steps; see maxTxnSteps
 
 	// The whole batch or query.
-	answers
+	responseBuilder
 	metering
-	overflow overflow
-	counts   countSnapshot
-	notices  []notice                  // for the observers, once the draft is published
-	progress *atomic.Uint64            // the machine's while the draft applies commands, else nil
-	lastRead *atomic.Pointer[readable] // the machine's during a query, else nil
+	overflow     overflow
+	counts       countSnapshot
+	leaseEvents  []leaseEvent                      // for the observers, once the draft is published
+	progress     *atomic.Uint64                    // the machine's while the draft applies commands, else nil
+	lastReadable *atomic.Pointer[readableInterval] // the machine's during a query, else nil
 
 	// Scratch, which any method may overwrite.
 	key, value, pair []byte
@@ -53,15 +53,15 @@ func (d *draft) peek(key []byte) []byte {
 	return d.data.GetUncached(key)
 }
 
-// advance signals that Apply is still making progress.
-func (d *draft) advance() {
+// reportProgress signals that Apply is still making progress.
+func (d *draft) reportProgress() {
 	if d.progress != nil {
 		d.progress.Add(1)
 	}
 }
 
 func (d *draft) set(key, value []byte) {
-	d.advance()
+	d.reportProgress()
 	d.key = key
 	d.undo = append(d.undo, d.data.Recent.Set(key, value))
 }
@@ -90,7 +90,7 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 		return
 	}
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
-		v := d.pass(key[1:], readVersion(value), revision)
+		v := d.scanVersion(key[1:], readVersion(value), revision)
 		return !v.exists() || yield(key[1:], v)
 	})
 }
@@ -103,7 +103,7 @@ func (d *draft) countKeys(s span, revision int64) (count int64) {
 			d.step()
 			d.work++
 			count++
-		} else if d.pass(key[1:], readVersion(value), revision).exists() {
+		} else if d.scanVersion(key[1:], readVersion(value), revision).exists() {
 			count++
 		}
 		return true
@@ -118,10 +118,10 @@ func (s span) tableEnd() []byte {
 	return latestKey(nil, s.end)
 }
 
-// pass is versionAt for a key that a scan passes, and counts the work. A compacted deletion is free: not all replicas have it.
-func (d *draft) pass(key []byte, latest version, revision int64) version {
+// scanVersion is versionAt for a key that a scan passes, and counts the work. A compacted deletion is free: not all replicas have it.
+func (d *draft) scanVersion(key []byte, latest version, revision int64) version {
 	d.step()
-	d.work += flag(latest.exists() || latest.revision > d.Compacted)
+	d.work += boolToInt(latest.exists() || latest.revision > d.Compacted)
 	if latest.revision <= revision {
 		return latest
 	}
@@ -143,7 +143,7 @@ func (d *draft) expectRecord(p position, value []byte) record {
 	if value == nil && d.data.Err == nil {
 		d.data.Err = fmt.Errorf("%w: record %d.%d is missing", tree.ErrDamaged, p.revision, p.sub)
 	}
-	d.stepOver(len(value))
+	d.stepBytesRead(len(value))
 	return readRecord(d.key, value)
 }
 
@@ -161,7 +161,7 @@ func (d *draft) eachRecord(from position, through int64, yield func(record) bool
 		source = &d.data
 	}
 	source.Scan(first, end, func(key, value []byte) bool {
-		d.stepOver(len(value))
+		d.stepBytesRead(len(value))
 		return yield(readRecord(key, value))
 	})
 }
@@ -185,7 +185,7 @@ func (d *draft) index(key []byte, old, v version, pair []byte) record {
 	r := record{position: v.position, deleted: !v.exists(), previous: old.position, obsolete: d.obsolete, pair: pair}
 	v.size = int64(len(pair))
 	d.written += v.size + recordOverhead
-	d.keys += flag(v.exists()) - flag(old.exists())
+	d.keys += boolToInt(v.exists()) - boolToInt(old.exists())
 	if old.exists() {
 		d.obsolete += old.size + recordOverhead
 	}
@@ -222,8 +222,8 @@ func (d *draft) change(old version, kv mvccwire.KeyValue) {
 	d.spillIfFull()
 }
 
-// now returns the revision that includes the current command's changes.
-func (d *draft) now() int64 { return d.Revision + flag(d.changes > 0) }
+// currentRevision returns the revision that includes the current command's changes.
+func (d *draft) currentRevision() int64 { return d.Revision + boolToInt(d.changes > 0) }
 
 func (d *draft) lease(id int64) (Lease, bool) {
 	value := d.get(leaseKey(d.key[:0], id))

@@ -15,7 +15,7 @@ func (s *Store) ReplaceSyncs(file func(*os.File) error, dir func(string) error) 
 	s.pool.Sync, s.syncDir = file, dir
 }
 
-func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }
+func (s *Store) LimitBatchResponses(n int) { s.batchResponses = n }
 
 func (s *Store) LimitCachedCounts(gap, bytes int64) { s.counts.gap, s.counts.maxBytes = gap, bytes }
 
@@ -48,7 +48,7 @@ func (m *Machine) Swept() bool {
 func (m *Machine) SweepSlice() error {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
-	m.plan.goal = m.stored.Compacted
+	m.plan.sweepGoal = m.stored.Compacted
 	return m.advanceSweep()
 }
 

@@ -35,31 +35,31 @@ func (m *Machine) flushLayers() error {
 // flushNext commits the current view and reports true. If a freezeRequest waits, it commits that request's view instead.
 func (m *Machine) flushNext() (all bool, err error) {
 	if m.sealed != nil { // an earlier flush has failed
-		if err := m.fileSealed(); err != nil {
+		if err := m.commitSealed(); err != nil {
 			return false, err
 		}
 	}
 	if !m.unflushed() && m.pendingFreeze.Load() == nil {
 		return true, m.failure()
 	}
-	var order *freezeRequest
-	err = m.revise(func(v *view) {
+	var freeze *freezeRequest
+	err = m.updateView(func(v *view) {
 		at := *v
-		if order = m.pendingFreeze.Swap(nil); order != nil {
-			at, order.at = *order.at, nil // its sealed layer, which is in the file by now, can be freed
+		if freeze = m.pendingFreeze.Swap(nil); freeze != nil {
+			at, freeze.at = *freeze.at, nil // its sealed layer, which is in the file by now, can be freed
 		}
 		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.Since(at.data.Recent)
 	})
 	if err == nil {
-		err = m.fileSealed()
+		err = m.commitSealed()
 	}
-	if order == nil {
+	if freeze == nil {
 		return true, err
 	}
-	if order.err = err; err == nil {
-		order.state, order.err = m.beginStored()
+	if freeze.err = err; err == nil {
+		freeze.state, freeze.err = m.beginStored()
 	}
-	return false, order.err
+	return false, freeze.err
 }
 
 func (m *Machine) unflushed() bool {
@@ -74,7 +74,7 @@ func (m *Machine) needsOwner() bool {
 	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
 }
 
-func (m *Machine) fileSealed() error {
+func (m *Machine) commitSealed() error {
 	return m.withFile(func(d *draft) error {
 		garbage := d.data.Stored.Garbage()
 		if err := m.commit(d.data.Stored, d.data.Sealed, *m.sealed, d.sweep); err != nil {
@@ -82,14 +82,14 @@ func (m *Machine) fileSealed() error {
 		}
 		crashpoint.Here(crashpoint.FlushCommitted)
 		m.sealed, m.plan.flush = nil, 0
-		m.addSweepDebt(d.data.Sealed.Bytes)
-		err := m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
+		m.addSweepWork(d.data.Sealed.Bytes)
+		err := m.updateView(func(v *view) { v.data.Sealed = tree.Layer{} })
 		m.learnFromFlush(d.data.Sealed.Bytes, m.view.Load().data.Stored.Garbage()-garbage)
 		return err
 	})
 }
 
-// withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine ends.
+// withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine stops.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.fileAdvanced()
 	return m.read(func(d *draft) error { return m.handleFileError(d.data.Stored.File, f(d)) })
@@ -101,8 +101,8 @@ func (m *Machine) fileAdvanced() {
 	m.fileSteps.Add(1)
 }
 
-// revise publishes a changed copy of the view.
-func (m *Machine) revise(change func(*view)) error {
+// updateView publishes a changed copy of the view.
+func (m *Machine) updateView(change func(*view)) error {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
 	v := *m.view.Load()
@@ -127,24 +127,24 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		return err
 	}
 	crashpoint.Here(crashpoint.FlushMerged)
-	adopt := func(v *view) { v.data.Stored, v.sweep = next, s }
+	update := func(v *view) { v.data.Stored, v.sweep = next, s }
 	if first {
-		return m.install(next, h, s, adopt)
+		return m.install(next, h, s, update)
 	}
-	if err := commitWithNote(next, h, s); err != nil {
+	if err := commitWithMetadata(next, h, s); err != nil {
 		return err
 	}
 	m.stored = h
 	m.mirror(changes, l.Bytes)
-	return m.revise(adopt)
+	return m.updateView(update)
 }
 
-// commitWithNote makes v durable. Once a keyspace has had users or roles, its file is one that version 0.2 refuses.
-func commitWithNote(v tree.Version, h head, s sweep) error {
+// commitWithMetadata makes v durable. Once a keyspace has had users or roles, its file is one that version 0.2 refuses.
+func commitWithMetadata(v tree.Version, h head, s sweep) error {
 	if h.Auth.Revision != 0 {
-		return v.CommitNewer(appendNote(nil, h, s))
+		return v.CommitNewer(appendMetadata(nil, h, s))
 	}
-	return v.Commit(appendNote(nil, h, s))
+	return v.Commit(appendMetadata(nil, h, s))
 }
 
 // create makes the file that is to replace the machine's. The caller must discard it, even after install.
@@ -176,14 +176,14 @@ func (m *Machine) discard(f *tree.File) {
 	f.Release()
 }
 
-// install commits a version of a new file, renames that to the machine's path, and publishes the view that adopt makes. The commit
+// install commits a version of a new file, renames that to the machine's path, and publishes the view that update makes. The commit
 // comes first, so after a crash the path has the old file or the new one, and either is complete.
-func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view)) error {
-	if err := commitWithNote(next, h, s); err != nil {
+func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)) error {
+	if err := commitWithMetadata(next, h, s); err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.RewriteCommitted)
-	if err := m.rename(next.File, adopt); err != nil {
+	if err := m.rename(next.File, update); err != nil {
 		return err
 	}
 	m.stored = h
@@ -197,7 +197,7 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 	return nil
 }
 
-func (m *Machine) rename(f *tree.File, adopt func(*view)) error {
+func (m *Machine) rename(f *tree.File, update func(*view)) error {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
 	m.mu.Lock()
@@ -209,7 +209,7 @@ func (m *Machine) rename(f *tree.File, adopt func(*view)) error {
 		return err
 	}
 	v := *m.view.Load()
-	adopt(&v)
+	update(&v)
 	m.swapLocked(&v)
 	return nil
 }

@@ -5,27 +5,27 @@ package mvcc
 // So a machine whose flushes leave much garbage gathers more changes first. docs/internals/adr/0042 has the figures.
 
 const (
-	// gatherShare is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
-	gatherShare = 6
+	// maxFlushFactor is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
+	maxFlushFactor = 6
 	// minKeyBytes turns that bound into one on the number of keys in the layer, since a small change takes as long to apply as a
 	// larger one.
 	minKeyBytes = 192
-	// garbageShare is how many times larger than its garbage a flush should be.
-	garbageShare = 2
+	// garbageFactor is how many times larger than its garbage a flush should be.
+	garbageFactor = 2
 )
 
 // flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full gets small flushes, which still fit.
 func (m *Machine) flushBytes() int64 {
-	if m.store.squeezed.Load() {
+	if m.store.lowSpace.Load() {
 		return m.store.options.FlushBytes
 	}
-	return max(m.gather.Load(), m.store.options.FlushBytes)
+	return max(m.flushTarget.Load(), m.store.options.FlushBytes)
 }
 
-// gathered reports whether the changes are enough for a flush.
-func (m *Machine) gathered() bool {
+// readyToFlush reports whether the changes are enough for a flush.
+func (m *Machine) readyToFlush() bool {
 	v, minBytes := m.view.Load(), m.store.options.FlushBytes
-	return v.dirty() >= minBytes && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= gatherShare*minBytes)
+	return v.dirty() >= minBytes && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= maxFlushFactor*minBytes)
 }
 
 // learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and turned garbage bytes of
@@ -39,5 +39,5 @@ func (m *Machine) learnFromFlush(flushed, garbage int64) {
 // expectGarbage sizes the next flush for that many bytes of garbage, or for the whole index if that is less.
 func (m *Machine) expectGarbage(bytes float64) {
 	garbage := int64(min(bytes, float64(m.Footprint().Index)))
-	m.gather.Store(min(garbageShare*garbage, gatherShare*m.store.options.FlushBytes))
+	m.flushTarget.Store(min(garbageFactor*garbage, maxFlushFactor*m.store.options.FlushBytes))
 }

@@ -26,7 +26,7 @@ func DemandOf(command []byte) Demand {
 			return Demand{t.cost, keptValues(nil, &t), deletedRanges(nil, &t) != nil}
 		}
 	default:
-		spans, lease := deleted(command)
+		spans, lease := deleteTargets(command)
 		return Demand{DeletesMany: spans != nil || lease != 0}
 	}
 	return Demand{}
@@ -54,7 +54,7 @@ func keptValues(keys [][]byte, op any) [][]byte {
 	return keys
 }
 
-// Weigh returns the size of the latest records of keys. A key that is named twice, as in both branches of a transaction, counts once.
+// Weigh returns the stored size of the latest records of keys. A key that is named twice, as in both branches of a transaction, counts once.
 func (m *Machine) Weigh(keys [][]byte) (size int64, err error) {
 	seen := map[string]bool{}
 	err = m.read(func(d *draft) error {

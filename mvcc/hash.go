@@ -19,7 +19,7 @@ func (d *draft) hash() error {
 }
 
 // hashKV answers with the checksum that etcd computes over its bucket "key" once its compaction has finished. Of the records up to
-// the compact revision, that covers the pairs that still stand at revision. If no key exists at revision, it covers all pairs.
+// the compact revision, that covers the pairs that are still live at revision. If no key exists at revision, it covers all pairs.
 func (d *draft) hashKV(revision int64) error {
 	if revision >= 0 {
 		var err error
@@ -28,15 +28,15 @@ func (d *draft) hashKV(revision int64) error {
 		}
 	}
 	d.data.Once = true
-	standing := d.Compacted
+	liveAt := d.Compacted
 	d.eachKey(span{end: []byte{0}}, revision, func([]byte, version) bool {
-		standing = revision
+		liveAt = revision
 		return false
 	})
 	key := []byte("key")
 	sum := crc32.Checksum(key, castagnoli)
 	d.eachRecord(position{}, revision, func(r record) bool {
-		if r.revision <= d.Compacted && (r.deleted || !d.isLatestAt(r, standing)) {
+		if r.revision <= d.Compacted && (r.deleted || !d.isLatestAt(r, liveAt)) {
 			return true
 		}
 		key = binary.BigEndian.AppendUint64(key[:0], uint64(r.revision))

@@ -23,10 +23,10 @@ type overflow struct {
 	before  *tree.Map // the data before the current command, if some of its changes went there
 
 	// For the meter.
-	base     int64 // bytes of the layer that earlier batches have made
-	staged   int64 // the last total that Meter.Stage was told
-	minSpill int64 // the size from which changes go to the file for lack of memory
-	short    bool  // they must go there now
+	base      int64 // bytes of the layer that earlier batches have made
+	staged    int64 // the last total that Meter.Stage was told
+	minSpill  int64 // the size from which changes go to the file for lack of memory
+	mustSpill bool  // they must go there now
 }
 
 // stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
@@ -42,7 +42,7 @@ func (d *draft) stage(bytes int) {
 	made := d.data.Recent.Bytes - o.base
 	if total := made + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
 		o.staged = total + stageStep
-		o.short = !d.meter.Stage(o.staged) && made >= o.minSpill
+		o.mustSpill = !d.meter.Stage(o.staged) && made >= o.minSpill
 	}
 }
 
@@ -71,7 +71,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 // commitLarge makes d durable, or sets d.data.Err.
 func (m *Machine) commitLarge(d *draft) {
 	if d.spillLayer(); d.data.Err == nil {
-		d.data.Err = commitWithNote(d.data.Stored, d.head, d.sweep)
+		d.data.Err = commitWithMetadata(d.data.Stored, d.head, d.sweep)
 	}
 	m.plan.largeNeeds = 0
 	if d.data.Err != nil {
@@ -82,12 +82,12 @@ func (m *Machine) commitLarge(d *draft) {
 		return
 	}
 	m.stored = d.head
-	m.addSweepDebt(d.overflow.written)
+	m.addSweepWork(d.overflow.written)
 }
 
 // spillIfFull is called after a change, and outside of any scan.
 func (d *draft) spillIfFull() {
-	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.short {
+	if d.data.Recent.Bytes > d.overflow.limit || d.overflow.mustSpill {
 		d.spillLayer()
 	}
 }
@@ -106,7 +106,7 @@ func (d *draft) spillLayer() {
 		err = stored.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
-	o.last, o.base, o.staged, o.short = layer.Bytes, 0, 0, false
+	o.last, o.base, o.staged, o.mustSpill = layer.Bytes, 0, 0, false
 	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
 }
 

@@ -100,7 +100,7 @@ func (b *numbers) next() int64 {
 	return int64(n)
 }
 
-func flag(set bool) int64 {
+func boolToInt(set bool) int64 {
 	if set {
 		return 1
 	}
@@ -123,7 +123,7 @@ func existsSince(b []byte, revision int64) bool {
 }
 
 func (r record) append(b []byte) []byte {
-	return append(appendNumbers(b, flag(r.deleted), r.previous.revision, r.previous.sub, r.obsolete), r.pair...)
+	return append(appendNumbers(b, boolToInt(r.deleted), r.previous.revision, r.previous.sub, r.obsolete), r.pair...)
 }
 
 func readRecord(key []byte, b numbers) record {
@@ -152,13 +152,13 @@ type head struct {
 	reclaimed int64 // obsolete, as it was at the compact revision
 }
 
-// appendNote encodes what a file's header keeps.
-func appendNote(b []byte, h head, s sweep) []byte {
+// appendMetadata encodes what a file's header keeps.
+func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
-	return h.appendOrigin(h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, flag(s.running))))
+	return h.appendOrigin(h.Append(appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))))
 }
 
-func readNote(b numbers) (h head, s sweep, err error) {
+func readMetadata(b numbers) (h head, s sweep, err error) {
 	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
 	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0, h.reclaimed}
 	h.Head, err = state.ReadHead(b)

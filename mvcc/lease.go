@@ -46,7 +46,7 @@ func (d *draft) grant(id, ttl int64) error {
 	}
 	d.leases++
 	ttl = max(ttl, 1)
-	d.stamp(Lease{ID: id, TTL: ttl})
+	d.restampLease(Lease{ID: id, TTL: ttl})
 	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseGrantResponseID, id)
 	d.out = mvccwire.AppendInt(d.out, etcdfield.LeaseGrantResponseTTL, ttl)
 	return nil
@@ -54,7 +54,7 @@ func (d *draft) grant(id, ttl int64) error {
 
 func (d *draft) renew(id int64) {
 	if l, found := d.answerRenewal(id); found {
-		d.stamp(l)
+		d.restampLease(l)
 	}
 }
 
@@ -66,16 +66,17 @@ func (d *draft) answerRenewal(id int64) (Lease, bool) {
 	return l, found
 }
 
-// stamp stores l with a new stamp, so that an expiry which was proposed before no longer ends it.
-func (d *draft) stamp(l Lease) {
+// restampLease stores l with a new stamp (the sequence number of a grant or renewal), so that an expiry which was proposed before no longer
+// ends it.
+func (d *draft) restampLease(l Lease) {
 	d.Stamp++
 	l.Stamp = d.Stamp
 	d.setLease(l)
-	d.notices = append(d.notices, notice{Lease: l})
+	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l})
 }
 
-func (d *draft) expire(id int64, stamp uint64) error {
-	if l, _ := d.lease(id); l.Stamp != stamp {
+func (d *draft) expire(id int64, restampLease uint64) error {
+	if l, _ := d.lease(id); l.Stamp != restampLease {
 		return mvccwire.ErrLeaseNotFound
 	}
 	return d.revoke(id)
@@ -105,7 +106,7 @@ func (d *draft) revoke(id int64) error {
 	}
 	d.set(leaseKey(d.key[:0], id), nil)
 	d.leases--
-	d.notices = append(d.notices, notice{Lease: l, ended: true})
+	d.leaseEvents = append(d.leaseEvents, leaseEvent{Lease: l, ended: true})
 	return nil
 }
 
@@ -121,11 +122,11 @@ func (d *draft) leaseInfo(id int64, withKeys bool) error {
 	if !withKeys {
 		return nil
 	}
-	return d.answerList(etcdfield.LeaseTimeToLiveResponseKeys, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
+	return d.appendList(etcdfield.LeaseTimeToLiveResponseKeys, func(yield func([]byte) bool) { d.eachAttached(id, nil, yield) })
 }
 
 func (d *draft) listLeases() error {
-	return d.answerList(etcdfield.LeaseLeasesResponseLeases, func(yield func([]byte) bool) {
+	return d.appendList(etcdfield.LeaseLeasesResponseLeases, func(yield func([]byte) bool) {
 		d.eachLease(func(l Lease) bool {
 			d.value = mvccwire.AppendInt(d.value[:0], etcdfield.LeaseStatusID, l.ID)
 			return yield(d.value)

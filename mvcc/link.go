@@ -53,8 +53,8 @@ func (h *head) linkRefusal() error {
 	return mvccwire.ErrFollowing
 }
 
-// guardCommand refuses the commands that only the source may carry out.
-func (h *head) guardCommand(op mvccwire.Op, message []byte) error {
+// checkLinkedCommand refuses the commands that only the source may carry out.
+func (h *head) checkLinkedCommand(op mvccwire.Op, message []byte) error {
 	switch {
 	case h.link == nil:
 	case op == mvccwire.OpAuth:
@@ -65,8 +65,8 @@ func (h *head) guardCommand(op mvccwire.Op, message []byte) error {
 	return nil
 }
 
-// guardQuery refuses the queries to which the source might give a later answer, unless they allow a stale one.
-func (h *head) guardQuery(op mvccwire.Op, message []byte) error {
+// checkLinkedQuery refuses the queries to which the source might give a later answer, unless they allow a stale one.
+func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 	if h.link == nil || !h.link.Follows() {
 		return nil
 	}

@@ -138,7 +138,7 @@ func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
 	}
 }
 
-func TestMayWriteJudgesRightsAsTheWriteDoes(t *testing.T) {
+func TestMayWriteChecksRightsAsTheWriteDoes(t *testing.T) {
 	source := start(t, mvcc.Options{}).enableAuthForAnn()
 	source.apply(grant(1), request(mvccwire.OpPut, &pb.PutRequest{Key: []byte("z"), Lease: 1}))
 	r := source.follower()

@@ -58,13 +58,13 @@ func (m *Machine) load() error {
 
 // readFile returns the view that the file holds. With a *foreignError, it returns that of the foreign file.
 func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
-	stored, note, err := m.store.pool.Load(m.path())
+	stored, metadata, err := m.store.pool.Load(m.path())
 	if err != nil {
 		return nil, err
 	}
 	stored.File.BeginRead, stored.File.Advanced = m.beginRead, m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}
-	if v.head, v.sweep, err = readNote(note); err != nil {
+	if v.head, v.sweep, err = readMetadata(metadata); err != nil {
 		return nil, err
 	}
 	if err := v.owner.check(m.path(), own); err != nil || suspect == nil {

@@ -1,16 +1,16 @@
 package mvcc
 
-// A sweep only appends, and the rewrite after it needs space for a copy. On a disk that is nearly full, the sweep could use up that
-// space, so that a compaction would fill the disk for good. There the rewrite takes the place of the sweep, and leaves the compacted
-// history out as it copies. That needs space only for what stays.
+// A sweep (the garbage collection of compacted history) only appends, and the rewrite after it needs space for a copy. On a disk that is
+// nearly full, the sweep could use up that space, so that a compaction would fill the disk for good. There the rewrite takes the place of
+// the sweep, and leaves the compacted history out as it copies. That needs space only for what stays.
 
-// squeezeShare is the fraction of a file's content that is worth a copy when disk space is low.
-const squeezeShare = 4
+// lowSpaceGarbageShare is the fraction of a file's content that is worth a copy when disk space is low.
+const lowSpaceGarbageShare = 4
 
-// Squeeze says whether the disk is so full that growth is refused. While it is, files are rewritten for less garbage, so that deleting
-// a part of a keyspace frees space too.
-func (s *Store) Squeeze(short bool) {
-	if s.squeezed.Swap(short) || !short {
+// Squeeze sets the low-space mode: it says whether the disk is so full that growth is refused. While it is, files are rewritten for less
+// garbage, so that deleting a part of a keyspace frees space too.
+func (s *Store) Squeeze(lowSpace bool) {
+	if s.lowSpace.Swap(lowSpace) || !lowSpace {
 		return
 	}
 	for _, g := range s.Groups() {
@@ -28,29 +28,29 @@ type shortfall struct{ goal, bytes int64 }
 // sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	p, v := &m.plan, m.view.Load()
-	if !due(p.sweep, now) || m.stored.Compacted < p.goal || now < p.retryRewrite {
+	if !due(p.sweep, now) || m.stored.Compacted < p.sweepGoal || now < p.retryRewrite {
 		return 0
 	}
 	live := v.data.Stored.Live
-	stays := int64(float64(live) * float64(m.stored.written-m.stored.reclaimed) / float64(max(m.stored.written-v.sweep.removed, 1)))
+	keptBytes := int64(float64(live) * float64(m.stored.written-m.stored.reclaimed) / float64(max(m.stored.written-v.sweep.removed, 1)))
 	// One slice of a sweep writes the content again at most.
-	if m.fileBytes()-stays <= stays/squeezeShare || m.store.checkFreeSpace(2*live) == nil {
+	if m.fileBytes()-keptBytes <= keptBytes/lowSpaceGarbageShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
-	if goal = p.goal; goal <= p.shortfall.goal { // only a later compaction can help
+	if goal = p.sweepGoal; goal <= p.shortfall.goal { // only a later compaction can help
 		goal = m.stored.Compacted
 	}
 	if goal == p.shortfall.goal {
-		stays = max(stays, p.shortfall.bytes)
+		keptBytes = max(keptBytes, p.shortfall.bytes)
 	}
-	if m.store.checkFreeSpace(stays) != nil {
+	if m.store.checkFreeSpace(keptBytes) != nil {
 		return 0
 	}
 	return goal
 }
 
-// copySweeps reports whether a rewrite does the work of the sweep, or is about to.
-func (m *Machine) copySweeps(now int64) bool {
+// rewriteSweeps reports whether a rewrite does the work of the sweep, or is about to.
+func (m *Machine) rewriteSweeps(now int64) bool {
 	return m.rewrite != nil && m.rewrite.goal != 0 || m.sweepByCopy(now) != 0
 }
 
@@ -59,8 +59,8 @@ func (m *Machine) fileBytes() int64 {
 	return stored.Live + stored.Garbage()
 }
 
-// outlivesSweep reports whether an entry of the file stays after a compaction at goal.
-func (d *draft) outlivesSweep(key, value []byte, goal int64) bool {
+// survivesSweep reports whether an entry of the file stays after a compaction at goal.
+func (d *draft) survivesSweep(key, value []byte, goal int64) bool {
 	switch key[0] {
 	case tableRecords:
 		return d.survives(readRecord(key, value), goal)

@@ -45,10 +45,10 @@ type Machine struct {
 	view          atomic.Pointer[view]                // replaced only under mu
 	progress      atomic.Uint64                       // see Progress
 	fileSteps     atomic.Uint64                       // like progress, but commands do not raise it
-	gather        atomic.Int64                        // see flushBytes
+	flushTarget   atomic.Int64                        // see flushBytes
 	attached      atomic.Pointer[func() (end func())] // what Attach was given
 	pendingFreeze atomic.Pointer[freezeRequest]       // nil unless FreezeBeside waits for a flush
-	lastRead      atomic.Pointer[readable]
+	lastReadable  atomic.Pointer[readableInterval]
 	counts        countList
 
 	// The locks, in the order in which they are taken.
@@ -60,7 +60,7 @@ type Machine struct {
 	stored  head     // the head in the file's newest header
 	sealed  *head    // the head that goes with the view's sealed layer; nil without one
 	rewrite *rewrite // nil unless one is under way
-	plan    plan
+	plan    maintenancePlan
 
 	// Under mu: whether the machine serves, and whether it is idle.
 	err    error // why the machine has stopped
@@ -151,7 +151,7 @@ func (m *Machine) dispose() error {
 	return s.syncDir(s.dir)
 }
 
-// stop gives up memory and descriptors, and reports whether this call has done so.
+// stop releases memory and descriptors, and reports whether this call has done so.
 func (m *Machine) stop() bool {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()

@@ -24,7 +24,7 @@ func TestSweepKeepsItsPaceInFewCommits(t *testing.T) {
 	busy := map[int]bool{}
 	r.store.ReplaceSyncs(func(*os.File) error { busy[tick] = true; return nil }, func(string) error { return nil })
 	var first, last int
-	for ; tick < untilRest && !r.Swept(); tick++ {
+	for ; tick < tickUntilIdle && !r.Swept(); tick++ {
 		if r.tick(1); len(busy) == 0 {
 			first = tick + 1
 		}
@@ -81,7 +81,7 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 		t.Errorf("%d warnings in a minute, want 1", n)
 	}
 	free = 1 << 40
-	if r.tick(untilRest); !r.Swept() {
+	if r.tick(tickUntilIdle); !r.Swept() {
 		t.Error("the sweep does not go on")
 	}
 }
@@ -94,7 +94,7 @@ func TestRewriteNeedsSpaceOnlyForItsCopy(t *testing.T) {
 	r.fillWithGarbage(t, keys, size)
 	hasMuchGarbage := r.fileSize()
 	disk = hasMuchGarbage + reserve + keys*size + slice/4
-	if r.tick(untilRest); r.fileSize() > hasMuchGarbage/2 {
+	if r.tick(tickUntilIdle); r.fileSize() > hasMuchGarbage/2 {
 		t.Errorf("the file went from %d to %d bytes", hasMuchGarbage, r.fileSize())
 	}
 }

@@ -7,7 +7,7 @@ import "errors"
 type Meter interface {
 	// Reserve is called before an allocation, and reports whether it is allowed.
 	Reserve(total int64) bool
-	// Insist is called before an allocation that a command must have.
+	// Insist is a Reserve that cannot be refused. It is called before an allocation that a command must have.
 	Insist(total int64)
 	// Stage is called before a batch makes changes, with the total of those that it will then have in memory. They are apart from
 	// the other totals, and cannot be refused. If it returns false, the batch writes them to the file as soon as that is worthwhile.
@@ -26,7 +26,7 @@ const yieldSteps = 1024
 type metering struct {
 	meter   Meter
 	isQuery bool
-	kept    int64 // bytes of the answers to earlier commands of the batch
+	kept    int64 // bytes of the responses to earlier commands of the batch
 	scratch int64 // bytes that the current operation has gathered
 	steps   int
 	stopped error // from Meter.Yield; data.Err has it too
@@ -37,8 +37,8 @@ func (d *draft) total(more int64) int64 { return d.kept + int64(cap(d.out)) + d.
 
 func (d *draft) reserve(more int64) bool { return d.meter == nil || d.meter.Reserve(d.total(more)) }
 
-// gather is reserve for scratch memory. It counts until the operation sets d.scratch to 0.
-func (d *draft) gather(bytes int64) bool {
+// reserveScratch is reserve for scratch memory. It counts until the operation sets d.scratch to 0.
+func (d *draft) reserveScratch(bytes int64) bool {
 	if !d.reserve(bytes) {
 		return false
 	}
@@ -46,9 +46,9 @@ func (d *draft) gather(bytes int64) bool {
 	return true
 }
 
-// require is gather for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
-func (d *draft) require(bytes int64) error {
-	if d.gather(bytes) {
+// requireScratch is gather for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
+func (d *draft) requireScratch(bytes int64) error {
+	if d.reserveScratch(bytes) {
 		return nil
 	} else if d.isQuery {
 		return ErrNoMemory
@@ -66,15 +66,15 @@ func (d *draft) step() {
 }
 
 func (d *draft) yield() {
-	d.advance() // a command that reads much is at work too
+	d.reportProgress() // a command that reads much is at work too
 	if d.steps = 0; d.isQuery && d.meter != nil && d.data.Err == nil {
 		d.stopped = d.meter.Yield()
 		d.data.Err = d.stopped
 	}
 }
 
-// stepOver is step for a record, which counts once more for each KiB.
-func (d *draft) stepOver(bytes int) {
+// stepBytesRead is step for a record, which counts once more for each KiB.
+func (d *draft) stepBytesRead(bytes int) {
 	d.steps += bytes >> 10
 	d.step()
 }

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Lease is a  lease's id, granted TTL and stamp.
+// Lease is a lease's id, granted TTL and stamp, which is the sequence number of its last grant or renewal.
 type Lease = state.Lease
 
 // Observer is notified of changes in a Store's machines, once readers can see them. Calls for one group come in order. They
@@ -23,8 +23,8 @@ type Observer struct {
 	Ended      func(g wire.GroupID) // the replica has left this node
 }
 
-// notice is a change of a lease that observers have not been notified of yet.
-type notice struct {
+// leaseEvent is a change of a lease that observers have not been notified of yet.
+type leaseEvent struct {
 	Lease
 	ended bool
 }
@@ -36,9 +36,9 @@ func (s *Store) Observe(o Observer) {
 	s.observers.Store(new(append(slices.Clip(*s.observers.Load()), o)))
 }
 
-func (s *Store) notifyApplied(g wire.GroupID, before, after int64, notices []notice) {
+func (s *Store) notifyApplied(g wire.GroupID, before, after int64, leaseEvents []leaseEvent) {
 	for _, o := range *s.observers.Load() {
-		for _, n := range notices {
+		for _, n := range leaseEvents {
 			if n.ended && o.LeaseEnded != nil {
 				o.LeaseEnded(g, n.ID)
 			} else if !n.ended && o.Leased != nil {

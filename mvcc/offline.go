@@ -43,7 +43,7 @@ func (f File) checkIndex(applied int64) error {
 }
 
 // offlineError distinguishes a failed read from damage. A running replica replaces its file after either. But here somebody may
-// discard data because of the answer, and a read may work the next time.
+// discard data because of the result, and a read may work the next time.
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
@@ -72,14 +72,14 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 // inspect calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 func (f File) inspect(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
-	stored, note, err := tree.Inspect(f.Path)
+	stored, metadata, err := tree.Inspect(f.Path)
 	if err != nil {
 		return err
 	}
 	defer stored.File.Release()
 	stored.File.Retire()
 	d := &draft{}
-	if d.head, d.sweep, err = readNote(note); err != nil {
+	if d.head, d.sweep, err = readMetadata(metadata); err != nil {
 		return err
 	}
 	if err := d.owner.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
@@ -98,7 +98,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 // Applied returns the last entry that the file includes. The term is 0 if the file does not know it. Errors are those of Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	h := f.newestCommit()
-	if h == nil || h.Unread != nil {
+	if h == nil || h.ReadErr != nil {
 		h = cmp.Or(f.newestCommit(), h) // the error may be transient
 	}
 	if h != nil {

@@ -15,31 +15,31 @@ type fileOwner struct {
 	group   wire.GroupID
 }
 
-// The fields that a file's note has after those of state.Head. A version that does not know them skips them.
+// The fields that the metadata in a file's header has after those of state.Head. A version that does not know them skips them.
 const (
-	noteAuthBytes = 12
-	noteTerm      = 13
-	noteGroup     = 14
-	noteCluster   = 15
+	metadataAuthBytes = 12
+	metadataTerm      = 13
+	metadataGroup     = 14
+	metadataCluster   = 15
 )
 
 // appendOrigin appends the size of the users and roles, the term and the owner of h.
 func (h *head) appendOrigin(b []byte) []byte {
-	b = mvccwire.AppendInt(b, noteAuthBytes, h.authBytes)
-	if b = mvccwire.AppendInt(b, noteTerm, h.term); h.owner == nil {
+	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
+	if b = mvccwire.AppendInt(b, metadataTerm, h.term); h.owner == nil {
 		return b
 	}
-	return mvccwire.AppendBytes(mvccwire.AppendInt(b, noteGroup, int64(h.owner.group)), noteCluster, h.owner.cluster[:])
+	return mvccwire.AppendBytes(mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group)), metadataCluster, h.owner.cluster[:])
 }
 
 // readOrigin reads what appendOrigin wrote. The owner stays nil in the file of an earlier version.
 func (h *head) readOrigin(b []byte) error {
-	var n [noteGroup + 1]int64
-	var blobs [noteCluster + 1][]byte
+	var n [metadataGroup + 1]int64
+	var blobs [metadataCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
-	if h.authBytes, h.term = n[noteAuthBytes], n[noteTerm]; blobs[noteCluster] != nil {
-		h.owner = &fileOwner{group: wire.GroupID(n[noteGroup])}
-		copy(h.owner.cluster[:], blobs[noteCluster])
+	if h.authBytes, h.term = n[metadataAuthBytes], n[metadataTerm]; blobs[metadataCluster] != nil {
+		h.owner = &fileOwner{group: wire.GroupID(n[metadataGroup])}
+		copy(h.owner.cluster[:], blobs[metadataCluster])
 	}
 	return err
 }

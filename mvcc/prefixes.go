@@ -31,7 +31,7 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l diag
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
 		l = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
-		if err := d.require(min(prefixMemory, l.TotalBytes)); err != nil {
+		if err := d.requireScratch(min(prefixMemory, l.TotalBytes)); err != nil {
 			return err
 		}
 		if f := diagnose.NewPrefixFinder(l.TotalBytes); l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
@@ -52,7 +52,7 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l diag
 func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
 	keys := tree.Reader{Map: d.data.Map, Once: true}
 	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
-		d.stepOver(len(key))
+		d.stepBytesRead(len(key))
 		d.work += 1 + int64(len(key)/maxHistoryKey)
 		f.Add(key[1:], d.usageOf(key[1:], readVersion(value), steps))
 		return d.work <= steps && d.data.Err == nil

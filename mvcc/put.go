@@ -60,7 +60,7 @@ func (d *draft) put(p *putRequest) error {
 		kv.Lease = old.lease
 	}
 	if p.withPrev && old.exists() {
-		if err := d.answerPairs(etcdfield.PutResponsePrevKv, []hit{{version: old}}); err != nil {
+		if err := d.appendPairs(etcdfield.PutResponsePrevKv, []hit{{version: old}}); err != nil {
 			return err
 		}
 	}

@@ -14,16 +14,16 @@ func (m *Machine) Summary() mvccwire.Summary { return m.view.Load().summary() }
 // Query implements flotilla.StateMachine.
 func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurrent(request) }
 
-// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its answer, and no error.
-func (m *Machine) QueryConcurrent(request []byte) (answer []byte, err error) {
+// QueryConcurrent implements flotilla.ConcurrentQuerier. A bad request gets a refusal in its response, and no error.
+func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 	return m.QueryMetered(request, nil)
 }
 
 // QueryMetered is QueryConcurrent within what meter allows. Besides the errors of the file, it returns ErrNoMemory and those of
 // meter. A nil meter allows everything.
-func (m *Machine) QueryMetered(request []byte, meter Meter) (answer []byte, err error) {
+func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
-		d.meter, d.isQuery, d.lastRead = meter, true, &m.lastRead
+		d.meter, d.isQuery, d.lastReadable = meter, true, &m.lastReadable
 		err := d.answerQuery(split(request))
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault
@@ -31,44 +31,44 @@ func (m *Machine) QueryMetered(request []byte, meter Meter) (answer []byte, err 
 		} else if _, refused := err.(mvccwire.Refusal); err != nil && !refused {
 			return err
 		}
-		answer = d.endAnswer(err)
+		response = d.endResponse(err)
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return answer, nil
+	return response, nil
 }
 
-// answerQuery runs a query. If that has only measured its answer, it runs it again with a buffer of that length.
+// answerQuery runs a query. If that has only measured its response, it runs it again with a buffer of that length.
 func (d *draft) answerQuery(op mvccwire.Op, message []byte) error {
-	limit := answerLimit(op, message)
-	d.beginAnswer(limit)
+	limit := responseLimit(op, message)
+	d.beginResponse(limit)
 	if err := d.query(op, message); err != nil || d.skipped == 0 || d.data.Err != nil {
 		return err
 	}
 	length := d.length()
-	if d.out = nil; !d.grow(length + answerTail) {
+	if d.out = nil; !d.grow(length + responseTail) {
 		return ErrNoMemory
 	}
-	d.beginAnswer(limit)
+	d.beginResponse(limit)
 	if err := d.query(op, message); err != nil || d.skipped == 0 {
 		return err
 	}
-	return ErrNoMemory // the answer had its buffer, but a sort found no memory
+	return ErrNoMemory // the response had its buffer, but a sort found no memory
 }
 
-// answerLimit returns the size that a query's answer may have. A Range or Txn can lower it by mvccwire.Within.
-func answerLimit(op mvccwire.Op, message []byte) int {
+// responseLimit returns the size that a query's response may have. A Range or Txn can lower it by mvccwire.Within.
+func responseLimit(op mvccwire.Op, message []byte) int {
 	var n [mvccwire.WithinField + 1]int64
 	if (op == mvccwire.OpRange || op == mvccwire.OpTxn) && mvccwire.Decode(message, n[:], nil) == nil && n[mvccwire.WithinField] > 0 {
-		return int(min(n[mvccwire.WithinField], maxQueryAnswer))
+		return int(min(n[mvccwire.WithinField], maxQueryResponse))
 	}
-	return maxQueryAnswer
+	return maxQueryResponse
 }
 
 func (d *draft) query(op mvccwire.Op, message []byte) error {
-	if err := cmp.Or(d.identify(op, message), d.guardQuery(op, message)); err != nil {
+	if err := cmp.Or(d.identify(op, message), d.checkLinkedQuery(op, message)); err != nil {
 		return err
 	}
 	switch op {

@@ -67,8 +67,8 @@ func (h *head) admit(cost int64) error {
 	return nil
 }
 
-// settleAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made space.
-func (h *head) settleAlarm(freeBefore int64, outcome error) {
+// updateAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made space.
+func (h *head) updateAlarm(freeBefore int64, outcome error) {
 	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)
 	} else if h.freeBytes() > max(freeBefore, 0) {

@@ -16,7 +16,7 @@ const (
 	hitBytes = 72
 )
 
-// hit is a key that a request has found.
+// hit is a key that a request has matched, with its version.
 type hit struct {
 	key []byte
 	version
@@ -35,7 +35,7 @@ func (d *draft) checkRevision(revision int64) error {
 // readAt returns the revision that a request for this one reads at.
 func (d *draft) readAt(revision int64) (int64, error) {
 	if revision <= 0 {
-		return d.now(), nil
+		return d.currentRevision(), nil
 	}
 	return revision, d.checkRevision(revision)
 }
@@ -55,7 +55,7 @@ func (r *rangeRequest) admits(v version) bool {
 // counter is countKeys in a transaction, and countCached for a Range by itself.
 type counter func(s span, revision int64) int64
 
-// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the answer, not the range.
+// rangeKeys answers a Range. The count ignores limit and filters. Memory follows the response, not the range.
 func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
@@ -65,7 +65,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	defer d.keepHits(s.hits)
 	switch {
 	case int64(len(s.hits)) == s.candidates && !d.floodsCache(r, &s):
-		err = d.answerHits(r, d.best(r, s.hits))
+		err = d.appendHits(r, d.sortAndLimit(r, s.hits))
 	case r.sorts():
 		err = d.sortedRange(r, &s)
 	default:
@@ -91,16 +91,16 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 	return mvccwire.AppendInt(mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more), etcdfield.RangeResponseCount, count)
 }
 
-// rangeStats is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those
+// rangeStats is what a first pass over a range finds out. The candidates are the keys among which the response is chosen: those
 // that pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target
 // with neither order nor filter.
 type rangeStats struct {
 	revision          int64
 	count, candidates int64
-	hits              []hit  // the first candidates
-	extent            extent // of the candidates up to the limit, as an answer
-	smallest, largest int64  // the sizes of the candidates' pairs
-	keyBytes          int64  // of all candidates
+	hits              []hit       // the first candidates
+	responseSize      encodedSize // of the candidates up to the limit, as a response
+	smallest, largest int64       // the sizes of the candidates' pairs
+	keyBytes          int64       // of all candidates
 }
 
 func (s *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
@@ -110,7 +110,7 @@ func (s *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && s.candid
 func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
 	s := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
-		s.extent = noPairs
+		s.responseSize = noPairs
 	}
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
@@ -120,20 +120,20 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 			return false
 		}
 		if s.count++; !enough && r.admits(v) {
-			d.note(r, &s, hit{key, v})
+			d.addCandidate(r, &s, hit{key, v})
 		}
 		return true
 	})
 	return s
 }
 
-// note adds a candidate to s.
-func (d *draft) note(r *rangeRequest, s *rangeStats, h hit) {
+// addCandidate adds a candidate to s.
+func (d *draft) addCandidate(r *rangeRequest, s *rangeStats, h hit) {
 	if s.candidates++; len(s.hits) < maxFirstPassHits {
 		s.hits = appendHit(s.hits, h)
 	}
 	if r.target != byKey {
-		d.work += lookupSteps + flag(r.target == byValue)*h.valueSteps()
+		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
 	size := h.size
 	if r.keysOnly {
@@ -143,9 +143,9 @@ func (d *draft) note(r *rangeRequest, s *rangeStats, h hit) {
 	switch {
 	case s.more(r):
 	case r.keysOnly:
-		s.extent.addField(int(size))
+		s.responseSize.addField(int(size))
 	default:
-		s.extent.addPair(size)
+		s.responseSize.addPair(size)
 	}
 }
 
@@ -166,12 +166,12 @@ func (d *draft) candidatesAgain(r *rangeRequest, s *rangeStats) iter.Seq[hit] {
 
 // longRange answers a range in the order of its keys, without gathering them.
 func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
-	build, err := d.reserveAnswer(s.extent)
+	build, err := d.reserveResponse(s.responseSize)
 	if !build {
 		return err
 	}
 	answered := *s
-	answered.candidates -= flag(s.more(r))
+	answered.candidates -= boolToInt(s.more(r))
 	hits := d.candidatesAgain(r, &answered)
 	if !r.keysOnly {
 		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits)
@@ -197,12 +197,12 @@ func (d *draft) keepHits(hits []hit) {
 	d.hits = hits
 }
 
-// answerHits appends the pairs of a range.
-func (d *draft) answerHits(r *rangeRequest, hits []hit) error {
+// appendHits appends the pairs of a range.
+func (d *draft) appendHits(r *rangeRequest, hits []hit) error {
 	if !r.keysOnly {
-		return d.answerPairs(etcdfield.RangeResponseKvs, hits)
+		return d.appendPairs(etcdfield.RangeResponseKvs, hits)
 	}
-	return d.answerList(etcdfield.RangeResponseKvs, func(yield func([]byte) bool) {
+	return d.appendList(etcdfield.RangeResponseKvs, func(yield func([]byte) bool) {
 		for i := 0; i < len(hits) && yield(d.keyPair(r, hits[i])); i++ {
 		}
 	})

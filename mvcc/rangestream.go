@@ -29,7 +29,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 		return !more
 	})
 	defer d.keepHits(hits)
-	err = d.answerHits(r, hits)
+	err = d.appendHits(r, hits)
 	d.endRange(more, int64(len(hits)))
 	return err
 }
@@ -37,7 +37,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 // StreamRange serves etcd's RangeStream for a RangeRequest. It calls ask with one query for each chunk, so it works on any node,
 // and a slow client holds nothing. All chunks are read at one revision, and a compaction past it ends the stream with ErrCompacted.
 // Only the last chunk has more and count, and should get a header.
-func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send func(chunk mvccwire.Answer, last bool) error) error {
+func StreamRange(message []byte, query func(query []byte) ([]byte, error), send func(chunk mvccwire.Answer, last bool) error) error {
 	r, err := parseRange(message)
 	switch {
 	case err != nil:
@@ -48,7 +48,7 @@ func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send fu
 		return mvccwire.ErrStreamFiltered
 	case r.sorts():
 		// A sort target without an order means ascending. A chunk can only continue after a key, so this answer is not split.
-		c, err := askChunk(&r, ask)
+		c, err := queryChunk(&r, query)
 		if err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send fu
 	}
 	var first, count int64
 	for {
-		c, err := askChunk(&r, ask)
+		c, err := queryChunk(&r, query)
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send fu
 		}
 		if c.more {
 			r.countOnly = true
-			rest, err := askChunk(&r, ask)
+			rest, err := queryChunk(&r, query)
 			if err != nil {
 				return err
 			}
@@ -93,7 +93,7 @@ type chunk struct {
 	next            []byte // the smallest key after them
 }
 
-func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err error) {
+func queryChunk(r *rangeRequest, query func([]byte) ([]byte, error)) (c chunk, err error) {
 	op := mvccwire.OpRangeChunk
 	if r.countOnly || r.sorts() {
 		op = mvccwire.OpRange
@@ -105,7 +105,7 @@ func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err e
 	q = mvccwire.AppendInt(q, etcdfield.RangeRequestSortTarget, int64(r.target))
 	q = mvccwire.AppendBool(q, etcdfield.RangeRequestSerializable, r.serializable)
 	q = mvccwire.AppendBool(q, etcdfield.RangeRequestKeysOnly, r.keysOnly)
-	b, err := ask(mvccwire.AppendBool(q, etcdfield.RangeRequestCountOnly, r.countOnly))
+	b, err := query(mvccwire.AppendBool(q, etcdfield.RangeRequestCountOnly, r.countOnly))
 	if err != nil {
 		return c, err
 	}

@@ -15,8 +15,8 @@ import (
 	"flotilla/internal/replica/repairapi"
 )
 
-// pieceCodec encodes queries and pieces.
-var pieceCodec = records.Codec{SkipUnknown: true}
+// fragmentCodec encodes queries and fragments.
+var fragmentCodec = records.Codec{SkipUnknown: true}
 
 // Mender returns the file repairer of this Store. The node uses it to repair its own files, and to help its peers with theirs.
 func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
@@ -38,9 +38,9 @@ func (s storeRepairer) ReadPiece(g flotilla.GroupID, since flotilla.Index, encod
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
 	}
-	var q pieceQuery
-	err := pieceCodec.Unmarshal(encoded, &q)
-	requester, _, malformed := readNote(q.Note)
+	var q fragmentQuery
+	err := fragmentCodec.Unmarshal(encoded, &q)
+	requester, _, malformed := readMetadata(q.Metadata)
 	if err = cmp.Or(err, malformed); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
@@ -53,18 +53,18 @@ func (s storeRepairer) ReadPiece(g flotilla.GroupID, since flotilla.Index, encod
 	}
 	h := s.openFiles(g, since, os.O_RDONLY)
 	defer h.close()
-	return pieceCodec.Marshal(&pieceReply{h.answer(q)}), nil
+	return fragmentCodec.Marshal(&fragmentReply{h.serve(q)}), nil
 }
 
-type pieceReply struct{ Pieces []piece }
+type fragmentReply struct{ Fragments []fragment }
 
 func peerDonor(ask func([]byte) ([]byte, error)) donor {
-	return func(q pieceQuery) []piece {
-		var t pieceReply
-		if reply, err := ask(pieceCodec.Marshal(&q)); err != nil || pieceCodec.Unmarshal(reply, &t) != nil {
+	return func(q fragmentQuery) []fragment {
+		var t fragmentReply
+		if reply, err := ask(fragmentCodec.Marshal(&q)); err != nil || fragmentCodec.Unmarshal(reply, &t) != nil {
 			return nil
 		}
-		return t.Pieces
+		return t.Fragments
 	}
 }
 
@@ -82,7 +82,7 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 			break
 		}
 		others := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool { return r == base })}
-		m := &repairer{base: base, donors: []donor{others.answer}, wait: job.Wait}
+		m := &repairer{base: base, donors: []donor{others.serve}, wait: job.Wait}
 		for _, ask := range job.Peers {
 			m.donors = append(m.donors, peerDonor(ask))
 		}
@@ -105,12 +105,12 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if err != nil {
 			return err
 		} else if left > 0 {
-			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", repaired, left), m.base.Unread)
+			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", repaired, left), m.base.ReadErr)
 		}
 		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
 		}
-		if v, note, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(note, m.base.Note) {
+		if v, metadata, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(metadata, m.base.Metadata) {
 			return cmp.Or(err, errors.New("it opens at another commit"))
 		} else if err := v.File.RefreshHeaders(); err != nil {
 			return err

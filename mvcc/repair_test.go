@@ -59,7 +59,7 @@ func newReplicaSet(t *testing.T, random *rand.Rand, lag int) *replicaSet {
 				must(t, r.SweepSlice())
 			}
 		}
-		c.adopt(i, r)
+		c.addReplica(i, r)
 	}
 	return c
 }
@@ -74,12 +74,12 @@ func equalReplicas(t *testing.T, size int) *replicaSet {
 		r := start(t, mvcc.Options{})
 		r.apply(c.log...)
 		c.want = r.state()
-		c.adopt(i, r)
+		c.addReplica(i, r)
 	}
 	return c
 }
 
-func (c *replicaSet) adopt(i int, r *replica) {
+func (c *replicaSet) addReplica(i int, r *replica) {
 	must(c.t, r.Flush())
 	file, err := os.ReadFile(r.path())
 	must(c.t, err)
@@ -229,7 +229,7 @@ func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 }
 
 // Replicas that stitch at the same time ask each other from within their restores. If that blocks, this test never ends.
-func TestReplicaServesPiecesWhileItStitches(t *testing.T) {
+func TestReplicaServesFragmentsWhileItStitches(t *testing.T) {
 	c := equalReplicas(t, 5000)
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })
 	own, peer := c.replicas[0].store.Mender(), c.replicas[1].store.Mender()

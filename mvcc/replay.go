@@ -23,8 +23,8 @@ func (d *draft) diverges(key []byte, what string) error {
 	return divergence(fmt.Sprintf("at revision %d the key %s %s", d.Revision+1, name, what))
 }
 
-// noteDivergence ends the replay for good. The command that has met the divergence must have been undone.
-func (d *draft) noteDivergence(reason divergence, command []byte) error {
+// recordDivergence ends the replay for good. The command that has met the divergence must have been undone.
+func (d *draft) recordDivergence(reason divergence, command []byte) error {
 	var n [linkwire.ItemTime + 1]int64
 	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
 	c := linkwire.Change{Step: linkwire.Diverge, Cause: linkwire.CauseReplay, Reason: string(reason), Time: n[linkwire.ItemTime]}
@@ -54,7 +54,7 @@ func (d *draft) replay(message []byte) (err error) {
 				err = d.compact(f.Int)
 			}
 		case linkwire.ItemWhole, linkwire.ItemPart:
-			err = d.replayPiece(f)
+			err = d.replayChunk(f)
 		default:
 			err = mvccwire.ErrMalformed
 		}
@@ -78,7 +78,7 @@ func fieldsOf(message []byte) fieldSource {
 	}
 }
 
-func (d *draft) replayPiece(item mvccwire.Fields) error {
+func (d *draft) replayChunk(item mvccwire.Fields) error {
 	p, err := linkwire.ReadChunk(item.Bytes)
 	apply := d.replayRevision
 	switch {
@@ -146,7 +146,7 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 	if kv.Lease != 0 {
 		if _, found := d.lease(kv.Lease); !found {
 			d.leases++
-			d.stamp(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
+			d.restampLease(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
 		}
 	}
 	if d.change(old, kv); d.head.freeBytes() < 0 {
@@ -167,7 +167,7 @@ func (d *draft) replayGrant(id, ttl int64) error {
 	case l.TTL == ttl:
 		return nil
 	}
-	d.stamp(Lease{ID: id, TTL: ttl})
+	d.restampLease(Lease{ID: id, TTL: ttl})
 	return nil
 }
 

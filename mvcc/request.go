@@ -41,7 +41,7 @@ func Check(request []byte, maxTxnOps int) (Traits, error) {
 	return Traits{ReadOnly: !isCommand(op) || op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet}, err
 }
 
-// Vet keeps what is no command out of the log. It is meant for flotilla.Kind.
+// Vet validates a proposal, so that anything but a well-formed command stays out of the log. It is meant for flotilla.Kind.
 func Vet(command []byte) error {
 	op, message := split(command)
 	if !isCommand(op) {

@@ -195,7 +195,7 @@ func TestLargeRangeHasEachPairInItsPlace(t *testing.T) {
 
 func TestAnswersOfABatchAreBounded(t *testing.T) {
 	r := start(t, mvcc.Options{})
-	r.store.LimitBatchAnswers(5000)
+	r.store.LimitBatchResponses(5000)
 	swap := request(mvccwire.OpPut, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 2000), PrevKv: true})
 	results := r.apply(swap, swap, swap, swap, put("a", 1))
 	for i, want := range []error{nil, nil, nil, mvccwire.ErrAnswerDropped, nil} {

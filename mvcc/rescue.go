@@ -72,7 +72,7 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 			continue
 		}
 		rest := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(other *salvagedCommit) bool { return other == r })}
-		each := &repairer{base: r, donors: []donor{rest.answer}, wait: func(int) error { return nil }}
+		each := &repairer{base: r, donors: []donor{rest.serve}, wait: func(int) error { return nil }}
 		if _, _, err := each.patch(nil); err != nil {
 			return Loss{}, err
 		}
@@ -91,30 +91,30 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	} else if !errors.Is(err, errIncomplete) {
 		return Loss{}, err
 	}
-	loss, err := m.writeRest(to)
+	loss, err := m.writePartial(to)
 	if errors.Is(h.err, syscall.EIO) {
 		loss.Unread = offlineError(h.err)
 	}
 	for _, r := range h.all {
-		if r.Unread != nil && r.newest {
-			loss.Unread = r.Unread
+		if r.ReadErr != nil && r.newest {
+			loss.Unread = r.ReadErr
 		}
 	}
 	return loss, err
 }
 
-// writeRest writes a state that is not complete.
-func (m *repairer) writeRest(to io.Writer) (Loss, error) {
+// writePartial writes a state that is not complete.
+func (m *repairer) writePartial(to io.Writer) (Loss, error) {
 	for i, ask := range m.donors { // what a later state has removed would be missing without a gap, and so without a name
-		m.donors[i] = func(q pieceQuery) []piece {
-			return slices.DeleteFunc(ask(q), func(p piece) bool { return p.Ahead > 0 })
+		m.donors[i] = func(q fragmentQuery) []fragment {
+			return slices.DeleteFunc(ask(q), func(p fragment) bool { return p.Ahead > 0 })
 		}
 	}
 	if err := m.writeState(state.NewWriter(io.Discard, m.base.Head), nil); err != nil {
 		return Loss{}, err
 	}
 	missing := m.missing()
-	loss, lost, err := m.nameLoss()
+	loss, lost, err := m.describeLoss()
 	if err != nil {
 		return Loss{}, err
 	}
@@ -128,26 +128,26 @@ func (m *repairer) writeRest(to io.Writer) (Loss, error) {
 	return loss, w.Close()
 }
 
-// nameLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
-func (m *repairer) nameLoss() (loss Loss, lost []lostKey, err error) {
-	note := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
+// describeLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
+func (m *repairer) describeLoss() (loss Loss, lost []lostKey, err error) {
+	addNote := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
 	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))
-	note("%d of %d bytes are intact in no file", m.missing(), m.base.size())
+	addNote("%d of %d bytes are intact in no file", m.missing(), m.base.size())
 	if n := m.base.leases - m.leases; n > 0 {
-		note("%d leases are gone, and their keys no longer expire", n)
+		addNote("%d leases are gone, and their keys no longer expire", n)
 	}
 	if m.parts != m.base.currentLink().Staged.Parts {
-		note("a part of the next revision from the source is gone, so that revision and the later ones may be missing")
+		addNote("a part of the next revision from the source is gone, so that revision and the later ones may be missing")
 	}
 	if m.authBytes != m.base.authBytes {
-		note("some users or roles are gone")
+		addNote("some users or roles are gone")
 	}
 	gaps := slices.DeleteFunc(m.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
 	if m.gaps = nil; len(gaps) == 0 {
 		return loss, nil, nil
 	}
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
-	note("changes up to revision %d are missing from the history: compact it before anybody reads or watches it", last)
+	addNote("changes up to revision %d are missing from the history: compact it before anybody reads or watches it", last)
 	err = m.each(tableKeys, func(key, value []byte) error {
 		v := readVersion(value)
 		at := recordKey(nil, v.position)
@@ -164,7 +164,7 @@ func (m *repairer) nameLoss() (loss Loss, lost []lostKey, err error) {
 		if gap.end[0] == tableKeys {
 			end = fmt.Sprintf("%q", gap.end[1:])
 		}
-		note("the list of the keys from %q to %s is gone too: any of them may be missing, or have an earlier value", gap.key[1:], end)
+		addNote("the list of the keys from %q to %s is gone too: any of them may be missing, or have an earlier value", gap.key[1:], end)
 	}
 	slices.SortFunc(lost, func(a, b lostKey) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
 	return loss, lost, err

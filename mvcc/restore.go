@@ -49,7 +49,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	if err == nil {
 		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
 			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
-			m.sealed, m.plan = nil, plan{}
+			m.sealed, m.plan = nil, maintenancePlan{}
 			m.pendingFreeze.Store(nil)
 			m.store.counts.clear(&m.counts) // the same revisions may now have other keys
 		})

@@ -10,16 +10,16 @@ import (
 // rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile, to both files. All of it runs
 // under m.fileMu.
 type rewrite struct {
-	copy tree.Version
-	next []byte // the copy has all keys below this one
-	owed int64  // bytes committed since the last slice; the next copies as many more, so that it outruns any writer
-	goal int64  // if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
+	copy         tree.Version
+	next         []byte // the copy has all keys below this one
+	pendingBytes int64  // bytes committed since the last slice; the next copies as many more, so that it outruns any writer
+	goal         int64  // if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
 }
 
 // hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
 func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
-	if m.store.squeezed.Load() && stored.Garbage() > max(stored.Live/squeezeShare, m.store.options.FlushBytes/8) {
+	if m.store.lowSpace.Load() && stored.Garbage() > max(stored.Live/lowSpaceGarbageShare, m.store.options.FlushBytes/8) {
 		return true
 	}
 	return stored.Garbage() > max(stored.Live, m.store.options.FlushBytes/32)
@@ -40,7 +40,7 @@ func (m *Machine) rewriteSlice() error {
 			m.rewrite = &rewrite{copy: empty, goal: goal}
 		}
 		r, slice := m.rewrite, m.store.options.FlushBytes
-		for r.owed += slice; r.owed >= slice; r.owed -= slice {
+		for r.pendingBytes += slice; r.pendingBytes >= slice; r.pendingBytes -= slice {
 			if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
 				return err
 			}
@@ -69,7 +69,7 @@ func (m *Machine) finishRewrite(s sweep) error {
 	}
 	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
 	if err == nil && r.goal != 0 {
-		m.plan.sweep, m.plan.owed = 0, 0
+		m.plan.sweep, m.plan.pendingBytes = 0, 0
 	}
 	return err
 }
@@ -88,7 +88,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 				return false
 			}
 			left -= int64(len(key) + len(value))
-			return r.goal != 0 && !d.outlivesSweep(key, value, r.goal) || yield(key, value)
+			return r.goal != 0 && !d.survivesSweep(key, value, r.goal) || yield(key, value)
 		})
 	})
 	return err
@@ -98,7 +98,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	if r := m.rewrite; r != nil {
 		var err error
-		r.owed += size
+		r.pendingBytes += size
 		if r.copy, err = r.copy.Merge(changes[:tree.Below(changes, r.next)]); err != nil {
 			m.dropRewrite()
 		}

@@ -25,10 +25,10 @@ type caller struct {
 	lease   int64
 }
 
-// readable is an interval that a user may read at one Auth revision. A machine keeps the last one that a query has found, because
+// readableInterval is an interval that a user may read at one Auth revision. A machine keeps the last one that a query has found, because
 // the seek costs a read of one key a tenth of its time, and most keyspaces have one busy user. Commands never use it: their seeks
 // count as work, which must be the same on all replicas.
-type readable struct {
+type readableInterval struct {
 	revision uint64
 	user     string
 	interval
@@ -118,9 +118,9 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 	if last.has(key) {
 		return last.end, nil
 	}
-	remembers := d.lastRead != nil && a == reading
+	remembers := d.lastReadable != nil && a == reading
 	if remembers {
-		if r := d.lastRead.Load(); r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
+		if r := d.lastReadable.Load(); r != nil && r.revision == d.Auth.Revision && r.user == d.caller.name && r.has(key) {
 			return r.end, nil
 		}
 	}
@@ -131,7 +131,7 @@ func (d *draft) allowedUntil(a access, key []byte) ([]byte, error) {
 		}
 		if *last = d.intervalAt(role, a, key); last.begin != nil {
 			if remembers && len(last.begin)+len(last.end) <= maxReadable {
-				d.lastRead.Store(&readable{d.Auth.Revision, d.caller.name, interval{bytes.Clone(last.begin), bytes.Clone(last.end)}})
+				d.lastReadable.Store(&readableInterval{d.Auth.Revision, d.caller.name, interval{bytes.Clone(last.begin), bytes.Clone(last.end)}})
 			}
 			return last.end, nil
 		}

@@ -11,8 +11,8 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// maxPiece is the size at which a piece ends. A piece has at least one entry, however large.
-const maxPiece = 512 << 10
+// maxFragment is the size at which a fragment ends. A fragment has at least one entry, however large.
+const maxFragment = 512 << 10
 
 // salvagedCommit is one commit of a keyspace's file that may be damaged.
 type salvagedCommit struct {
@@ -51,7 +51,7 @@ func (h *salvageSet) add(own fileOwner, mode int, path string) error {
 	commits, err := tree.OpenSalvagers(fd)
 	for i, c := range commits {
 		r := &salvagedCommit{Salvager: c, path: path, newest: i == 0}
-		if r.head, r.sweep, err = readNote(c.Note); err != nil {
+		if r.head, r.sweep, err = readMetadata(c.Metadata); err != nil {
 			return err
 		}
 		if err := r.owner.check(path, own); err != nil {
@@ -68,55 +68,55 @@ func (h *salvageSet) close() {
 	}
 }
 
-// pieceQuery asks for the entries with From <= key < To. It and piece travel between nodes, so their fields keep their order.
-type pieceQuery struct {
+// fragmentQuery asks for the entries with From <= key < To. It and fragment travel between nodes, so their fields keep their order.
+type fragmentQuery struct {
 	From, To []byte
-	// Note is that of the requester's commit. The entries are to be those of its state, and of one table.
-	Note []byte
+	// Metadata is that of the requester's commit. The entries are to be those of its state, and of one table.
+	Metadata []byte
 	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
 	RawBytes uint32
 }
 
-// piece answers a query up to Reached. If Resume is above that, damage hides the keys between the two.
-type piece struct {
-	Entries         []pieceEntry
+// fragment answers a query up to Reached. If Resume is above that, damage hides the keys between the two.
+type fragment struct {
+	Entries         []fragmentEntry
 	Reached, Resume []byte
 	// Ahead is 0 if Entries lacks nothing. Otherwise it is the index of a later state, which may have removed some.
 	Ahead uint64
 }
 
-type pieceEntry struct {
+type fragmentEntry struct {
 	Key, Value []byte
 	// Unfiltered marks a record that the requester's compaction may have made obsolete.
 	Unfiltered bool
 }
 
-// A donor answers a query with a piece for each commit that has relevant entries. An unreachable donor returns none.
-type donor func(pieceQuery) []piece
+// A donor answers a query with a fragment for each commit that has relevant entries. An unreachable donor returns none.
+type donor func(fragmentQuery) []fragment
 
-func (h *salvageSet) answer(q pieceQuery) (pieces []piece) {
-	requester, _, err := readNote(q.Note)
+func (h *salvageSet) serve(q fragmentQuery) (fragments []fragment) {
+	requester, _, err := readMetadata(q.Metadata)
 	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
 		return nil
 	}
 	for _, r := range h.all {
 		switch {
 		case q.RawBytes > 0 && r.newest:
-			pieces = append(pieces, r.readUnverified(q))
+			fragments = append(fragments, r.readUnverified(q))
 		case q.RawBytes == 0 && len(q.From) > 0:
 			p := r.read(q.From, q.To, &requester)
-			if pieces = append(pieces, p); p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
-				return pieces
+			if fragments = append(fragments, p); p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
+				return fragments
 			}
 		}
 	}
-	return pieces
+	return fragments
 }
 
-func (r *salvagedCommit) readUnverified(q pieceQuery) (p piece) {
-	left := int(min(q.RawBytes, maxPiece))
+func (r *salvagedCommit) readUnverified(q fragmentQuery) (p fragment) {
+	left := int(min(q.RawBytes, maxFragment))
 	r.ScanUnverified(q.From, q.To, func(key, value []byte) bool {
-		p.Entries = append(p.Entries, pieceEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
+		p.Entries = append(p.Entries, fragmentEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
 		left -= len(key) + len(value)
 		return left > 0
 	})
@@ -124,15 +124,15 @@ func (r *salvagedCommit) readUnverified(q pieceQuery) (p piece) {
 }
 
 // read returns entries that the state of requester has, and never any other but those marked as unfiltered.
-func (r *salvagedCommit) read(from, to []byte, requester *head) (p piece) {
+func (r *salvagedCommit) read(from, to []byte, requester *head) (p fragment) {
 	end, resume, complete := r.coverage(from, to, requester)
 	if bytes.Compare(end, from) <= 0 {
-		return piece{Reached: from, Resume: resume}
+		return fragment{Reached: from, Resume: resume}
 	}
 	if !complete {
 		p.Ahead = uint64(r.applied)
 	}
-	left := maxPiece
+	left := maxFragment
 	p.Reached, p.Resume = r.Scan(from, end, func(key, value []byte) bool {
 		if left <= 0 {
 			return false
@@ -146,7 +146,7 @@ func (r *salvagedCommit) read(from, to []byte, requester *head) (p piece) {
 			belongs, known = r.survives(readRecord(key, value), requester.Compacted)
 		}
 		if belongs || !known {
-			p.Entries = append(p.Entries, pieceEntry{bytes.Clone(key), bytes.Clone(value), !known})
+			p.Entries = append(p.Entries, fragmentEntry{bytes.Clone(key), bytes.Clone(value), !known})
 		}
 		return true
 	})
@@ -186,7 +186,7 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 	return from, to, false
 }
 
-// survives is draft.survives, if r knows the answer.
+// survives is draft.survives, if r can decide that.
 func (r *salvagedCommit) survives(c record, compacted int64) (survives, known bool) {
 	switch {
 	case c.revision > compacted || r.sweep.reached(compacted):

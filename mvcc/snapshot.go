@@ -88,13 +88,13 @@ func (f *frozen) Close() error {
 
 // writeState leaves the stream without its end if a read fails.
 func (d *draft) writeState(to io.Writer) error {
-	_, err := d.writePiece(to, nil, math.MaxInt)
+	_, err := d.writeSegment(to, nil, math.MaxInt)
 	return err
 }
 
-// writePiece writes the part of the state that begins at from: the key of a lease, record or part in the file, or nil for the head.
+// writeSegment writes the part of the state that begins at from: the key of a lease, record or part in the file, or nil for the head.
 // Once it has read limit bytes of those, it returns the key of the next one. At the end of the state it returns nil.
-func (d *draft) writePiece(to io.Writer, from []byte, limit int) (next []byte, err error) {
+func (d *draft) writeSegment(to io.Writer, from []byte, limit int) (next []byte, err error) {
 	d.data.Once = true
 	var w *state.Writer
 	if from != nil {

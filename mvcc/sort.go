@@ -19,36 +19,36 @@ const (
 	maxSortedByCommand = 1 << 20
 )
 
-// sorts reports whether the answer to r has another order than that of the keys.
+// sorts reports whether the response to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
 // sortedRange answers a range that sorts, and that has more candidates than the first pass has kept.
 func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	defer func() { d.scratch = 0 }()
-	each, places := int64(hitBytes), s.candidates
+	each, capacity := int64(hitBytes), s.candidates
 	if r.keysOnly {
 		each += s.keyBytes/s.candidates + recordOverhead // a key keeps its node of the tree in memory
 	}
-	if !s.more(r) { // all are answered, so the length of the answer needs no sort
-		if err := d.checkLimit(s.extent); err != nil {
+	if !s.more(r) { // all are answered, so the length of the response needs no sort
+		if err := d.checkLimit(s.responseSize); err != nil {
 			return err
-		} else if d.skipped > 0 || !d.gather(places*each) {
-			d.skipped += int(s.extent.bytes)
+		} else if d.skipped > 0 || !d.reserveScratch(capacity*each) {
+			d.skipped += int(s.responseSize.bytes)
 			return nil
 		}
 	} else {
-		if err := d.checkLimit(extent{counted: r.limit * s.smallest}); err != nil {
+		if err := d.checkLimit(encodedSize{counted: r.limit * s.smallest}); err != nil {
 			return err
 		}
-		places = min(places, max(d.sortedAtOnce(r, s), r.limit+r.limit/4))
-		if err := d.require(places * each); err != nil {
+		capacity = min(capacity, max(d.sortedAtOnce(r, s), r.limit+r.limit/4))
+		if err := d.requireScratch(capacity * each); err != nil {
 			return err
 		}
 	}
-	hits := make([]hit, 0, places)
+	hits := make([]hit, 0, capacity)
 	for h := range d.candidatesAgain(r, s) {
 		if len(hits) == cap(hits) {
-			if hits = d.best(r, hits); r.target == byKey {
+			if hits = d.sortAndLimit(r, hits); r.target == byKey {
 				slices.Reverse(hits) // back into the order of keys
 			}
 		}
@@ -57,12 +57,12 @@ func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 		}
 		hits = append(hits, h)
 	}
-	return d.answerHits(r, d.best(r, hits))
+	return d.appendHits(r, d.sortAndLimit(r, hits))
 }
 
 // sortedAtOnce returns how many candidates a sort with a limit may gather before it drops the worst.
 func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
-	switch longest := (extent{counted: answerTail + r.limit*(s.largest+pairFraming)}); {
+	switch longest := (encodedSize{counted: responseTail + r.limit*(s.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
 	case s.smallest != s.largest && d.checkLimit(longest) != nil:
@@ -71,8 +71,8 @@ func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
 	return maxSortedByCommand
 }
 
-// best sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in the order of their keys.
-func (d *draft) best(r *rangeRequest, hits []hit) []hit {
+// sortAndLimit sorts hits as r asks, and cuts them to its limit. For a sort by key, they must be in the order of their keys.
+func (d *draft) sortAndLimit(r *rangeRequest, hits []hit) []hit {
 	switch {
 	case r.target != byKey:
 		d.sort(r, hits)
@@ -115,7 +115,7 @@ func (d *draft) valueCache() func(position) []byte {
 		}
 		value = bytes.Clone(d.peekRecord(p).decode().Value)
 		for !full && used+len(value)+valueOverhead > allowed {
-			if full = allowed >= maxSortBytes || !d.gather(sortStep); !full {
+			if full = allowed >= maxSortBytes || !d.reserveScratch(sortStep); !full {
 				allowed += sortStep
 			}
 		}

@@ -6,8 +6,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// pieceBytes is how much of a file a source reads for one piece.
-const pieceBytes = 1 << 20
+// segmentBytes is how much of a file a source reads for one segment.
+const segmentBytes = 1 << 20
 
 // flushed is a frozen state that lies wholly in the machine's file, so that a snapshot can refer to it.
 type flushed struct{ *frozen }
@@ -28,7 +28,7 @@ type source struct {
 // Size implements snapshotstream.Source.
 func (s *source) Size() int64 { return s.view.size() }
 
-// Lapsed implements snapshotstream.Source. A machine that has failed has no file.
+// Lapsed implements snapshotstream.Source: it reports whether the file has been replaced. A machine that has failed has no file.
 func (s *source) Lapsed() bool {
 	return s.machine.view.Load().data.Stored.File != s.view.data.Stored.File
 }
@@ -52,12 +52,12 @@ func (s *source) Hold() (release func(), err error) {
 	}, nil
 }
 
-// AppendPiece implements snapshotstream.Source. If the file is damaged, the machine ends as after any other read.
-func (s *source) AppendPiece(dst, from []byte) (piece, next []byte, err error) {
+// AppendPiece implements snapshotstream.Source. If the file is damaged, the machine stops as after any other read.
+func (s *source) AppendPiece(dst, from []byte) (segment, next []byte, err error) {
 	defer s.machine.store.options.Guard.Recover(s.machine.group, "reading a snapshot", &err)
 	d, to := &draft{head: s.view.head, sweep: s.view.sweep}, bytes.NewBuffer(dst)
 	d.data.Map = s.view.data
-	if next, err = d.writePiece(to, from, pieceBytes); d.data.Err != nil {
+	if next, err = d.writeSegment(to, from, segmentBytes); d.data.Err != nil {
 		err = s.machine.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	return to.Bytes(), next, err

@@ -19,8 +19,8 @@ func (r *replica) source() snapshotstream.Source {
 	return frozen.(interface{ Source() snapshotstream.Source }).Source()
 }
 
-// readPieces reads a source that is held.
-func readPieces(s snapshotstream.Source) (all []byte, pieces int, err error) {
+// readSegments reads a source that is held.
+func readSegments(s snapshotstream.Source) (all []byte, pieces int, err error) {
 	for at := []byte(nil); err == nil && (pieces == 0 || at != nil); pieces++ {
 		all, at, err = s.AppendPiece(all, at)
 	}
@@ -30,18 +30,18 @@ func readPieces(s snapshotstream.Source) (all []byte, pieces int, err error) {
 func TestSourceLastsUntilItsFileIsReplaced(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	var leases [][]byte
-	for id := range int64(100_000) { // more than one piece
+	for id := range int64(100_000) { // more than one segment
 		leases = append(leases, grant(id-50_000))
 	}
 	r.apply(leases...)
 	for i := range 60 {
 		r.apply(put(i%20, 100_000))
 	}
-	r.apply(compact(30)) // not swept yet, so pieces have records to leave out
+	r.apply(compact(30)) // not swept yet, so segments have records to leave out
 	want, size, s := r.state(), r.Summary().Size, r.source()
 	expect := func(when string) {
 		t.Helper()
-		if got, pieces, err := readPieces(s); err != nil || pieces < 6 || !bytes.Equal(got, want) {
+		if got, pieces, err := readSegments(s); err != nil || pieces < 6 || !bytes.Equal(got, want) {
 			t.Fatalf("%s: %d bytes in %d pieces, want the %d of the state: %v", when, len(got), pieces, len(want), err)
 		}
 		if s.Size() != size {
@@ -80,7 +80,7 @@ func TestDamageInASourceEndsItsMachine(t *testing.T) {
 	release, err := s.Hold()
 	must(t, err)
 	defer release()
-	if _, _, err := readPieces(s); !errors.Is(err, flotilla.ErrDamaged) || !s.Lapsed() {
+	if _, _, err := readSegments(s); !errors.Is(err, flotilla.ErrDamaged) || !s.Lapsed() {
 		t.Errorf("reading says %v; lapsed %v", err, s.Lapsed())
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxGaps bounds the memory for the places that no file has.
+	// maxGaps bounds the memory for the key ranges that no file has.
 	maxGaps = 1 << 16
 	// extraRawBytes is how much more than a leaf's size a donor is asked for, since it may have keys that the leaf lacks.
 	extraRawBytes = 32 << 10
@@ -27,7 +27,7 @@ const (
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
 // repairer recovers the state of one commit of a damaged file, with the help of other files. It has two methods. patch restores
-// the bytes of single nodes. writeState stitches the state together from whichever file has each piece.
+// the bytes of single nodes. writeState stitches the state together from whichever file has each fragment.
 //
 // The files may be at other indexes, and may have swept more or less. The invariants:
 //
@@ -46,7 +46,7 @@ type repairer struct {
 
 // patch is tree.Salvager.Patch.
 func (m *repairer) patch(sync func(*os.File) error) (repaired, left int, err error) {
-	return m.base.Patch(tree.Donors{Ask: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
+	return m.base.Patch(tree.Donors{Fetch: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
 }
 
 // payload is the length of a record's pair. The numbers before it depend on when the file was last restored.
@@ -58,7 +58,7 @@ func payload(e tree.Entry) int {
 }
 
 func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
-	q := pieceQuery{From: from, To: minKey(to, revisionKey(m.base.Revision+1)), Note: m.base.Note, RawBytes: uint32(size + extraRawBytes)}
+	q := fragmentQuery{From: from, To: minKey(to, revisionKey(m.base.Revision+1)), Metadata: m.base.Metadata, RawBytes: uint32(size + extraRawBytes)}
 	if parts := m.base.currentLink().Staged.Parts; parts > 0 {
 		q.To = minKey(to, partKey(nil, parts))
 	}
@@ -77,7 +77,7 @@ func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.En
 	}
 }
 
-// each yields the entries of a table that any file has, and notes the gaps.
+// each yields the entries of a table that any file has, and records the gaps.
 func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 	from, to := []byte{table}, []byte{table + 1}
 	if table == tableRecords {
@@ -102,11 +102,11 @@ func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 	return nil
 }
 
-// next returns the best piece that begins at from. It reaches beyond from, if only by passing a gap.
-func (m *repairer) next(from, to []byte) piece {
-	q := pieceQuery{From: from, To: to, Note: m.base.Note}
-	own := func(q pieceQuery) []piece { return []piece{m.base.read(q.From, q.To, &m.base.head)} }
-	var partial *piece
+// next returns the best fragment that begins at from. It reaches beyond from, if only by passing a gap.
+func (m *repairer) next(from, to []byte) fragment {
+	q := fragmentQuery{From: from, To: to, Metadata: m.base.Metadata}
+	own := func(q fragmentQuery) []fragment { return []fragment{m.base.read(q.From, q.To, &m.base.head)} }
+	var partial *fragment
 	for _, ask := range append([]donor{own}, m.donors...) {
 		for _, p := range ask(q) {
 			switch p = m.filter(p, q); {
@@ -122,19 +122,19 @@ func (m *repairer) next(from, to []byte) piece {
 		}
 	}
 	if partial != nil { // it serves only until a better file can go on
-		return m.filter(*partial, pieceQuery{From: from, To: to})
+		return m.filter(*partial, fragmentQuery{From: from, To: to})
 	}
 	if last := len(m.gaps) - 1; last >= 0 && bytes.Equal(m.gaps[last].end, from) {
 		m.gaps[last].end = to
 	} else {
 		m.gaps = append(m.gaps, span{from, to})
 	}
-	return piece{Reached: to}
+	return fragment{Reached: to}
 }
 
-// filter cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The piece ends before one
-// of which the base does not know that either. A malformed piece becomes empty.
-func (m *repairer) filter(p piece, q pieceQuery) piece {
+// filter cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The fragment ends before one
+// of which the base does not know that either. A malformed fragment becomes empty.
+func (m *repairer) filter(p fragment, q fragmentQuery) fragment {
 	all := p.Entries
 	p.Entries, p.Reached = nil, minKey(p.Reached, q.To)
 	for _, e := range all {
@@ -144,7 +144,7 @@ func (m *repairer) filter(p piece, q pieceQuery) piece {
 		table := q.From[0]
 		if bytes.Compare(e.Key, q.From) < 0 || table == tableRecords && len(e.Key) != recordKeyBytes || table == tableLeases && len(e.Key) != leaseKeyBytes ||
 			table == tableParts && len(e.Key) != partKeyBytes {
-			return piece{}
+			return fragment{}
 		}
 		if e.Unfiltered && table == tableRecords {
 			indexed := *m.base
@@ -156,7 +156,7 @@ func (m *repairer) filter(p piece, q pieceQuery) piece {
 				continue
 			}
 		}
-		p.Entries = append(p.Entries, pieceEntry{Key: e.Key, Value: e.Value})
+		p.Entries = append(p.Entries, fragmentEntry{Key: e.Key, Value: e.Value})
 	}
 	return p
 }
@@ -168,7 +168,7 @@ func (m *repairer) writeComplete(to io.Writer) error {
 		return err
 	}
 	if !m.isComplete() {
-		return errors.Join(fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()), m.base.Unread)
+		return errors.Join(fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()), m.base.ReadErr)
 	}
 	return w.Close()
 }

@@ -38,7 +38,7 @@ const (
 	maxFlushBytes = 1 << 30
 )
 
-// Options tune a Store. The zero value is usable. None of them changes an answer.
+// Options tune a Store. The zero value is usable. None of them changes a response.
 type Options struct {
 	// Logger logs problems with files.
 	Logger *slog.Logger
@@ -67,11 +67,11 @@ type Options struct {
 // Store has the machines of one node and owns their directory. Its methods are safe for concurrent use.
 type Store struct {
 	// Set by Open.
-	dir          string
-	options      Options
-	helpers      int                // the goroutines that do maintenance in addition to Tick's own
-	batchAnswers int                // maxBatchAnswers, except in tests
-	syncDir      func(string) error // fileutil.SyncDir, except in tests
+	dir            string
+	options        Options
+	helpers        int                // the goroutines that do maintenance in addition to Tick's own
+	batchResponses int                // maxBatchResponses, except in tests
+	syncDir        func(string) error // fileutil.SyncDir, except in tests
 
 	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool
@@ -80,7 +80,7 @@ type Store struct {
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
-	squeezed  atomic.Bool
+	lowSpace  atomic.Bool
 
 	// tickMu is held during a Tick.
 	tickMu sync.Mutex
@@ -118,7 +118,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if o.FreeSpace == nil {
 		o.FreeSpace = fileutil.FreeSpace
 	}
-	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
+	s := &Store{dir: dir, options: o, batchResponses: maxBatchResponses, machines: map[flotilla.GroupID]*Machine{}}
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
 	s.leftovers, s.suspects = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096)), (*os.File).Sync

@@ -16,7 +16,7 @@ import (
 	"flotilla/mvcc/state"
 )
 
-const untilRest = 100 * mvcc.TicksPerSecond
+const tickUntilIdle = 100 * mvcc.TicksPerSecond
 
 func TestKeyspacesBecomeIdle(t *testing.T) {
 	r := start(t, mvcc.Options{MaxOpenFiles: 3})
@@ -27,7 +27,7 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	if files, _ := os.ReadDir(r.dir); len(files) > 0 {
 		t.Fatalf("%d files after a second", len(files))
 	}
-	for range untilRest {
+	for range tickUntilIdle {
 		if r.tick(1); r.store.Load()[0] > 3 {
 			t.Fatalf("%d open files", r.store.Load()[0])
 		}
@@ -40,7 +40,7 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	if must(t, err); r.Summary().Keys != 1 || r.index != 1 || r.store.Load() != [3]int{} {
 		t.Fatalf("after a start: %+v at %d, load %v", r.Summary(), r.index, r.store.Load())
 	}
-	r.tick(untilRest)
+	r.tick(tickUntilIdle)
 	if files, _ := os.ReadDir(r.dir); len(files) != 1 {
 		t.Fatalf("%d files are left for one machine", len(files))
 	}
@@ -50,7 +50,7 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	}
 }
 
-func TestCompactionGivesTheDiskBack(t *testing.T) {
+func TestCompactionFreesDiskSpace(t *testing.T) {
 	r := start(t, mvcc.Options{FlushBytes: 16 << 10})
 	for i := range 1000 {
 		r.apply(put(i%400, 500))
@@ -63,7 +63,7 @@ func TestCompactionGivesTheDiskBack(t *testing.T) {
 	}
 	r.tick(3)
 	r.crash() // in the middle of the sweep
-	r.tick(untilRest)
+	r.tick(tickUntilIdle)
 	if tail, _ := r.Tail(1002, 1, true); r.fileSize() > 9<<10 || tail.Compacted != 1003 {
 		t.Fatalf("%d bytes for one key, Tail %+v", r.fileSize(), tail)
 	}
@@ -77,7 +77,7 @@ func TestCompactionKeepsAKeyThatItsRevisionPutAgain(t *testing.T) {
 	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, &pb.PutRequest{Key: key, Value: []byte("new")}))
 	for _, revision := range []int64{3, 4} {
 		r.apply(put("other", 1), compact(revision))
-		r.tick(untilRest)
+		r.tick(tickUntilIdle)
 		got := response(t, r.query(request(mvccwire.OpRange, &pb.RangeRequest{Key: key})), &pb.RangeResponse{})
 		if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "new" {
 			t.Fatalf("after the sweep up to revision %d: %v", revision, got.Kvs)
@@ -101,7 +101,7 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 		}
 	}
 	free = 1 << 40
-	r.tick(untilRest)
+	r.tick(tickUntilIdle)
 	if r.crash(); !bytes.Equal(r.state(), want) || r.Summary().Keys != int64(r.index) {
 		t.Fatalf("%+v at %d", r.Summary(), r.index)
 	}
@@ -167,7 +167,7 @@ func TestRestoreDropsObsoleteRecords(t *testing.T) {
 		if !bytes.Equal(r.state(), clean.state()) || r.Summary() != clean.Summary() {
 			t.Fatalf("%+v, want %+v", r.Summary(), clean.Summary())
 		}
-		r.tick(untilRest)
+		r.tick(tickUntilIdle)
 	}
 	whole := clean.state()
 	for n := range whole {

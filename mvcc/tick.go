@@ -32,11 +32,11 @@ const (
 // maintenanceTask names the maintenance in the report of a panic.
 const maintenanceTask = "the upkeep of the file"
 
-// plan has the ticks at which a machine's maintenance tasks are due, or 0.
-type plan struct {
+// maintenancePlan has the ticks at which a machine's maintenance tasks are due, or 0.
+type maintenancePlan struct {
 	flush, sweep int64
-	goal         int64 // of that sweep
-	owed         int64 // bytes that it has yet to pass; negative while it is ahead
+	sweepGoal    int64 // of that sweep
+	pendingBytes int64 // bytes that it has yet to pass; negative while it is ahead
 	retry        int64 // after a failure, no maintenance task is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
 	largeNeeds   int64 // the space below which the last large batch is known not to fit
@@ -66,7 +66,7 @@ func (s *Store) Tick() {
 		needsMaintenance := false
 		survived := m.runGuarded(func() {
 			dirty := m.view.Load().dirty()
-			urgent := m.gathered() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
+			urgent := m.readyToFlush() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
 			needsMaintenance = m.schedule(now, urgent) && (urgent || len(served) < maxMaintainedPerTick && !m.paused()) && m.failure() == nil
 			leaves = needsMaintenance || m.deactivate(now)
 		})
@@ -80,7 +80,7 @@ func (s *Store) Tick() {
 			m.runGuarded(func() { m.doMaintenance(now) })
 			return nil
 		}
-		if s.squeezed.Load() || !helpers.TryGo(maintain) { // on a full disk, parallel maintenance tasks would each count on the same free space
+		if s.lowSpace.Load() || !helpers.TryGo(maintain) { // on a full disk, parallel maintenance tasks would each count on the same free space
 			_ = maintain()
 		}
 		return true
@@ -100,7 +100,7 @@ func (m *Machine) runGuarded(do func()) bool {
 
 // paused reports whether maintenance waits because the keyspace is suspended. It does not if the disk needs the space that it frees.
 func (m *Machine) paused() bool {
-	return m.store.options.Guard.Suspended(m.group) && !m.store.squeezed.Load()
+	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
 }
 
 // overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is exempt until the
@@ -132,13 +132,13 @@ func (m *Machine) catchUp() error {
 func (m *Machine) schedule(now int64, urgent bool) bool {
 	p, v := &m.plan, m.view.Load()
 	if p.sweep == 0 && v.sweep.running {
-		p.sweep, p.goal = now, v.sweep.goal
+		p.sweep, p.sweepGoal = now, v.sweep.goal
 	} else if p.sweep == 0 && v.sweep.goal < v.Compacted {
-		p.sweep, p.goal = now+graceTicks, v.Compacted
+		p.sweep, p.sweepGoal = now+graceTicks, v.Compacted
 	}
 	switch {
 	case !m.unflushed():
-	case urgent || m.needsOwner() || due(p.sweep, now) && m.stored.Compacted < p.goal:
+	case urgent || m.needsOwner() || due(p.sweep, now) && m.stored.Compacted < p.sweepGoal:
 		p.flush = now
 	case p.flush == 0:
 		const stride = 371 // spreads neighbouring groups evenly
@@ -153,7 +153,7 @@ func due(tick, now int64) bool { return tick != 0 && tick <= now }
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
 	return m.rewrite != nil || now >= m.plan.retryRewrite &&
-		(m.hasMuchGarbage() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.copySweeps(now))
+		(m.hasMuchGarbage() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.rewriteSweeps(now))
 }
 
 func (m *Machine) doMaintenance(now int64) {
@@ -164,7 +164,7 @@ func (m *Machine) doMaintenance(now int64) {
 			return
 		}
 	}
-	if err == nil && due(p.sweep, now) && !m.copySweeps(now) {
+	if err == nil && due(p.sweep, now) && !m.rewriteSweeps(now) {
 		err = m.advanceSweep()
 	}
 	if err != nil && p.retry == 0 {
@@ -184,7 +184,7 @@ func (m *Machine) doMaintenance(now int64) {
 	}
 }
 
-// touchLocked notes a use, and has Tick visit the machine.
+// touchLocked records a use, and has Tick visit the machine.
 func (m *Machine) touchLocked() {
 	s := m.store
 	m.used = s.ticks.Load()

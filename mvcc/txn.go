@@ -23,16 +23,16 @@ func (d *draft) exhausted() bool { return d.work > maxTxnSteps }
 
 func (d *draft) txn(t *txnRequest) error {
 	d.work = 0
-	if err := d.decide(t); err != nil {
+	if err := d.chooseBranches(t); err != nil {
 		return err
 	}
 	return d.execute(t)
 }
 
-func (t *txnRequest) chosen() []any { return t.branches[flag(!t.succeeded)] }
+func (t *txnRequest) chosen() []any { return t.branches[boolToInt(!t.succeeded)] }
 
-// decide chooses the branches and checks their operations. All of that sees the state before the transaction, at any depth.
-func (d *draft) decide(t *txnRequest) (err error) {
+// chooseBranches chooses the branches and checks their operations. All of that sees the state before the transaction, at any depth.
+func (d *draft) chooseBranches(t *txnRequest) (err error) {
 	t.succeeded = true
 	for i := 0; i < len(t.compares) && t.succeeded; i++ {
 		if d.exhausted() {
@@ -49,7 +49,7 @@ func (d *draft) decide(t *txnRequest) (err error) {
 		case *putRequest:
 			err = d.checkPut(op)
 		case *txnRequest:
-			err = d.decide(op)
+			err = d.chooseBranches(op)
 		}
 		if err != nil {
 			return err
@@ -127,7 +127,7 @@ func (d *draft) wrap(start, size, field int) {
 	var buffers [4][32]byte
 	var revision []byte
 	if field != etcdfield.ResponseOpResponseTxn {
-		revision = mvccwire.AppendInt(buffers[0][:0], etcdfield.ResponseHeaderRevision, d.now())
+		revision = mvccwire.AppendInt(buffers[0][:0], etcdfield.ResponseHeaderRevision, d.currentRevision())
 	}
 	header := mvccwire.AppendBytes(buffers[1][:0], etcdfield.AnyResponseHeader, revision)
 	response := append(mvccwire.AppendLength(buffers[2][:0], field, len(header)+size), header...)

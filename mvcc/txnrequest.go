@@ -20,7 +20,7 @@ type txnRequest struct {
 	traits    Traits
 	writes    int   // the most puts and deletes on one path
 	cost      int64 // of the puts on the most expensive path
-	succeeded bool  // set by decide
+	succeeded bool  // set by chooseBranches
 }
 
 // etcd's CompareTarget. The operand of a target is in field firstOperand+target.
@@ -53,13 +53,13 @@ func parseTxn(message []byte, maxOps int) (t txnRequest, err error) {
 	err = t.parse(message, maxOps, 0)
 	for _, branch := range t.branches {
 		if err == nil && t.writes > 1 {
-			_, err = footprintOf(branch)
+			_, err = writeSetOf(branch)
 		}
 	}
 	return t, err
 }
 
-// parse takes one pass for each list, so that the first fault is the same in whatever order the fields come.
+// parse takes one pass for each list, so that the first error is the same in whatever order the fields come.
 func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 	var counts [etcdfield.TxnRequestFailure + 1]int // of comparisons, and of the operations in each branch
 	f := mvccwire.Fields{Rest: message}
@@ -94,13 +94,13 @@ func (t *txnRequest) parse(message []byte, maxOps, depth int) error {
 				t.branches[i] = append(t.branches[i], op)
 			}
 		}
-		t.weigh(t.branches[i])
+		t.addBranchCost(t.branches[i])
 	}
 	return nil
 }
 
-// weigh takes a branch into t's traits, writes and cost.
-func (t *txnRequest) weigh(branch []any) {
+// addBranchCost takes a branch into t's traits, writes and cost.
+func (t *txnRequest) addBranchCost(branch []any) {
 	writes, cost := 0, int64(0)
 	for _, op := range branch {
 		switch op := op.(type) {
@@ -179,15 +179,15 @@ func parseCompare(message []byte) (c compare, err error) {
 	return c, f.Err
 }
 
-// footprint is what a branch may write.
-type footprint struct {
+// writeSet is what a branch may write.
+type writeSet struct {
 	puts    [][]byte
 	deletes []span
 }
 
-// footprintOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a
+// writeSetOf refuses a branch that may write a key twice. It overlooks what etcd overlooks: a delete whose end is "\x00", and a
 // nested delete after a nested put. So one revision can have several changes of a key.
-func footprintOf(branch []any) (all footprint, err error) {
+func writeSetOf(branch []any) (all writeSet, err error) {
 	var own [][]byte
 	for _, op := range branch {
 		switch op := op.(type) {
@@ -202,18 +202,18 @@ func footprintOf(branch []any) (all footprint, err error) {
 		if !nested {
 			continue
 		}
-		var either footprint
+		var either writeSet
 		for _, branch := range t.branches {
-			f, err := footprintOf(branch)
+			f, err := writeSetOf(branch)
 			if err != nil {
 				return all, err
 			}
-			either = footprint{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
+			either = writeSet{append(either.puts, f.puts...), append(either.deletes, f.deletes...)}
 		}
 		if either.puts = distinct(either.puts); all.deletesAny(either.puts) {
 			return all, mvccwire.ErrDuplicateKey
 		}
-		all = footprint{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
+		all = writeSet{append(all.puts, either.puts...), append(all.deletes, either.deletes...)}
 	}
 	count := len(all.puts) + len(own)
 	if all.puts = distinct(append(all.puts, own...)); len(all.puts) < count || all.deletesAny(distinct(own)) {
@@ -228,7 +228,7 @@ func distinct(keys [][]byte) [][]byte {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-func (f footprint) deletesAny(sorted [][]byte) bool {
+func (f writeSet) deletesAny(sorted [][]byte) bool {
 	return len(sorted) > 0 && slices.ContainsFunc(f.deletes, func(s span) bool {
 		i, found := slices.BinarySearchFunc(sorted, s.key, bytes.Compare)
 		if len(s.end) == 0 {

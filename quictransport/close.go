@@ -28,12 +28,12 @@ func (t *Transport) Close(ctx context.Context) error {
 	}
 	conns := t.allConns()
 	for _, c := range conns {
-		if c.adopted() {
+		if c.isEstablished() {
 			_ = c.sendNotice(framing.Notice{Kind: framing.NoticeGoodbye}) // the close frame says it too
 		}
 	}
 	for _, c := range conns {
-		if !c.adopted() {
+		if !c.isEstablished() {
 			continue
 		}
 		select {
@@ -110,8 +110,8 @@ func (t *Transport) allClients() []*quic.Conn {
 	return slices.AppendSeq(slices.Collect(maps.Keys(t.clients)), maps.Keys(t.joiners))
 }
 
-// adopted reports whether the connection has been put to use.
-func (c *conn) adopted() bool {
+// isEstablished reports whether the connection has been put to use.
+func (c *conn) isEstablished() bool {
 	select {
 	case <-c.ready:
 		return true

@@ -108,7 +108,7 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 }
 
 // A peer that is cut off does not hold Close up.
-func TestCloseDoesNotWaitForTheDead(t *testing.T) {
+func TestCloseDoesNotWaitForDeadPeers(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		connectAll(t, a, b)

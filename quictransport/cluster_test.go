@@ -47,7 +47,7 @@ func newCA(t testing.TB) *pki.Authority {
 	return ca
 }
 
-// realNetwork returns a world of loopback sockets.
+// realNetwork returns a network of loopback sockets.
 func realNetwork(t testing.TB) *testNetwork {
 	return &testNetwork{t: t, ca: newCA(t), cluster: testCluster}
 }

@@ -32,7 +32,8 @@ type Config struct {
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
-	// Fence stamps and admits frames. It belongs to the node, which raises it.
+	// Fence holds the node's epochs: outgoing frames are stamped with them, and incoming ones are checked against them. It belongs to the
+	// node, which raises it.
 	Fence *epoch.Holder
 	// ClientConn serves one client connection, in its own goroutine. It must return soon after the connection's context ends. If
 	// nil, clients are refused.

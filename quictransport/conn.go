@@ -43,14 +43,14 @@ type conn struct {
 	hello *framing.Preface
 	// establishedAt is when the connection was put to use; guarded by the transport's mutex.
 	establishedAt time.Time
-	// rival is the last process that was refused in favour of this connection; guarded by the transport's mutex.
-	rival rival
+	// rejectedProcess is the last process that was refused in favour of this connection; guarded by the transport's mutex.
+	rejectedProcess rejectedProcess
 	// seen are the lanes the peer has opened; guarded by mu.
 	seen map[[2]uint8]bool
 
-	// lastHeard is when the last frame arrived, refusedSince when the fence began to refuse this peer (0: it does not).
-	lastHeard, refusedSince atomic.Int64
-	// lastFrame is lastHeard without the allowance that is made after a pause of this process.
+	// lastReceived is when the last frame arrived, refusedSince when the fence began to refuse this peer (0: it does not).
+	lastReceived, refusedSince atomic.Int64
+	// lastFrame is lastReceived without the allowance that is made after a pause of this process.
 	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
@@ -74,7 +74,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	if t.cfg.Registration != nil {
 		c.preface.Registration = t.cfg.Registration(peer)
 	}
-	c.lastHeard.Store(int64(t.now()))
+	c.lastReceived.Store(int64(t.now()))
 	for i := range c.appends.lanes {
 		c.appends.lanes[i].wake = make(chan struct{}, 1)
 	}
@@ -103,7 +103,7 @@ func (c *conn) run() {
 	}
 
 	late := time.AfterFunc(prefaceTimeout, func() {
-		if !c.adopted() {
+		if !c.isEstablished() {
 			c.fail(ReasonBadFrame, "no preface in time")
 		}
 	})
@@ -118,7 +118,7 @@ func (c *conn) run() {
 	c.endForwards()
 	c.endStreams()
 	c.wg.Wait()
-	c.expireServed(math.MaxInt64, context.Canceled)
+	c.expireInbound(math.MaxInt64, context.Canceled)
 }
 
 // fail asks run to close the connection. It does not block; the first call decides.
@@ -167,13 +167,13 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 }
 
 // markAlive records that a frame has arrived from the peer.
-func (c *conn) markAlive() { c.lastHeard.Store(int64(c.t.now())) }
+func (c *conn) markAlive() { c.lastReceived.Store(int64(c.t.now())) }
 
 // checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending stale frames, or if a lane is
 // stuck. Otherwise it sends a beacon.
 func (c *conn) checkHealth(now clock) {
 	l := &c.t.limits
-	if now.since(clock(c.lastHeard.Load())) > l.Silence {
+	if now.since(clock(c.lastReceived.Load())) > l.Silence {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", l.Silence))
 		return
 	}
@@ -181,7 +181,7 @@ func (c *conn) checkHealth(now clock) {
 		c.fail(ReasonStaleEpoch, "frames of an epoch that is over, though told so")
 		return
 	}
-	c.expireServed(now, context.DeadlineExceeded)
+	c.expireInbound(now, context.DeadlineExceeded)
 	timeout := max(stallTimeout, l.Silence)
 	limit := now - clock(timeout)
 	stuck := c.forward.stall.stuck(limit)

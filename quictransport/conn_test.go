@@ -167,7 +167,7 @@ func TestPausedProcessKeepsConnections(t *testing.T) {
 		c := a.Transport.peers[2].conn
 		a.Transport.mu.Unlock()
 		a.coarse.Store(past)
-		c.lastHeard.Store(past)
+		c.lastReceived.Store(past)
 		after(time.Second)
 		if s := a.Stats(); s.Connected != 1 || len(s.Closed) != 0 {
 			t.Fatalf("%+v", s)
@@ -175,7 +175,7 @@ func TestPausedProcessKeepsConnections(t *testing.T) {
 	})
 }
 
-// Loss costs latency only: no connection is given up at 20 %.
+// Loss costs latency only: no connection is closed at 20 %.
 func TestLoss(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)

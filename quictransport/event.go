@@ -64,7 +64,7 @@ func (e Event) Trouble() bool {
 	return false
 }
 
-// Said returns the reason for which the peer closed the connection, 0 when it did not.
+// Said returns the peer's close reason: the one for which the peer closed the connection, 0 when it did not.
 func (e Event) Said() Reason {
 	if closed, ok := errors.AsType[*CloseError](e.Err); ok && closed.Remote {
 		return closed.Reason

@@ -8,9 +8,9 @@ import (
 	"flotilla/quictransport/framing"
 )
 
-// admit checks a frame's stamp against the fence, before the rest of the frame is decoded. A stale frame is refused with a
-// notice. The notice's own stamp carries the current epoch, so the sender catches up in one round trip. An implausible epoch ends
-// the connection.
+// admit checks a frame's stamp (its sender's epochs) against the epoch fence, before the rest of the frame is decoded. A stale frame is
+// refused with a notice. The notice's own stamp carries the current epoch, so the sender catches up in one round trip. An implausible epoch
+// ends the connection.
 func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 	err := c.t.cfg.Fence.Admit(s)
 	if err == nil {
@@ -38,7 +38,7 @@ func (c *conn) handleNotice(n framing.Notice) {
 	case framing.NoticeRefused:
 		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself; forwards are
 		// written again, with a new stamp.
-		c.t.counters.refusalsHeard.Add(1)
+		c.t.counters.refusalsReceived.Add(1)
 		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {
 			c.resend(n.Seq)

@@ -69,7 +69,7 @@ func TestStaleAppendIsRefused(t *testing.T) {
 }
 
 // What waited in a lane while the epoch rose leaves with the new epoch.
-func TestStampIsPutOnWhenWritten(t *testing.T) {
+func TestEpochIsStampedAtWriteTime(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		connectAll(t, a, b)

@@ -37,7 +37,7 @@ type forwardLane struct {
 	lastID    uint64
 	callBytes int
 	// serving are the peer's requests in flight.
-	serving      map[uint64]*served
+	serving      map[uint64]*inboundRequest
 	servingBytes int
 }
 
@@ -45,7 +45,7 @@ func (l *forwardLane) init() {
 	l.idle.New = func() any { return &call{done: make(chan result, 1)} }
 	l.wake = make(chan struct{}, 1)
 	l.calls = map[uint64]*call{}
-	l.serving = map[uint64]*served{}
+	l.serving = map[uint64]*inboundRequest{}
 }
 
 // call is one request in flight.
@@ -138,7 +138,7 @@ func (c *conn) complete(id uint64, r result) {
 	}
 }
 
-// abandon gives up on a call and tells the peer, if the lane has space for that.
+// abandon cancels a call and tells the peer, if the lane has space for that.
 func (c *conn) abandon(id uint64) {
 	l := &c.forward
 	l.mu.Lock()
@@ -236,7 +236,7 @@ func (t *Transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 	return t.ForwardUntil(ctx, context.Background(), to, request)
 }
 
-// ForwardUntil is Forward, and also gives up the wait when until ends.
+// ForwardUntil is Forward, and also stops waiting when until ends.
 func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeTimeout, Detail: "before the request was sent", Cause: context.Cause(ctx)}

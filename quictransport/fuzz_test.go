@@ -30,18 +30,18 @@ func FuzzJoinRequest(f *testing.F) {
 // A member's reply decodes as an answer or a typed refusal, never both, or an error.
 func FuzzJoinReply(f *testing.F) {
 	no := wire.AppendError(nil, &wire.Error{Code: wire.CodeUnsafe, Detail: "not you"})
-	for _, kind := range []byte{joinAnswer, joinRefusal, 2} {
+	for _, kind := range []byte{joinResponse, joinRefusal, 2} {
 		f.Add(byteio.AppendFrame([]byte{kind}, no))
 		f.Add(byteio.AppendFrame([]byte{kind}, append(no, 0)))
 	}
-	f.Add(binary.BigEndian.AppendUint32([]byte{joinAnswer}, maxJoinReply+1))
+	f.Add(binary.BigEndian.AppendUint32([]byte{joinResponse}, maxJoinReply+1))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		src := bytes.NewReader(b)
 		got, err := readReply(src)
 		var refused *wire.Error
 		switch read := b[:len(b)-src.Len()]; {
 		case err == nil:
-			if !bytes.Equal(byteio.AppendFrame([]byte{joinAnswer}, got), read) {
+			if !bytes.Equal(byteio.AppendFrame([]byte{joinResponse}, got), read) {
 				t.Fatalf("%x was read from %x", got, b)
 			}
 		case got != nil:

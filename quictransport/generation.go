@@ -8,17 +8,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// expectation says with which data directory a peer may come.
-type expectation struct {
+// peerRequirements says with which data directory a peer may come.
+type peerRequirements struct {
 	upgraded        bool  // the peer must have Profile.Upgraded
 	level           uint8 // and at least this Profile.Level
 	registered, own wire.Generation
 	applied         wire.Index
 }
 
-// expect asks the catalog about a peer. It reads the index last: if the catalog changes in between, the check gets stricter.
-func (t *Transport) expect(peer wire.NodeID) expectation {
-	e := expectation{own: t.cfg.Generation, applied: math.MaxUint64}
+// requirementsFor asks the catalog about a peer. It reads the index last: if the catalog changes in between, the check gets stricter.
+func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
+	e := peerRequirements{own: t.cfg.Generation, applied: math.MaxUint64}
 	if t.cfg.Generations != nil {
 		e.registered = t.cfg.Generations(peer)
 	}
@@ -33,7 +33,7 @@ func (t *Transport) expect(peer wire.NodeID) expectation {
 }
 
 // refuse returns why the sender of p is not accepted, or nil.
-func (e expectation) refuse(p *framing.Preface) *CloseError {
+func (e peerRequirements) refuse(p *framing.Preface) *CloseError {
 	if p.Profile.Level < e.level {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d", e.level, p.Node)}

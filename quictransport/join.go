@@ -31,8 +31,8 @@ func (j Joiner) anonymous() bool { return j.Name == (pki.Name{}) }
 
 // The first byte of a reply to a joiner.
 const (
-	joinAnswer  = 0 // what the handler returned follows
-	joinRefusal = 1 // a wire.Error follows
+	joinResponse = 0 // what the handler returned follows
+	joinRefusal  = 1 // a wire.Error follows
 )
 
 // admitJoiner serves one request of a joiner, unless too many are served.
@@ -47,7 +47,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, limit := 0, perIdentity // joiners with the same name, and their limit
+	same, limit := 0, maxConnsPerNode // joiners with the same name, and their limit
 	if from.anonymous() {
 		limit = maxAnonymousJoiners
 	}
@@ -83,7 +83,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	ctx, cancel := context.WithTimeout(t.ctx, limit)
 	defer cancel()
 	defer context.AfterFunc(qc.Context(), cancel)()
-	if err := t.answerJoin(ctx, qc, from); err != nil {
+	if err := t.respondToJoin(ctx, qc, from); err != nil {
 		reason := ReasonBadFrame
 		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
 			reason = ReasonSilence
@@ -95,7 +95,7 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	closeWithReason(qc, ReasonShutdown, "answered")
 }
 
-func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) error {
+func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joiner) error {
 	s, err := qc.AcceptStream(ctx)
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 	if err != nil {
 		return err
 	}
-	kind := byte(joinAnswer)
+	kind := byte(joinResponse)
 	reply, err := t.cfg.Join(ctx, from, request)
 	if err == nil && len(reply) > maxJoinReply {
 		err = &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("a reply of %d bytes", len(reply))}
@@ -177,7 +177,7 @@ func askJoin(ctx context.Context, qt *quic.Transport, names *dnscache.Cache, con
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 	defer closeWithReason(qc, ReasonShutdown, "done")
-	reply, err := askOnce(ctx, qc, request)
+	reply, err := requestOnce(ctx, qc, request)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {
 		switch {
@@ -191,7 +191,7 @@ func askJoin(ctx context.Context, qt *quic.Transport, names *dnscache.Cache, con
 	return reply, err
 }
 
-func askOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error) {
+func requestOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error) {
 	s, err := qc.OpenStreamSync(ctx)
 	if err != nil {
 		return nil, err
@@ -217,7 +217,7 @@ func readReply(r io.Reader) ([]byte, error) {
 		return nil, err
 	}
 	switch kind[0] {
-	case joinAnswer:
+	case joinResponse:
 		return body, nil
 	case joinRefusal:
 		r := wire.NewReader(body)

@@ -172,9 +172,9 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			}
 			return qc
 		}
-		var held []*quic.Conn
+		var occupying []*quic.Conn
 		for range maxAnonymousJoiners { // silent ones
-			held = append(held, dial())
+			occupying = append(occupying, dial())
 		}
 		extra := dial()
 		<-extra.Context().Done()
@@ -187,17 +187,17 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			t.Errorf("a node meanwhile: %q, %v", got, err)
 		}
 		var twice []*quic.Conn // one node takes no more slots than it needs
-		for i := range perIdentity + 1 {
+		for i := range maxConnsPerNode + 1 {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), w.credentials(7).DialNode(pki.JoinProtocol, 1), quicConfig())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if twice = append(twice, qc); i == perIdentity {
+			if twice = append(twice, qc); i == maxConnsPerNode {
 				wantEnd(t, qc, ReasonOverload)
 			}
 		}
 		start := time.Now()
-		for _, qc := range append(held, twice[0]) {
+		for _, qc := range append(occupying, twice[0]) {
 			<-qc.Context().Done()
 			if end := endOf(qc); end.Reason != ReasonSilence {
 				t.Errorf("silent: %v", end)

@@ -13,7 +13,7 @@ const (
 
 // Fixed limits. Frame sizes are in package framing, and configurable limits in Limits.
 const (
-	// writeStep is how much is given to QUIC in one piece; progress is watched per piece.
+	// writeStep is how much is given to QUIC in one write; progress is checked after each.
 	writeStep = 256 << 10
 	// appendLanes is the number of append lanes: two let one decode while the other waits for a lost packet.
 	appendLanes = 2
@@ -42,8 +42,8 @@ const (
 	// maxReportedErrors is how many different errors of one peer are reported before errorReportInterval applies. The bound is needed because the
 	// peer chooses the text. An honest peer has one or two.
 	maxReportedErrors = 8
-	// perIdentity bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
-	perIdentity = 2
+	// maxConnsPerNode bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
+	maxConnsPerNode = 2
 	// probeRounds is how often a peer must answer to refute one report of a closed port. The first answers may be packets that it sent
 	// before it died, and a second report may never come, because machines limit their rate.
 	probeRounds = 3

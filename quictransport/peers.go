@@ -46,7 +46,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if err := checkAddr(addr); err != nil {
 		return fmt.Errorf("set peer %d: %w", uint64(id), err)
 	}
-	expected := t.expect(id)
+	expected := t.requirementsFor(id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closing {
@@ -93,7 +93,7 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 
 const shutOutText = "group 0 was recovered without that node"
 
-// ShutOut adds to the nodes whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
+// ShutOut bans nodes: it adds to those whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
 func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,7 +146,7 @@ func (t *Transport) NodeOfSerial(serial string) wire.NodeID {
 	}
 	t.mu.Unlock()
 	for id, c := range conns {
-		if shown := c.qc.ConnectionState().TLS.PeerCertificates; len(shown) > 0 && shown[0].SerialNumber.Text(16) == serial {
+		if certs := c.qc.ConnectionState().TLS.PeerCertificates; len(certs) > 0 && certs[0].SerialNumber.Text(16) == serial {
 			return id
 		}
 	}
@@ -183,7 +183,7 @@ func (t *Transport) forgetIfUnusedLocked(p *peer) {
 	}
 }
 
-// begin registers and runs an authenticated connection. If the peer already has perIdentity connections, the oldest unused one is
+// begin registers and runs an authenticated connection. If the peer already has maxConnsPerNode connections, the oldest unused one is
 // closed.
 func (t *Transport) begin(c *conn) *CloseError {
 	t.mu.Lock()
@@ -200,7 +200,7 @@ func (t *Transport) begin(c *conn) *CloseError {
 		return &CloseError{Reason: ReasonOverload, Text: "too many peers"}
 	}
 	p := t.peerLocked(c.peer)
-	if len(p.conns) >= perIdentity {
+	if len(p.conns) >= maxConnsPerNode {
 		for _, old := range p.conns {
 			if old != p.conn {
 				old.fail(ReasonDuplicate, "too many connections of one node")
@@ -213,8 +213,8 @@ func (t *Transport) begin(c *conn) *CloseError {
 	return nil
 }
 
-// adopt starts using a connection that both sides have validated. If there are two, both sides choose the same one.
-func (t *Transport) adopt(c *conn) error {
+// establish starts using a connection that both sides have validated. If there are two, both sides choose the same one.
+func (t *Transport) establish(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.validateLocked(c); err != nil {
@@ -261,7 +261,7 @@ func (t *Transport) validateLocked(c *conn) error {
 	}
 	if old := t.peers[c.peer].conn; old != nil {
 		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
-			return t.refuseRival(old, c)
+			return t.refuseSecondProcess(old, c)
 		}
 		if why := t.refuseDuplicate(old, c); why != "" {
 			return &CloseError{Reason: ReasonDuplicate, Text: why}
@@ -272,7 +272,7 @@ func (t *Transport) validateLocked(c *conn) error {
 
 // refuseDuplicate returns why c must not replace old, or "". A newer incarnation at the same address wins, because the old process
 // must have released the socket. Between the same two processes, the connection dialled by the lower id wins. If one side dialled
-// both, the newer wins, because that side has given up the older.
+// both, the newer wins, because that side has abandoned the older.
 func (t *Transport) refuseDuplicate(old, c *conn) string {
 	was, is := old.hello, c.hello
 	switch {
@@ -295,7 +295,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
 	kind, report := EventRefused, true
-	if c.adopted() {
+	if c.isEstablished() {
 		kind = EventClosed
 		if time.Since(c.establishedAt) >= t.limits.Silence {
 			delete(t.errorThrottles, c.peer) // the connection lasted, so report old errors again if they recur

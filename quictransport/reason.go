@@ -36,7 +36,7 @@ const (
 	ReasonGeneration Reason = 9
 	// ReasonIdentity: the certificate and the preface name different nodes.
 	ReasonIdentity Reason = 10
-	// ReasonSilence: nothing was heard for too long, or the other side's port is closed and it does not answer.
+	// ReasonSilence: nothing was received for too long, or the other side's port is closed and it does not answer.
 	ReasonSilence Reason = 11
 	// ReasonRefused: this node does not serve the protocol asked for.
 	ReasonRefused Reason = 12

@@ -135,7 +135,7 @@ func (c *conn) identify(p *framing.Preface) error {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf("wire versions %d to %d, this node speaks %d to %d",
 			p.Versions.Min, p.Versions.Max, t.preface.Versions.Min, t.preface.Versions.Max)}
 	}
-	if end := t.expect(p.Node).refuse(p); end != nil {
+	if end := t.requirementsFor(p.Node).refuse(p); end != nil {
 		return end
 	}
 	if t.cfg.Starts != nil {
@@ -182,7 +182,7 @@ func (l *laneReader) serve() error {
 		}
 		l.seq++
 		if l.kind == framing.LaneControl && l.seq == 1 {
-			if err := l.c.t.adopt(l.c); err != nil {
+			if err := l.c.t.establish(l.c); err != nil {
 				return err
 			}
 			l.c.recordStart(0)

@@ -38,7 +38,7 @@ func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 		// The sender of a request must have applied the current epoch, not just observed it.
 		if err := c.t.cfg.Fence.AdmitAuthority(stamp); err != nil {
 			c.t.counters.authorityRefused.Add(1)
-			c.answer(it.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
+			c.respond(it.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
 			return nil
 		}
 		return c.serve(it)
@@ -51,7 +51,7 @@ func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 		s := c.forward.serving[it.ID]
 		c.forward.mu.Unlock()
 		if s != nil {
-			s.leave(context.Canceled)
+			s.cancelRequest(context.Canceled)
 		}
 	}
 	return nil
@@ -61,27 +61,27 @@ func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 type ForwardStarter interface {
 	Handler
 	// StartForward begins a request, which is valid during the call, and must not block. It calls done once, now or later, with
-	// what HandleForward would return. After leave, which may be called repeatedly, done must have run.
+	// what HandleForward would return. After leave, which cancels the request and may be called repeatedly, done must have run.
 	// If it returns nil, it has done nothing, and the request goes to HandleForward.
-	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (leave func(cause error))
+	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (cancelRequest func(cause error))
 }
 
 // maxStarted bounds the lifetime of a request in a ForwardStarter, so that a group without progress cannot use up Limits.Forwards.
 const maxStarted = 30 * time.Second
 
-// served is a request of the peer that is in flight.
-type served struct {
-	c       *conn
-	id      uint64
-	bytes   int
-	leave   func(cause error) // set by the lane's reader, before expires
-	expires atomic.Int64      // on the transport's clock; 0 if a context ends the request
+// inboundRequest is a request of the peer that is in flight.
+type inboundRequest struct {
+	c             *conn
+	id            uint64
+	bytes         int
+	cancelRequest func(cause error) // set by the lane's reader, before expires
+	expires       atomic.Int64      // on the transport's clock; 0 if a context ends the request
 }
 
 // serve starts the handler of one request, or answers that there are too many.
 func (c *conn) serve(it framing.Item) error {
 	l, lim := &c.forward, &c.t.limits
-	s := &served{c: c, id: it.ID, bytes: len(it.Body)}
+	s := &inboundRequest{c: c, id: it.ID, bytes: len(it.Body)}
 	l.mu.Lock()
 	_, twice := l.serving[it.ID]
 	full := len(l.serving) >= lim.Forwards || l.servingBytes > 0 && l.servingBytes+s.bytes > lim.ForwardBytes
@@ -94,7 +94,7 @@ func (c *conn) serve(it framing.Item) error {
 	case twice:
 		return fmt.Errorf("request %d while request %d is under way: %w", it.ID, it.ID, framing.ErrBadFrame)
 	case full:
-		c.answer(it.ID, nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self)})
+		c.respond(it.ID, nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d serves too many requests", c.t.cfg.Self)})
 	default:
 		c.t.counters.forwardsIn.Add(1)
 		s.start(it.Body, time.Duration(it.Number)*time.Millisecond)
@@ -103,17 +103,17 @@ func (c *conn) serve(it framing.Item) error {
 }
 
 // start hands the request to the handler. A timeout of 0 is none.
-func (s *served) start(request []byte, timeout time.Duration) {
+func (s *inboundRequest) start(request []byte, timeout time.Duration) {
 	c := s.c
 	if h, ok := c.t.handler.(ForwardStarter); ok {
-		if s.leave = h.StartForward(c.peer, request, s.finish); s.leave != nil {
+		if s.cancelRequest = h.StartForward(c.peer, request, s.finish); s.cancelRequest != nil {
 			now := time.Since(c.t.created) // the coarse clock lags, which would end the request early
 			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return
 		}
 	}
 	ctx, cancel := c.requestContext(timeout)
-	s.leave = func(error) { cancel() }
+	s.cancelRequest = func(error) { cancel() }
 	body := bytes.Clone(request)
 	c.wg.Go(func() {
 		defer cancel()
@@ -122,34 +122,34 @@ func (s *served) start(request []byte, timeout time.Duration) {
 }
 
 // finish frees the request's share of the limits and answers it.
-func (s *served) finish(reply []byte, err error) {
+func (s *inboundRequest) finish(reply []byte, err error) {
 	l := &s.c.forward
 	l.mu.Lock()
 	delete(l.serving, s.id)
 	l.servingBytes -= s.bytes
 	l.mu.Unlock()
 	s.c.t.counters.forwardsIn.Add(-1)
-	s.c.answer(s.id, reply, err)
+	s.c.respond(s.id, reply, err)
 }
 
-// expireServed gives up the requests in a ForwardStarter whose time is over at now.
-func (c *conn) expireServed(now clock, cause error) {
-	var over []*served
+// expireInbound cancels the requests in a ForwardStarter whose time is over at now.
+func (c *conn) expireInbound(now clock, cause error) {
+	var expired []*inboundRequest
 	c.forward.mu.Lock()
 	for _, s := range c.forward.serving {
 		if at := clock(s.expires.Load()); at != 0 && at <= now {
-			over = append(over, s)
+			expired = append(expired, s)
 		}
 	}
 	c.forward.mu.Unlock()
-	for _, s := range over {
-		s.leave(cause)
+	for _, s := range expired {
+		s.cancelRequest(cause)
 	}
 }
 
-// answer queues the reply to the peer's request id. If the reply does not fit, it sends CodeUnknownOutcome instead, because the
+// respond queues the reply to the peer's request id. If the reply does not fit, it sends CodeUnknownOutcome instead, because the
 // request may have been applied.
-func (c *conn) answer(id uint64, reply []byte, err error) {
+func (c *conn) respond(id uint64, reply []byte, err error) {
 	it := framing.Item{Kind: framing.ItemReply, ID: id, Body: reply}
 	if err == nil && len(reply) > framing.MaxBody {
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf("done, but the reply of %d bytes is too large to send", len(reply))}

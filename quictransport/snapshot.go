@@ -23,8 +23,8 @@ const snapshotUrgency = 7
 // Stream is the two-way byte stream of one snapshot transfer. Its user does the framing and the epoch checks. One goroutine may
 // read while another writes. SetDeadline and Reset may be called at any time.
 //
-// Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when either side has given the
-// stream up, *CloseError when the connection has ended.
+// Errors of Read and Write: io.EOF where the peer closed, os.ErrDeadlineExceeded, *ResetError when either side has aborted the stream,
+// *CloseError when the connection has ended.
 type Stream struct {
 	c        *conn
 	qs       *quic.Stream
@@ -34,7 +34,7 @@ type Stream struct {
 	ended  atomic.Bool
 }
 
-// ResetError says that one side gave a stream up before its end.
+// ResetError says that one side aborted a stream before its end.
 type ResetError struct {
 	// Reason is why; ReasonNone when its owner was done with it.
 	Reason Reason

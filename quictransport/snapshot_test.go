@@ -107,10 +107,10 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 		_, err := s.Read(make([]byte, 1))
 		wantReset(t, "a node that takes none", err, ResetError{ReasonRefused, true})
 		s.Reset(ReasonNone)
-		var held []*Stream
+		var occupying []*Stream
 		for _, o := range others {
 			for range maxSnapshotsOfPeer {
-				held = append(held, mustOpen(t, o, 1))
+				occupying = append(occupying, mustOpen(t, o, 1))
 			}
 		}
 		waitFor(t, "streams served", func() bool { return a.Stats().SnapshotsIn == maxSnapshots })
@@ -125,7 +125,7 @@ func TestConcurrentSnapshotsAreLimited(t *testing.T) {
 			s.Reset(ReasonNone)
 		}
 		refused(none) // its first, but the fifth of all
-		held[0].Reset(ReasonNone)
+		occupying[0].Reset(ReasonNone)
 		after(time.Second)
 		refused(none) // the slot is free when the handler returns, not when the opener closes the stream
 		others[1].Kill()
@@ -281,7 +281,7 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 	}
 }
 
-// Openings that are given up while all streams are taken leave nothing behind, and those that go on get a stream.
+// Openings that are cancelled while all streams are taken leave nothing behind, and those that go on get a stream.
 func TestCancelledOpenings(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))

@@ -7,19 +7,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Starts is a node's record of its own starts and those of its peers (package catalog/starts). Its methods are called from many
-// goroutines and must not block.
+// Starts is a node's record of its own process starts and those of its peers (package catalog/starts), which reveals a data directory that
+// was reverted to an older copy. Its methods are called from many goroutines and must not block.
 type Starts interface {
 	// Own returns this process, with the commits that are durable now.
 	Own() wire.Start
-	// Seen returns the latest point at which peer was seen. Note adds one.
+	// Seen returns the latest point at which peer was seen. Note records one.
 	Seen(peer wire.NodeID) wire.Start
 	Note(peer wire.NodeID, s wire.Start)
 	// Check returns an error if this node's data directory never was at the point at which peer has seen it.
 	Check(peer wire.NodeID, seen wire.Start) error
 }
 
-// Withdraw takes this node out of its cluster because its data directory is reverted: every connection to a peer is closed with
+// Withdraw self-fences this node: it leaves its cluster because its data directory is reverted: every connection to a peer is closed with
 // ReasonReverted and why, none is dialled, and none is accepted. Clients are not affected.
 //
 // The channel that it returns receives a value when a peer dials this node afterwards. That shows two things: this process has the
@@ -72,23 +72,23 @@ func (c *conn) queueCommitCount() {
 	}
 }
 
-// rival is another process that claims the identity of a connected peer, from another address.
-type rival struct {
+// rejectedProcess is another process that claims the identity of a connected peer, from another address.
+type rejectedProcess struct {
 	boot  uint64
 	since clock
 }
 
-// refuseRival says why c does not replace old, a connection of another process at another address; the transport's mutex is held.
+// refuseSecondProcess says why c does not replace old, a connection of another process at another address; the transport's mutex is held.
 // If the old process is dead, its connection ends by silence and a later attempt succeeds. If it goes on talking, c is a clone.
-func (t *Transport) refuseRival(old, c *conn) *CloseError {
-	if old.rival.since == never || old.rival.boot != c.hello.Boot {
-		old.rival = rival{boot: c.hello.Boot, since: t.now()}
+func (t *Transport) refuseSecondProcess(old, c *conn) *CloseError {
+	if old.rejectedProcess.since == never || old.rejectedProcess.boot != c.hello.Boot {
+		old.rejectedProcess = rejectedProcess{boot: c.hello.Boot, since: t.now()}
 	}
 	why := &CloseError{
 		Reason: ReasonDuplicate,
 		Text:   fmt.Sprintf("another process with the same identity is connected from %s: was the data directory copied?", old.qc.RemoteAddr()),
 	}
-	if clock(old.lastFrame.Load()).since(old.rival.since) > 2*t.limits.Silence {
+	if clock(old.lastFrame.Load()).since(old.rejectedProcess.since) > 2*t.limits.Silence {
 		why.Reason = ReasonClone
 	}
 	return why

@@ -83,7 +83,7 @@ func (c *laneCounters) snapshot() LaneStats {
 type counters struct {
 	lanes                                            [framing.NumLanes]laneCounters
 	fenceRefused, fenceImplausible, authorityRefused atomic.Uint64
-	refusalsHeard, resent, unreachable               atomic.Uint64
+	refusalsReceived, resent, unreachable            atomic.Uint64
 	connected, dials, dialsFailed, handshakesRefused atomic.Uint64
 	forwardsOut, forwardsIn                          atomic.Int64
 	closed                                           [numReasons]atomic.Uint64
@@ -96,7 +96,7 @@ func (t *Transport) Stats() Stats {
 		Control: n.lanes[framing.LaneControl].snapshot(), Append: n.lanes[framing.LaneAppend].snapshot(), Forward: n.lanes[framing.LaneForward].snapshot(),
 		Snapshot:     n.lanes[framing.LaneSnapshot].snapshot(),
 		FenceRefused: n.fenceRefused.Load(), FenceImplausible: n.fenceImplausible.Load(), AuthorityRefused: n.authorityRefused.Load(),
-		RefusalsHeard: n.refusalsHeard.Load(), Resent: n.resent.Load(), Unreachable: n.unreachable.Load(),
+		RefusalsHeard: n.refusalsReceived.Load(), Resent: n.resent.Load(), Unreachable: n.unreachable.Load(),
 		Connected: n.connected.Load(), Dials: n.dials.Load(), DialsFailed: n.dialsFailed.Load(),
 		HandshakesRefused: n.handshakesRefused.Load(), Closed: map[Reason]uint64{},
 		ForwardsOut: int(n.forwardsOut.Load()), ForwardsIn: int(n.forwardsIn.Load()), ReceiveBuffer: int(t.receiveBuffer.Load()),

@@ -13,7 +13,7 @@ func TestOlderPeerIsRefusedAfterTheUpgrade(t *testing.T) {
 			sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: later}}
 			p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
 			tr := &Transport{cfg: Config{Upgraded: func() bool { return passed }}}
-			if end := tr.expect(2).refuse(&p); err != nil || (end != nil) != (passed && !later) {
+			if end := tr.requirementsFor(2).refuse(&p); err != nil || (end != nil) != (passed && !later) {
 				t.Errorf("gate passed: %v, peer upgraded: %v: %v, %v", passed, later, end, err)
 			}
 		}
@@ -25,7 +25,7 @@ func TestPeerBelowTheClustersLevelIsRefused(t *testing.T) {
 	for level, refused := range map[uint8]bool{0: true, 4: true, 5: false, 6: false} {
 		sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: true, Level: level}}
 		p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
-		if end := tr.expect(2).refuse(&p); err != nil || (end != nil) != refused {
+		if end := tr.requirementsFor(2).refuse(&p); err != nil || (end != nil) != refused {
 			t.Errorf("a peer of level %d: %v, %v", level, end, err)
 		}
 	}

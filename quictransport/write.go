@@ -6,19 +6,19 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// stallWatch detects a stuck lane without a timer per write. The writer records when it begins each piece, and the transport's
+// stallWatch detects a stuck lane without a timer per write. The writer records when it begins each chunk, and the transport's
 // ticker checks that time.
 type stallWatch struct {
-	since atomic.Int64 // clock at which the piece in flight began; 0 when none is
+	since atomic.Int64 // clock at which the chunk in flight began; 0 when none is
 }
 
-// stuck reports whether the piece in flight began before limit.
+// stuck reports whether the chunk in flight began before limit.
 func (w *stallWatch) stuck(limit clock) bool {
 	since := clock(w.since.Load())
 	return since != 0 && since < limit
 }
 
-// write writes b in pieces to a lane and reports whether all of it was taken.
+// write writes b in chunks to a lane and reports whether all of it was taken.
 func (c *conn) write(s *quic.SendStream, w *stallWatch, b []byte) bool {
 	defer w.since.Store(0)
 	for len(b) > 0 {

@@ -18,7 +18,7 @@ type Writer struct {
 // is not needed; ErrHeader; *fileutil.LowSpaceError; file system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
-	w := &Writer{draft{s: s, header: h, path: s.at.file(&h, tmpSuffix)}, s.group(state.Group)}
+	w := &Writer{draft{s: s, header: h, path: s.paths.file(&h, tmpSuffix)}, s.group(state.Group)}
 	err := h.Validate()
 	if err == nil {
 		err = w.begin()
@@ -32,10 +32,10 @@ func (s *Store) Create(state State) (*Writer, error) {
 func (w *Writer) begin() error {
 	w.g.mu.Lock()
 	defer w.g.mu.Unlock()
-	if w.g.making != nil {
+	if w.g.creating != nil {
 		return ErrBusy
 	}
-	if err := w.g.newer(&w.header.State); err != nil {
+	if err := w.g.checkIsNewer(&w.header.State); err != nil {
 		return err
 	}
 	if err := w.s.checkSpace(int64(w.header.ChunkSize), 0); err != nil {
@@ -44,13 +44,13 @@ func (w *Writer) begin() error {
 	if err := w.s.makeGroupDir(w.g.id); err != nil {
 		return err
 	}
-	if err := absent(w.s.files, w.path); err != nil {
+	if err := removeIfExists(w.s.files, w.path); err != nil {
 		return err
 	}
 	if err := w.create(); err != nil {
 		return err
 	}
-	w.g.making = &w.draft
+	w.g.creating = &w.draft
 	return nil
 }
 
@@ -77,7 +77,7 @@ func (w *Writer) Commit() (Header, error) {
 
 // current returns ErrTakenOver unless w is the group's Writer. The caller holds the group's lock.
 func (w *Writer) current() error {
-	if w.g.making != &w.draft {
+	if w.g.creating != &w.draft {
 		return ErrTakenOver
 	}
 	return nil
@@ -91,6 +91,6 @@ func (w *Writer) Abort() error {
 	if w.current() != nil {
 		return nil // the file is gone, and another Writer may use the name by now
 	}
-	w.g.making = nil
-	return absent(w.s.files, w.path)
+	w.g.creating = nil
+	return removeIfExists(w.s.files, w.path)
 }

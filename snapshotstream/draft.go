@@ -15,12 +15,12 @@ type draft struct {
 	// sized says that header.BodyLength is known in advance, and that there was space for it.
 	sized bool
 
-	file   File
-	body   *chunker
-	asked  uint64 // length of the body when space was last asked for
-	synced uint64 // length of the body when it was last synced
-	sum    [sha256.Size]byte
-	ended  bool
+	file           File
+	body           *chunker
+	spaceCheckedAt uint64 // length of the body when space was last asked for
+	synced         uint64 // length of the body when it was last synced
+	sum            [sha256.Size]byte
+	ended          bool
 }
 
 var errBodyLength = fmt.Errorf("%w: body length", ErrHeader)
@@ -37,8 +37,8 @@ func (d *draft) Write(p []byte) (int, error) {
 	case d.body.err != nil:
 	case length > MaxBody, d.sized && length > d.header.BodyLength:
 		d.body.err = errBodyLength
-	case !d.sized && length > d.asked+spaceCheckBytes:
-		d.asked, d.body.err = length, d.s.checkSpace(int64(len(p)), length)
+	case !d.sized && length > d.spaceCheckedAt+spaceCheckBytes:
+		d.spaceCheckedAt, d.body.err = length, d.s.checkSpace(int64(len(p)), length)
 	}
 	n, err := d.body.Write(p)
 	if err == nil && d.body.length() > d.synced+syncIntervalBytes {
@@ -74,17 +74,17 @@ func (d *draft) publish(ready func() error) error {
 	g := d.s.group(h.Group)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if err := cmp.Or(ready(), g.newer(&h.State)); err != nil {
+	if err := cmp.Or(ready(), g.checkIsNewer(&h.State)); err != nil {
 		return err
 	}
-	if err := publish(d.s.files, d.path, d.s.at.file(h, snapSuffix)); err != nil {
+	if err := publish(d.s.files, d.path, d.s.paths.file(h, snapSuffix)); err != nil {
 		return err
 	}
 	d.end()
-	if g.making == d {
-		g.making = nil
+	if g.creating == d {
+		g.creating = nil
 	}
-	d.s.adopt(g, *h)
+	d.s.addSnapshot(g, *h)
 	return nil
 }
 

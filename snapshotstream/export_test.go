@@ -13,8 +13,8 @@ func EncodeHeaderOfVersion(h Header, version uint32) []byte {
 	return reseal(b, len(b))
 }
 
-// StrikeCount is how many snapshots of a group have strikes.
-func (s *Store) StrikeCount(id wire.GroupID) int { return len(s.group(id).strikeRecords) }
+// CorruptionRecords is how many snapshots of a group have corrupt transfers on record.
+func (s *Store) CorruptionRecords(id wire.GroupID) int { return len(s.group(id).corruptions) }
 
 // Records is how many groups take memory.
 func (s *Store) Records() int { return len(s.groups) }

@@ -143,8 +143,8 @@ func (readOnly) List(dir string) ([]string, error) {
 	return names, err
 }
 
-// absent removes path if it is there.
-func absent(files Files, path string) error {
+// removeIfExists removes path if it is there.
+func removeIfExists(files Files, path string) error {
 	if err := files.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -22,7 +22,7 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 		err = s.checkSpace(st.header.FileSize(), MaxBody) // an import frees nothing, so it leaves all of the reserve
 	}
 	if err == nil {
-		st.path = filepath.Join(s.at.received(), strconv.FormatUint(s.stages.Add(1), 10)+importSuffix)
+		st.path = filepath.Join(s.paths.received(), strconv.FormatUint(s.stages.Add(1), 10)+importSuffix)
 		err = st.create()
 	}
 	if err != nil {
@@ -59,5 +59,5 @@ func (st *Staged) Discard() error {
 		return nil
 	}
 	st.end()
-	return absent(st.s.files, st.path)
+	return removeIfExists(st.s.files, st.path)
 }

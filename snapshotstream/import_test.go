@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A staged import becomes an ordinary snapshot of the group that adopts it. Until then, the next start removes it.
+// A staged import becomes an ordinary snapshot of the group that it is assigned to. Until then, the next start removes it.
 func TestStage(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(Config{Dir: dir, ChunkSize: MinChunk})

@@ -37,11 +37,11 @@ const (
 	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart. Finish verifies the whole file.
 	recheckBytes = 16 << 20
 
-	// strikesAllowed is how many corrupt transfers in a row a snapshot may have. The next one quarantines it.
-	strikesAllowed = 1
+	// corruptionsAllowed is how many corrupt transfers in a row a snapshot may have. The next one quarantines it.
+	corruptionsAllowed = 1
 	// refusalsBeforeRetry is how often a quarantined snapshot is refused before it gets another try. Offers are an election timeout
 	// apart, so a hopeless snapshot costs one transfer in half a minute, and a repaired link is used again.
 	refusalsBeforeRetry = 16
-	// maxStrikeRecords bounds how many snapshots of a group are remembered for their strikes; the oldest is forgotten.
-	maxStrikeRecords = 16
+	// maxCorruptionRecords bounds how many snapshots of a group are remembered for their corrupt transfers; the oldest is forgotten.
+	maxCorruptionRecords = 16
 )

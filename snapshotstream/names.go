@@ -16,7 +16,7 @@ import (
 //	snap/GROUP/INDEX-TERM.naming.snap.tmp  marks a rename that may not be durable yet
 //	snap/GROUP/INDEX-TERM.snap.bad  one that was found damaged, the latest of the group
 //	recv/GROUP-ID.part              one being received, laid out like the finished file
-//	recv/GROUP-ID.checkpoint              how far it is durable
+//	recv/GROUP-ID.mark              how far it is durable
 //	recv/NUMBER.import              one of a group that has no id yet
 const (
 	snapDir          = "snap"

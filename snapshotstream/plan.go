@@ -47,8 +47,8 @@ func (s Step) String() string {
 }
 
 // plan returns the steps that leave each group with its newest two complete snapshots and at most one newer partial one. It
-// depends only on the survey, so an interrupted start simply plans again.
-func plan(s *dirContents, at layout) []Step {
+// depends only on the directory's contents, so an interrupted start simply plans again.
+func plan(s *dirContents, paths layout) []Step {
 	var steps []Step
 	remove := func(path, why string) { steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why}) }
 	for _, path := range s.temps {
@@ -58,30 +58,30 @@ func plan(s *dirContents, at layout) []Step {
 		}
 		remove(path, "half made")
 	}
-	for _, path := range s.strays {
+	for _, path := range s.orphans {
 		remove(path, "received in part, and its beginning or its mark is missing")
 	}
-	held := map[wire.GroupID][]Header{}
+	stored := map[wire.GroupID][]Header{}
 	for _, f := range s.snaps {
 		if f.Err == nil {
-			held[f.Group] = append(held[f.Group], f.Header)
+			stored[f.Group] = append(stored[f.Group], f.Header)
 		} else {
-			steps = append(steps, planAside(f, s.aside)...)
+			steps = append(steps, planSetAside(f, s.aside)...)
 		}
 	}
-	steps = append(steps, planStaged(s, at, held)...)
-	for _, g := range slices.Sorted(maps.Keys(held)) {
-		list := held[g]
+	steps = append(steps, planStaged(s, paths, stored)...)
+	for _, g := range slices.Sorted(maps.Keys(stored)) {
+		list := stored[g]
 		slices.SortFunc(list, func(a, b Header) int { return newerFirst(&a, &b) })
 		for i := Kept; i < len(list); i++ {
-			remove(at.file(&list[i], snapSuffix), "older than the newest two")
+			remove(paths.file(&list[i], snapSuffix), "older than the newest two")
 		}
 	}
 	return steps
 }
 
-// planAside sets f aside, in place of the earlier files of its group.
-func planAside(f Listed, earlier []Listed) (steps []Step) {
+// planSetAside sets f aside, in place of the earlier files of its group.
+func planSetAside(f Listed, earlier []Listed) (steps []Step) {
 	for _, old := range earlier {
 		if old.Group == f.Group {
 			steps = append(steps, Step{Kind: StepRemove, Path: old.Path, Why: "a later one is set aside"})
@@ -91,23 +91,23 @@ func planAside(f Listed, earlier []Listed) (steps []Step) {
 	return append(steps, Step{Kind: StepSetAside, Path: f.Path, To: to, Why: "damaged", Group: f.Group, Err: f.Err})
 }
 
-// planStaged adopts sealed parts, adds them to held, and removes parts that a newer snapshot has made obsolete.
-func planStaged(s *dirContents, at layout, held map[wire.GroupID][]Header) []Step {
+// planStaged publishes sealed parts, adds them to stored, and removes parts that a newer snapshot has made obsolete.
+func planStaged(s *dirContents, paths layout, stored map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
 		steps = append(steps, Step{Kind: StepRemove, Path: f.checkpointPath, Why: why}, Step{Kind: StepRemove, Path: f.partPath, Why: why})
 	}
-	overtaken := func(f *stagedFile) bool {
-		return slices.ContainsFunc(held[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
+	superseded := func(f *stagedFile) bool {
+		return slices.ContainsFunc(stored[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
 	}
 	for i := range s.staged {
 		f := &s.staged[i]
-		if f.checkpoint.state != sealed || overtaken(f) {
+		if f.checkpoint.state != sealed || superseded(f) {
 			continue
 		}
-		to := at.file(&f.header, snapSuffix)
+		to := paths.file(&f.header, snapSuffix)
 		steps = append(steps, Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.checkpointPath, Why: "it was verified"})
-		held[f.header.Group] = append(held[f.header.Group], f.header)
+		stored[f.header.Group] = append(stored[f.header.Group], f.header)
 	}
 	kept := map[wire.GroupID]*stagedFile{}
 	for i := range s.staged {
@@ -115,7 +115,7 @@ func planStaged(s *dirContents, at layout, held map[wire.GroupID][]Header) []Ste
 		g := f.header.Group
 		switch other := kept[g]; {
 		case slices.ContainsFunc(steps, func(s Step) bool { return s.Path == f.partPath }): // adopted
-		case overtaken(f):
+		case superseded(f):
 			drop(f, "a newer one is here")
 		case other == nil:
 			kept[g] = f
@@ -143,7 +143,7 @@ func execute(files Files, steps []Step) error {
 		var err error
 		switch s.Kind {
 		case StepRemove:
-			err = absent(files, s.Path)
+			err = removeIfExists(files, s.Path)
 		case StepAdopt: // the crash may have come before the group's directory was made
 			if err = makeDir(files, filepath.Dir(s.To)); err == nil {
 				err = publish(files, s.Path, s.To)

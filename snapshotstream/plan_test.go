@@ -32,7 +32,7 @@ func TestPlan(t *testing.T) {
 		{"nothing", dirContents{}, nil},
 		{"two and a part that is newer", dirContents{snaps: []Listed{snap(5), snap(6)}, staged: []stagedFile{staged(7, receiving)}}, nil},
 		{"half made", dirContents{temps: []string{path(7, tmpSuffix)}}, []string{"r " + path(7, tmpSuffix)}},
-		{"strays", dirContents{strays: []string{part(7, checkpointSuffix)}}, []string{"r " + part(7, checkpointSuffix)}},
+		{"strays", dirContents{orphans: []string{part(7, checkpointSuffix)}}, []string{"r " + part(7, checkpointSuffix)}},
 		{"three", dirContents{snaps: []Listed{snap(5), snap(6), snap(7)}}, []string{"r " + path(5, snapSuffix)}},
 		{
 			"sealed",

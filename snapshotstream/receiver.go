@@ -52,18 +52,18 @@ func (r *Receiver) Durable() uint64 {
 }
 
 // Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the checkpoint. Errors: *CorruptError for
-// the first strike against the snapshot, *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system
+// the first corrupt transfer of the snapshot, *QuarantinedError for the second; ErrTakenOver; *fileutil.LowSpaceError; file system
 // errors. Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
 	return r.do("chunk", func(st *staging) error {
 		if r.written == r.header.BodyLength {
-			return r.strike(corrupt("chunk", r.written, ErrTrailing))
+			return r.recordCorruption(corrupt("chunk", r.written, ErrTrailing))
 		}
 		if len(record) != ChunkLead+r.header.ChunkAt(r.written) {
-			return r.strike(corrupt("chunk", r.written, ErrLength))
+			return r.recordCorruption(corrupt("chunk", r.written, ErrLength))
 		}
 		if err := checkChunk(record, r.written); err != nil {
-			return r.strike(err)
+			return r.recordCorruption(err)
 		}
 		if _, err := r.part.WriteAt(record, r.header.at(r.written)); err != nil {
 			return err
@@ -99,15 +99,15 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	return r.FinishPaced(trailer, func(int) {})
 }
 
-// FinishPaced is Finish, and calls did with the size of each piece that it has read back. did may block.
-func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, error) {
+// FinishPaced is Finish, and calls onRead with the size of each read of the verification. onRead may block.
+func (r *Receiver) FinishPaced(trailer []byte, onRead func(bytes int)) (Header, error) {
 	var part File
 	err := r.do("end", func(*staging) error {
 		if r.written != r.header.BodyLength {
 			return ErrIncomplete
 		}
 		if _, err := parseTrailer(trailer, &r.header); err != nil {
-			return r.strike(err)
+			return r.recordCorruption(err)
 		}
 		part = r.part
 		_, err := part.WriteAt(trailer, r.header.at(r.written))
@@ -116,13 +116,13 @@ func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, err
 	if err != nil {
 		return Header{}, err
 	}
-	bad := verify(pacedReader{fromDisk(part, &r.header), did}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
+	bad := verify(pacedReader{fromDisk(part, &r.header), onRead}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
 	err = r.do("install", func(st *staging) error {
 		if bad != nil {
 			return r.fail(st, bad)
 		}
 		crashpoint.Here(crashpoint.ReceiveVerified)
-		if err := r.g.newer(&r.header.State); err != nil {
+		if err := r.g.checkIsNewer(&r.header.State); err != nil {
 			return errors.Join(err, r.s.unstage(r.g))
 		}
 		return r.install(st)
@@ -135,14 +135,14 @@ func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, err
 
 // pacedReader reports its reads.
 type pacedReader struct {
-	from io.Reader
-	did  func(bytes int)
+	from   io.Reader
+	onRead func(bytes int)
 }
 
 // Read implements io.Reader.
 func (f pacedReader) Read(p []byte) (int, error) {
 	n, err := f.from.Read(p)
-	f.did(n)
+	f.onRead(n)
 	return n, err
 }
 
@@ -154,15 +154,15 @@ func (r *Receiver) install(st *staging) error {
 	if err := r.s.makeGroupDir(r.g.id); err != nil {
 		return err
 	}
-	if err := publish(r.s.files, r.s.at.staged(&r.header, partSuffix), r.s.at.file(&r.header, snapSuffix)); err != nil {
+	if err := publish(r.s.files, r.s.paths.staged(&r.header, partSuffix), r.s.paths.file(&r.header, snapSuffix)); err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.ReceiveHeld)
 	r.g.staged = nil
 	r.closeFiles()
-	_ = absent(r.s.files, r.s.at.staged(&r.header, checkpointSuffix)) // if this fails, the next start removes the stray checkpoint
-	r.g.clearStrikes(&r.header)
-	r.s.adopt(r.g, r.header)
+	_ = removeIfExists(r.s.files, r.s.paths.staged(&r.header, checkpointSuffix)) // if this fails, the next start removes the stray checkpoint
+	r.g.clearCorruptions(&r.header)
+	r.s.addSnapshot(r.g, r.header)
 	return nil
 }
 
@@ -172,7 +172,7 @@ func (r *Receiver) fail(st *staging, bad error) error {
 	if !errors.Is(bad, ErrCorrupt) {
 		return bad
 	}
-	err := r.strike(bad) // a quarantine deletes the part
+	err := r.recordCorruption(bad) // a quarantine deletes the part
 	if at, ok := errors.AsType[*CorruptError](bad); ok && at.What == "chunk" && r.header.Boundary(at.Offset) && r.g.staged == st {
 		r.written = at.Offset
 		return errors.Join(err, r.advance(st))
@@ -180,9 +180,9 @@ func (r *Receiver) fail(st *staging, bad error) error {
 	return errors.Join(err, r.s.unstage(r.g))
 }
 
-// strike counts a corruption against the snapshot. The second strike deletes the part.
-func (r *Receiver) strike(cause error) error {
-	if r.g.addStrike(&r.header, cause) <= strikesAllowed {
+// recordCorruption counts a corruption against the snapshot. The second one deletes the part.
+func (r *Receiver) recordCorruption(cause error) error {
+	if r.g.addCorruption(&r.header, cause) <= corruptionsAllowed {
 		return cause
 	}
 	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.s.unstage(r.g))

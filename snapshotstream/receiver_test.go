@@ -115,7 +115,7 @@ func TestAnotherIsOffered(t *testing.T) {
 }
 
 // A newer snapshot that was made here while one came is the one that stays.
-func TestOvertakenAtTheEnd(t *testing.T) {
+func TestSupersededAtTheEnd(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	x := source(t, 4, 12, 3*chunk)
@@ -165,8 +165,8 @@ func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 	return record
 }
 
-// Two strikes for the same snapshot quarantine it with a typed error, and do not affect another snapshot.
-func TestTwoStrikes(t *testing.T) {
+// Two corrupt transfers of the same snapshot quarantine it with a typed error, and do not affect another snapshot.
+func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	x := source(t, 4, 12, 20*chunk)
@@ -234,8 +234,8 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 	t.Error("a snapshot that comes well at last is never taken")
 }
 
-// One success clears the strike: a later transfer begins with none.
-func TestSuccessClearsTheStrike(t *testing.T) {
+// One success resets the count of corrupt transfers.
+func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
 	strike := func() {
@@ -266,8 +266,8 @@ func TestSuccessClearsTheStrike(t *testing.T) {
 	}
 }
 
-// The oldest strikes are forgotten, so that a hostile sender cannot fill memory with ids.
-func TestStrikesAreBounded(t *testing.T) {
+// The oldest corruption records are forgotten, so that a hostile sender cannot fill memory with ids.
+func TestCorruptionRecordsAreBounded(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	for i := range wire.Index(40) {
 		x := source(t, 4, 10+i, chunk)
@@ -278,7 +278,7 @@ func TestStrikesAreBounded(t *testing.T) {
 		_ = r.Chunk(flipped(t, x, 0))
 		_ = r.Close()
 	}
-	if n := s.StrikeCount(4); n != 16 {
+	if n := s.CorruptionRecords(4); n != 16 {
 		t.Errorf("%d snapshots are remembered", n)
 	}
 }

@@ -13,19 +13,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it instead of copying it. The
-// machine may give it up at any time, except while it is held. Its methods are safe for concurrent use.
+// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it instead of copying it. The machine may
+// discard it at any time, except while Hold pins it. Its methods are safe for concurrent use.
 type Source interface {
 	// Size estimates the bytes of the state, alike on all replicas. It must not block.
 	Size() int64
-	// Lapsed reports whether the machine has given the state up. It must not block.
+	// Lapsed reports whether the machine has discarded the state. It must not block.
 	Lapsed() bool
-	// Hold keeps the state readable until release is called. If the state has lapsed, the error is ErrNotHeld.
+	// Hold keeps the state readable until release is called. If the state was discarded, the error is ErrNotHeld.
 	Hold() (release func(), err error)
-	// AppendPiece appends the piece of the held state that begins at the cursor from, and returns the cursor of the next one.
-	// nil stands for both the beginning and the end. The same cursor always gives the same piece. All pieces together are what
+	// AppendPiece appends the segment of the held state that begins at the cursor from, and returns the cursor of the next one.
+	// nil stands for both the beginning and the end. The same cursor always gives the same segment. All segments together are what
 	// Frozen.WriteTo writes.
-	AppendPiece(dst, from []byte) (piece, next []byte, err error)
+	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
 // reference is a snapshot without a file: its body is read from a Source. It lives in memory, and so ends with the process.
@@ -40,20 +40,20 @@ type reference struct {
 
 // sourceIndex is what a pass through a Source has found. It never changes.
 type sourceIndex struct {
-	header Header
-	sum    [sha256.Size]byte
-	pieces []piece // by rising offset; none is empty
+	header   Header
+	sum      [sha256.Size]byte
+	segments []segment // by rising offset; none is empty
 }
 
-// piece is a place in the body at which the Source can begin.
-type piece struct {
+// segment is a position in the body at which the Source can begin.
+type segment struct {
 	offset uint64
 	cursor []byte
 }
 
-// refer makes the state in source the newest snapshot of its group, and removes the group's older files. Of the earlier references only
+// addReference makes the state in source the newest snapshot of its group, and removes the group's older files. Of the earlier references only
 // the one that was last sent stays, so that a broken transfer can find it again.
-func (s *Store) refer(state State, source Source) {
+func (s *Store) addReference(state State, source Source) {
 	g := s.group(state.Group)
 	g.latest.Store(&reference{state: state, source: source})
 	if sent := g.sent.Load(); sent != nil && sent.source.Lapsed() {
@@ -67,7 +67,7 @@ func (s *Store) refer(state State, source Source) {
 // newestReference returns the newest snapshot of a group if that is a reference, and otherwise nil. A file is preferred to a reference
 // at the same index. It does not wait for the disk.
 func (s *Store) newestReference(id wire.GroupID) *reference {
-	g := s.known(id)
+	g := s.lookupGroup(id)
 	if g == nil {
 		return nil
 	}
@@ -78,7 +78,7 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 }
 
 // OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its machine's state and can still
-// be read, the newest first. Opening one for the first time reads the whole state. wait is called with the size of each piece of
+// be read, the newest first. Opening one for the first time reads the whole state. wait is called with the size of each segment of
 // that; it may block, and its error ends the call. Other errors are those of the Source.
 func (s *Store) OpenReferences(id wire.GroupID, minIndex, maxIndex wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
 	g := s.group(id)
@@ -117,11 +117,11 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 		}
 		r.sourceIndex.Store(o)
 	}
-	file := &referredFile{
+	file := &virtualFile{
 		sourceIndex: o, source: r.source, release: release, trailerAt: o.header.at(o.header.BodyLength),
 		prefix: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
 	}
-	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &storedSnapshot{header: o.header, readers: 1}, file: file, reference: r}, nil
+	return &Snapshot{s: s, g: s.group(r.state.Group), stored: &storedSnapshot{header: o.header, readers: 1}, file: file, reference: r}, nil
 }
 
 // scanSource reads the whole state, which must be held.
@@ -129,13 +129,13 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 	o, sum := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}, sha256.New()
 	var data, cursor []byte
 	for more := true; more; more = cursor != nil {
-		at := piece{offset: o.header.BodyLength, cursor: cursor}
+		at := segment{offset: o.header.BodyLength, cursor: cursor}
 		var err error
 		if data, cursor, err = r.source.AppendPiece(data[:0], cursor); err != nil {
 			return nil, err
 		}
 		if len(data) > 0 {
-			o.pieces = append(o.pieces, at)
+			o.segments = append(o.segments, at)
 		}
 		sum.Write(data)
 		o.header.BodyLength += uint64(len(data))
@@ -148,8 +148,8 @@ func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*s
 	return o, o.header.Validate()
 }
 
-// referredFile reads as the file that a copy of the state would be. It holds one piece and one chunk in memory.
-type referredFile struct {
+// virtualFile reads as the file that a copy of the state would be. It holds one segment and one chunk in memory.
+type virtualFile struct {
 	*sourceIndex
 	source          Source
 	release         func()
@@ -157,14 +157,14 @@ type referredFile struct {
 	trailerAt       int64
 
 	mu      sync.Mutex
-	data    []byte // the piece that was read last
+	data    []byte // the segment that was read last
 	dataAt  uint64 // its offset in the body
 	chunk   []byte // the chunk that was read last, with its prefix
 	chunkAt uint64
 }
 
 // ReadAt implements io.ReaderAt.
-func (f *referredFile) ReadAt(p []byte, at int64) (n int, err error) {
+func (f *virtualFile) ReadAt(p []byte, at int64) (n int, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for n < len(p) {
@@ -178,7 +178,7 @@ func (f *referredFile) ReadAt(p []byte, at int64) (n int, err error) {
 }
 
 // from returns the file's bytes from a position to the end of the header, chunk or trailer there.
-func (f *referredFile) from(at int64) ([]byte, error) {
+func (f *virtualFile) from(at int64) ([]byte, error) {
 	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.prefix))
 	switch {
 	case chunks < 0:
@@ -197,11 +197,11 @@ func (f *referredFile) from(at int64) ([]byte, error) {
 	return f.chunk[chunks%(ChunkLead+size):], nil
 }
 
-func (f *referredFile) readChunk(offset uint64) error {
+func (f *virtualFile) readChunk(offset uint64) error {
 	f.chunk, f.chunkAt = append(f.chunk[:0], make([]byte, ChunkLead)...), offset
 	for at, end := offset, offset+uint64(f.header.ChunkAt(offset)); at < end; {
 		if at < f.dataAt || at >= f.dataAt+uint64(len(f.data)) {
-			if err := f.readPiece(at); err != nil {
+			if err := f.readSegment(at); err != nil {
 				return err
 			}
 		}
@@ -213,12 +213,12 @@ func (f *referredFile) readChunk(offset uint64) error {
 	return nil
 }
 
-// readPiece reads the piece that contains an offset of the body.
-func (f *referredFile) readPiece(offset uint64) error {
-	i := sort.Search(len(f.pieces), func(i int) bool { return f.pieces[i].offset > offset })
-	at, end := f.pieces[i-1], f.header.BodyLength
-	if i < len(f.pieces) {
-		end = f.pieces[i].offset
+// readSegment reads the segment that contains an offset of the body.
+func (f *virtualFile) readSegment(offset uint64) error {
+	i := sort.Search(len(f.segments), func(i int) bool { return f.segments[i].offset > offset })
+	at, end := f.segments[i-1], f.header.BodyLength
+	if i < len(f.segments) {
+		end = f.segments[i].offset
 	}
 	data, _, err := f.source.AppendPiece(f.data[:0], at.cursor)
 	if err == nil && uint64(len(data)) != end-at.offset {
@@ -233,7 +233,7 @@ func (f *referredFile) readPiece(offset uint64) error {
 }
 
 // Close implements io.Closer. Snapshot calls it once.
-func (f *referredFile) Close() error {
+func (f *virtualFile) Close() error {
 	f.release()
 	return nil
 }

@@ -11,17 +11,17 @@ import (
 	"flotilla/raft/wire"
 )
 
-// pieces is a Source in memory.
-type pieces struct {
+// memorySource is a Source in memory.
+type memorySource struct {
 	all          [][]byte
 	lapsed       bool
 	holds, reads int
 }
 
-func (p *pieces) Size() int64  { return int64(len(slices.Concat(p.all...))) }
-func (p *pieces) Lapsed() bool { return p.lapsed }
+func (p *memorySource) Size() int64  { return int64(len(slices.Concat(p.all...))) }
+func (p *memorySource) Lapsed() bool { return p.lapsed }
 
-func (p *pieces) Hold() (func(), error) {
+func (p *memorySource) Hold() (func(), error) {
 	if p.lapsed {
 		return nil, ErrNotHeld
 	}
@@ -29,7 +29,7 @@ func (p *pieces) Hold() (func(), error) {
 	return func() { p.holds-- }, nil
 }
 
-func (p *pieces) AppendPiece(dst, from []byte) (piece, next []byte, _ error) {
+func (p *memorySource) AppendPiece(dst, from []byte) (piece, next []byte, _ error) {
 	p.reads++
 	i, _ := binary.Uvarint(from)
 	if int(i)+1 < len(p.all) {
@@ -38,9 +38,9 @@ func (p *pieces) AppendPiece(dst, from []byte) (piece, next []byte, _ error) {
 	return append(dst, p.all[i]...), next, nil
 }
 
-// randomPieces has pieces that are empty, shorter and longer than a chunk, and that end with one.
-func randomPieces(rng *rand.Rand) *pieces {
-	p := new(pieces)
+// randomSource has segments that are empty, shorter and longer than a chunk, and that end with one.
+func randomSource(rng *rand.Rand) *memorySource {
+	p := new(memorySource)
 	for range 1 + rng.IntN(8) {
 		piece := make([]byte, []int{0, 1, DefaultChunk, rng.IntN(DefaultChunk), rng.IntN(3 * DefaultChunk)}[rng.IntN(5)])
 		_, _ = rand.NewChaCha8([32]byte{byte(rng.Uint32())}).Read(piece)
@@ -63,7 +63,7 @@ func exported(t *testing.T, s *Shelf) []byte {
 func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		source := randomPieces(rng)
+		source := randomSource(rng)
 		referring, _ := openShelf(t, 0) // it needs no disk space
 		copying, _ := openShelf(t, 1<<40)
 		referring.Refer(7, at(5), source)
@@ -97,9 +97,9 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 
 func TestWhichReferencesAreOffered(t *testing.T) {
 	s, _ := openShelf(t, 0)
-	sources := map[wire.Index]*pieces{}
+	sources := map[wire.Index]*memorySource{}
 	refer := func(i wire.Index) {
-		sources[i] = &pieces{all: [][]byte{{1}, {2}}}
+		sources[i] = &memorySource{all: [][]byte{{1}, {2}}}
 		s.Refer(7, at(i), sources[i])
 	}
 	expect := func(minIndex wire.Index, want ...wire.Index) {
@@ -156,7 +156,7 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 	}
 	save(1)
 	save(2)
-	source := &pieces{all: [][]byte{{1}}}
+	source := &memorySource{all: [][]byte{{1}}}
 	s.Refer(7, at(9), source)
 	expect(0)
 	source.lapsed = true // the machine has lost its state, and gets an older one from a peer
@@ -167,7 +167,7 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 func TestFileIsPreferredToAReferenceAtItsIndex(t *testing.T) {
 	for file, referred := range map[wire.Index]bool{8: true, 9: false, 10: false} {
 		s, _ := openShelf(t, 1<<40)
-		s.Refer(7, at(9), &pieces{lapsed: true}) // so that it removes no file
+		s.Refer(7, at(9), &memorySource{lapsed: true}) // so that it removes no file
 		if err := s.Save(7, at(file), writes([]byte("state"))); err != nil {
 			t.Fatal(err)
 		}

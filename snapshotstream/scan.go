@@ -21,17 +21,17 @@ type stagedFile struct {
 
 // dirContents is what a directory holds at start.
 type dirContents struct {
-	snaps  []Listed
-	temps  []string // unfinished when the process ended
-	aside  []Listed // set aside earlier, group and path alone
-	staged []stagedFile
-	strays []string // unusable files in recv/
+	snaps   []Listed
+	temps   []string // unfinished when the process ended
+	aside   []Listed // set aside earlier, group and path alone
+	staged  []stagedFile
+	orphans []string // unusable files in recv/
 }
 
 // scanDir reads names, headers, trailers and checkpoints. It changes nothing. Files that are not ours are not mentioned.
-func scanDir(files Files, at layout) (dirContents, error) {
+func scanDir(files Files, paths layout) (dirContents, error) {
 	var s dirContents
-	groups, err := files.List(at.snaps())
+	groups, err := files.List(paths.snaps())
 	if err != nil {
 		return s, err
 	}
@@ -40,22 +40,22 @@ func scanDir(files Files, at layout) (dirContents, error) {
 		if !ok {
 			continue
 		}
-		if err := s.scanGroup(files, at, g); err != nil {
+		if err := s.scanGroup(files, paths, g); err != nil {
 			return s, err
 		}
 	}
-	err = s.scanReceived(files, at)
+	err = s.scanReceived(files, paths)
 	s.sort()
 	return s, err
 }
 
-func (s *dirContents) scanGroup(files Files, at layout, g wire.GroupID) error {
-	names, err := files.List(at.group(g))
+func (s *dirContents) scanGroup(files Files, paths layout, g wire.GroupID) error {
+	names, err := files.List(paths.group(g))
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
-		path := filepath.Join(at.group(g), name)
+		path := filepath.Join(paths.group(g), name)
 		switch {
 		case strings.HasSuffix(name, tmpSuffix):
 			s.temps = append(s.temps, path)
@@ -66,7 +66,7 @@ func (s *dirContents) scanGroup(files Files, at layout, g wire.GroupID) error {
 			if err != nil && !errors.Is(err, ErrCorrupt) {
 				return fmt.Errorf("%s: %w", path, err) // unreadable, or of a later version: must be left alone
 			}
-			if err == nil && at.file(&h, snapSuffix) != path {
+			if err == nil && paths.file(&h, snapSuffix) != path {
 				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
 			}
 			s.snaps = append(s.snaps, Listed{Group: g, Path: path, Header: h, Err: err})
@@ -101,28 +101,28 @@ func unreadable(err error) bool {
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
-func (s *dirContents) scanReceived(files Files, at layout) error {
-	names, err := files.List(at.received())
+func (s *dirContents) scanReceived(files Files, paths layout) error {
+	names, err := files.List(paths.received())
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
-		path, suffix := filepath.Join(at.received(), name), filepath.Ext(name)
+		path, suffix := filepath.Join(paths.received(), name), filepath.Ext(name)
 		switch base := strings.TrimSuffix(name, suffix); {
 		case suffix == importSuffix:
 			s.temps = append(s.temps, path)
 		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix: // not ours
 		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
-			s.strays = append(s.strays, path)
+			s.orphans = append(s.orphans, path)
 		case suffix == partSuffix:
-			one := stagedFile{partPath: path, checkpointPath: filepath.Join(at.received(), base+checkpointSuffix)}
+			one := stagedFile{partPath: path, checkpointPath: filepath.Join(paths.received(), base+checkpointSuffix)}
 			switch usable, err := one.read(files); {
 			case unreadable(err):
 				return err
-			case usable && at.staged(&one.header, partSuffix) == path:
+			case usable && paths.staged(&one.header, partSuffix) == path:
 				s.staged = append(s.staged, one)
 			default:
-				s.strays = append(s.strays, one.partPath, one.checkpointPath)
+				s.orphans = append(s.orphans, one.partPath, one.checkpointPath)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 // sort makes the plan independent of the order of directory listings.
 func (s *dirContents) sort() {
 	slices.Sort(s.temps)
-	slices.Sort(s.strays)
+	slices.Sort(s.orphans)
 	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }
 	slices.SortFunc(s.snaps, byPath)
 	slices.SortFunc(s.aside, byPath)

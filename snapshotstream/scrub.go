@@ -26,12 +26,12 @@ type Damaged struct {
 	Err    error
 }
 
-// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the size of each piece read. pace
+// Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the size of each read. pace
 // may block: no lock is held, and the snapshot is not pruned meanwhile. A file that cannot be read does not keep the others
 // from being verified. With an error, Scrub also returns what it has found.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
-	var unread error
+	var readErr error
 	for _, id := range s.Groups() {
 		for _, h := range s.List(id) {
 			err := s.check(ctx, &h, pace, &out)
@@ -43,13 +43,13 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 					return out, err
 				}
 			case errors.As(err, new(*fs.PathError)):
-				unread = cmp.Or(unread, fmt.Errorf("scrub snapshots: %w", err))
+				readErr = cmp.Or(readErr, fmt.Errorf("scrub snapshots: %w", err))
 			case err != nil:
 				return out, fmt.Errorf("scrub snapshots: %w", err)
 			}
 		}
 	}
-	return out, unread
+	return out, readErr
 }
 
 // check reads the snapshot of h to its end.

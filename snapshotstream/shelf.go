@@ -24,8 +24,8 @@ type ShelfConfig struct {
 	Epoch func() epoch.Epoch
 }
 
-// Shelf adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets damaged snapshots aside
-// and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
+// Shelf is the engine's snapshot store. It adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets
+// damaged snapshots aside and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
 	store         *Store
 	cfg           ShelfConfig
@@ -53,13 +53,13 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
 	w, err := s.store.Create(s.stateOf(g, at))
 	if err != nil {
-		return saved(err)
+		return saveError(err)
 	}
 	if err := write(paced(context.Background(), s.pacer, w)); err != nil {
 		return markNoSpace(errors.Join(err, w.Abort()))
 	}
 	_, err = w.Commit()
-	return saved(err)
+	return saveError(err)
 }
 
 func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
@@ -68,11 +68,11 @@ func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
 
 // Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older snapshots are removed.
 func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
-	s.store.refer(s.stateOf(g, at), source)
+	s.store.addReference(s.stateOf(g, at), source)
 }
 
-// Referred returns what Refer was last given for group g, if that is newer than all its files. Otherwise the Source is nil. It may
-// have lapsed.
+// Referred returns what Refer was last given for group g, if that is newer than all its files. Otherwise the Source is nil. It may have
+// been discarded since.
 func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	r := s.store.newestReference(g)
 	if r == nil {
@@ -81,8 +81,8 @@ func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
 	return wire.Snapshot{Index: r.state.Index, Term: r.state.Term, Membership: r.state.Membership}, r.source
 }
 
-// saved maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
-func saved(err error) error {
+// saveError maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
+func saveError(err error) error {
 	if errors.Is(err, ErrHeld) || errors.Is(err, ErrOvertaken) {
 		return nil
 	}
@@ -117,17 +117,17 @@ func (s *Shelf) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) e
 // Drop removes everything of group g.
 func (s *Shelf) Drop(g wire.GroupID) error { return s.store.Drop(g) }
 
-// pieceBytes is how much is written between two calls of the pacer.
-const pieceBytes = 256 << 10
+// pacedWriteBytes is how much is written between two calls of the pacer.
+const pacedWriteBytes = 256 << 10
 
 // paced limits writes to w to the rate of p. If there is a limit, writes fail once ctx has ended.
 func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 	return writer(func(b []byte) (n int, err error) {
-		for piece := range slices.Chunk(b, pieceBytes) {
-			if err := p.Wait(ctx, len(piece)); err != nil {
+		for chunk := range slices.Chunk(b, pacedWriteBytes) {
+			if err := p.Wait(ctx, len(chunk)); err != nil {
 				return n, err
 			}
-			written, err := w.Write(piece)
+			written, err := w.Write(chunk)
 			if n += written; err != nil {
 				return n, err
 			}

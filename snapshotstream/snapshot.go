@@ -14,14 +14,14 @@ import (
 type Snapshot struct {
 	s      *Store
 	g      *group
-	kept   *storedSnapshot
+	stored *storedSnapshot
 	file   readCloserAt
 	closer sync.Once
 	// reference is nil if the snapshot has a file.
 	reference *reference
 }
 
-// readCloserAt is a File or a referredFile.
+// readCloserAt is a File or a virtualFile.
 type readCloserAt interface {
 	io.ReaderAt
 	io.Closer
@@ -36,7 +36,7 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	if i < 0 {
 		return nil, fmt.Errorf("open snapshot %d of group %d: %w", index, id, ErrNotHeld)
 	}
-	return s.open(g, g.held[i])
+	return s.open(g, g.stored[i])
 }
 
 // openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is that of OpenReferences.
@@ -47,32 +47,32 @@ func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.held) == 0 || g.held[0].header.Index < minIndex {
+	if len(g.stored) == 0 || g.stored[0].header.Index < minIndex {
 		return nil, fmt.Errorf("snapshot of group %d at %d or later: %w", id, minIndex, ErrNotHeld)
 	}
-	return s.open(g, g.held[0])
+	return s.open(g, g.stored[0])
 }
 
 // open opens k. The caller holds the group's lock.
 func (s *Store) open(g *group, k *storedSnapshot) (*Snapshot, error) {
-	file, err := s.files.Open(s.at.file(&k.header, snapSuffix))
+	file, err := s.files.Open(s.paths.file(&k.header, snapSuffix))
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot %d of group %d: %w", k.header.Index, g.id, err)
 	}
 	k.readers++
-	return &Snapshot{s: s, g: g, kept: k, file: file}, nil
+	return &Snapshot{s: s, g: g, stored: k, file: file}, nil
 }
 
 // Header returns the snapshot's header.
-func (x *Snapshot) Header() Header { return x.kept.header }
+func (x *Snapshot) Header() Header { return x.stored.header }
 
 // Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call Store.SetAside.
 func (x *Snapshot) Body() (*Decoder, error) {
-	d, err := NewDecoder(fromDisk(x.file, &x.kept.header))
+	d, err := NewDecoder(fromDisk(x.file, &x.stored.header))
 	if err != nil {
 		return nil, err
 	}
-	if !d.header.equal(&x.kept.header) {
+	if !d.header.equal(&x.stored.header) {
 		return nil, corrupt("header", 0, ErrPlace)
 	}
 	return d, nil
@@ -83,11 +83,11 @@ func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	if x.reference != nil {
 		x.g.sent.Store(x.reference)
 	}
-	return chunkIn(dst, x.file, &x.kept.header, offset)
+	return chunkIn(dst, x.file, &x.stored.header, offset)
 }
 
 // Trailer returns the verified trailer.
-func (x *Snapshot) Trailer() ([]byte, error) { return trailerIn(x.file, &x.kept.header) }
+func (x *Snapshot) Trailer() ([]byte, error) { return trailerIn(x.file, &x.stored.header) }
 
 // Close releases the file. It is idempotent.
 func (x *Snapshot) Close() error {
@@ -96,8 +96,8 @@ func (x *Snapshot) Close() error {
 		err = x.file.Close()
 		x.g.mu.Lock()
 		defer x.g.mu.Unlock()
-		x.kept.readers--
-		assert.That(x.kept.readers >= 0, "snapshot %s has %d readers", x.kept.header.ID, x.kept.readers)
+		x.stored.readers--
+		assert.That(x.stored.readers >= 0, "snapshot %s has %d readers", x.stored.header.ID, x.stored.readers)
 		x.s.prune(x.g, Kept)
 	})
 	return err

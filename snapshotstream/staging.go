@@ -41,7 +41,7 @@ func (s *Store) Accept(h Header) (*Receiver, error) {
 func (r *Receiver) open() error {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
-	if err := r.g.newer(&r.header.State); err != nil {
+	if err := r.g.checkIsNewer(&r.header.State); err != nil {
 		return err
 	}
 	if err := r.g.checkQuarantine(&r.header); err != nil {
@@ -64,7 +64,7 @@ func (r *Receiver) open() error {
 	return err
 }
 
-// start creates the part and the checkpoint. A crash before their names are durable leaves at most strays, which Open removes.
+// start creates the part and the checkpoint. A crash before their names are durable leaves at most orphaned files, which Open removes.
 func (r *Receiver) start() (err error) {
 	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
@@ -74,19 +74,19 @@ func (r *Receiver) start() (err error) {
 			return err
 		}
 	}
-	partPath, checkpointPath := r.s.at.staged(&r.header, partSuffix), r.s.at.staged(&r.header, checkpointSuffix)
-	if err := errors.Join(absent(r.s.files, checkpointPath), absent(r.s.files, partPath)); err != nil {
+	partPath, checkpointPath := r.s.paths.staged(&r.header, partSuffix), r.s.paths.staged(&r.header, checkpointSuffix)
+	if err := errors.Join(removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath)); err != nil {
 		return err
 	}
 	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a sealed checkpoint could otherwise reappear
 	// and vouch for the new, incomplete part.
-	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
+	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
 			r.closeFiles()
-			err = errors.Join(err, absent(r.s.files, checkpointPath), absent(r.s.files, partPath))
+			err = errors.Join(err, removeIfExists(r.s.files, checkpointPath), removeIfExists(r.s.files, partPath))
 		}
 	}()
 	if r.part, err = r.s.files.Create(partPath); err != nil {
@@ -105,7 +105,7 @@ func (r *Receiver) start() (err error) {
 	if err := writeCheckpoint(r.checkpointFile, &m); err != nil {
 		return err
 	}
-	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
+	if err := r.s.files.SyncDir(r.s.paths.received()); err != nil {
 		return err
 	}
 	r.g.staged = &staging{header: r.header, checkpoint: m, owner: r}
@@ -122,10 +122,10 @@ func (r *Receiver) resume(st *staging) (err error) {
 			r.closeFiles()
 		}
 	}()
-	if r.part, err = r.s.files.Open(r.s.at.staged(&r.header, partSuffix)); err != nil {
+	if r.part, err = r.s.files.Open(r.s.paths.staged(&r.header, partSuffix)); err != nil {
 		return err
 	}
-	if r.checkpointFile, err = r.s.files.Open(r.s.at.staged(&r.header, checkpointSuffix)); err != nil {
+	if r.checkpointFile, err = r.s.files.Open(r.s.paths.staged(&r.header, checkpointSuffix)); err != nil {
 		return err
 	}
 	r.written = st.checkpoint.offset
@@ -192,11 +192,11 @@ func (s *Store) unstage(g *group) error {
 	if st.owner != nil {
 		st.owner.closeFiles()
 	}
-	return errors.Join(absent(s.files, s.at.staged(&st.header, checkpointSuffix)), absent(s.files, s.at.staged(&st.header, partSuffix)))
+	return errors.Join(removeIfExists(s.files, s.paths.staged(&st.header, checkpointSuffix)), removeIfExists(s.files, s.paths.staged(&st.header, partSuffix)))
 }
 
-// strike records the corrupt transfers of one snapshot.
-type strike struct {
+// corruptionRecord records the corrupt transfers of one snapshot.
+type corruptionRecord struct {
 	id    ID
 	count int
 	// refused counts the offers since the quarantine began.
@@ -204,38 +204,38 @@ type strike struct {
 	err     error
 }
 
-// addStrike counts a strike against h. It returns how many h has had in a row.
-func (g *group) addStrike(h *Header, cause error) int {
-	i := slices.IndexFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
+// addCorruption counts a corrupt transfer of h. It returns how many h has had in a row.
+func (g *group) addCorruption(h *Header, cause error) int {
+	i := slices.IndexFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
 	if i < 0 {
-		if len(g.strikeRecords) == maxStrikeRecords {
-			g.strikeRecords = slices.Delete(g.strikeRecords, 0, 1)
+		if len(g.corruptions) == maxCorruptionRecords {
+			g.corruptions = slices.Delete(g.corruptions, 0, 1)
 		}
-		g.strikeRecords, i = append(g.strikeRecords, strike{id: h.ID}), len(g.strikeRecords)
+		g.corruptions, i = append(g.corruptions, corruptionRecord{id: h.ID}), len(g.corruptions)
 	}
-	g.strikeRecords[i].count++
-	g.strikeRecords[i].err = cause
-	return g.strikeRecords[i].count
+	g.corruptions[i].count++
+	g.corruptions[i].err = cause
+	return g.corruptions[i].count
 }
 
 // checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After refusalsBeforeRetry refusals it allows one more try.
 // The leader may have no other snapshot to offer: its group may be unable to commit until this node has caught up.
 func (g *group) checkQuarantine(h *Header) error {
-	i := slices.IndexFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
-	if i < 0 || g.strikeRecords[i].count <= strikesAllowed {
+	i := slices.IndexFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
+	if i < 0 || g.corruptions[i].count <= corruptionsAllowed {
 		return nil
 	}
-	s := &g.strikeRecords[i]
+	s := &g.corruptions[i]
 	if s.refused++; s.refused <= refusalsBeforeRetry {
 		return &QuarantinedError{Header: *h, Err: s.err}
 	}
-	s.count, s.refused = strikesAllowed, 0
+	s.count, s.refused = corruptionsAllowed, 0
 	return nil
 }
 
-// clearStrikes forgets the strikes against h.
-func (g *group) clearStrikes(h *Header) {
-	g.strikeRecords = slices.DeleteFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
+// clearCorruptions forgets the corrupt transfers of h.
+func (g *group) clearCorruptions(h *Header) {
+	g.corruptions = slices.DeleteFunc(g.corruptions, func(s corruptionRecord) bool { return s.id == h.ID })
 }
 
 // verify reads a file of h to its end.

@@ -39,7 +39,7 @@ type Config struct {
 type Store struct {
 	cfg       Config
 	files     Files
-	at        layout
+	paths     layout
 	recovered []Step
 	stages    atomic.Uint64 // numbers the files of Stage
 
@@ -50,16 +50,16 @@ type Store struct {
 // group is what is known of one group's snapshots.
 type group struct {
 	id wire.GroupID
-	// newest is the header of held[0], or nil. It can be read without mu, which is held during disk I/O.
+	// newest is the header of stored[0], or nil. It can be read without mu, which is held during disk I/O.
 	newest atomic.Pointer[Header]
 	// latest is the newest reference, and sent the one that a transfer has last read a chunk of. Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
-	mu            sync.Mutex        // guards everything below and the group's files
-	held          []*storedSnapshot // newest first
-	staged        *staging
-	making        *draft   // of the one Writer; Drop clears it, which invalidates that Writer
-	strikeRecords []strike // oldest first
+	mu          sync.Mutex        // guards everything below and the group's files
+	stored      []*storedSnapshot // newest first
+	staged      *staging
+	creating    *draft             // of the one Writer; Drop clears it, which invalidates that Writer
+	corruptions []corruptionRecord // oldest first
 }
 
 // storedSnapshot is a complete snapshot.
@@ -85,7 +85,7 @@ func Open(cfg Config) (*Store, error) {
 	if cfg.Free == nil {
 		cfg.Free = fileutil.FreeSpace
 	}
-	s := &Store{cfg: cfg, files: cfg.Files, at: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
+	s := &Store{cfg: cfg, files: cfg.Files, paths: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
 	if err := s.recover(); err != nil {
 		return nil, fmt.Errorf("open snapshots in %s: %w", cfg.Dir, err)
 	}
@@ -94,7 +94,7 @@ func Open(cfg Config) (*Store, error) {
 
 // recover creates the directories, executes the plan, and loads what remains.
 func (s *Store) recover() error {
-	for _, dir := range []string{s.at.snaps(), s.at.received()} {
+	for _, dir := range []string{s.paths.snaps(), s.paths.received()} {
 		if err := s.files.Mkdir(dir); err != nil {
 			return err
 		}
@@ -102,23 +102,23 @@ func (s *Store) recover() error {
 	if err := s.files.SyncDir(s.cfg.Dir); err != nil {
 		return err
 	}
-	before, err := scanDir(s.files, s.at)
+	before, err := scanDir(s.files, s.paths)
 	if err != nil {
 		return err
 	}
-	s.recovered = plan(&before, s.at)
+	s.recovered = plan(&before, s.paths)
 	if err := execute(s.files, s.recovered); err != nil {
 		return err
 	}
-	after, err := scanDir(s.files, s.at)
+	after, err := scanDir(s.files, s.paths)
 	if err != nil {
 		return err
 	}
-	if left := plan(&after, s.at); len(left) > 0 {
+	if left := plan(&after, s.paths); len(left) > 0 {
 		return fmt.Errorf("leftovers stay: %v", left)
 	}
 	for _, f := range after.snaps {
-		s.adopt(s.group(f.Group), f.Header)
+		s.addSnapshot(s.group(f.Group), f.Header)
 	}
 	for _, f := range after.staged {
 		s.group(f.header.Group).staged = &staging{header: f.header, checkpoint: f.checkpoint, recheck: true}
@@ -141,8 +141,8 @@ func (s *Store) group(id wire.GroupID) *group {
 	return g
 }
 
-// known returns the record of a group, nil if it has none.
-func (s *Store) known(id wire.GroupID) *group {
+// lookupGroup returns the record of a group, nil if it has none.
+func (s *Store) lookupGroup(id wire.GroupID) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.groups[id]
@@ -153,8 +153,8 @@ func (s *Store) List(id wire.GroupID) []Header {
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	list := make([]Header, len(g.held))
-	for i, k := range g.held {
+	list := make([]Header, len(g.stored))
+	for i, k := range g.stored {
 		list[i] = k.header
 	}
 	return list
@@ -163,7 +163,7 @@ func (s *Store) List(id wire.GroupID) []Header {
 // Newest returns the newest snapshot of a group without waiting for the disk. The snapshot may not be installed yet: the host
 // must compare it with the group's log and state machine.
 func (s *Store) Newest(id wire.GroupID) (Header, bool) {
-	g := s.known(id)
+	g := s.lookupGroup(id)
 	if g == nil {
 		return Header{}, false
 	}
@@ -176,8 +176,8 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 // Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
 // snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
-	if s.known(id) == nil { // Drop precedes the creation of each replica, which should not allocate a record
-		if _, err := s.files.List(s.at.group(id)); errors.Is(err, fs.ErrNotExist) {
+	if s.lookupGroup(id) == nil { // Drop precedes the creation of each replica, which should not allocate a record
+		if _, err := s.files.List(s.paths.group(id)); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 	}
@@ -191,14 +191,14 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.making, g.held, g.strikeRecords = nil, nil, nil
+	g.creating, g.stored, g.corruptions = nil, nil, nil
 	g.sent.Store(nil)
 	g.latest.Store(nil)
 	g.updateNewest()
 	if err := s.unstage(g); err != nil {
 		return err
 	}
-	names, err := s.files.List(s.at.group(g.id))
+	names, err := s.files.List(s.paths.group(g.id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -206,14 +206,14 @@ func (s *Store) drop(g *group) error {
 		return err
 	}
 	for _, name := range names {
-		if err := absent(s.files, filepath.Join(s.at.group(g.id), name)); err != nil {
+		if err := removeIfExists(s.files, filepath.Join(s.paths.group(g.id), name)); err != nil {
 			return err
 		}
 	}
-	if err := absent(s.files, s.at.group(g.id)); err != nil {
+	if err := removeIfExists(s.files, s.paths.group(g.id)); err != nil {
 		return err
 	}
-	return s.files.SyncDir(s.at.snaps())
+	return s.files.SyncDir(s.paths.snaps())
 }
 
 // Groups returns the groups that have a snapshot, sorted by id.
@@ -237,57 +237,57 @@ func (s *Store) SetAside(h Header) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	i := g.find(h.Index)
-	if i < 0 || g.held[i].header.ID != h.ID {
+	if i < 0 || g.stored[i].header.ID != h.ID {
 		return fmt.Errorf("set snapshot %s of group %d aside: %w", h.ID, h.Group, ErrNotHeld)
 	}
-	names, err := s.files.List(s.at.group(h.Group))
+	names, err := s.files.List(s.paths.group(h.Group))
 	if err != nil {
 		return err
 	}
 	var earlier []Listed
 	for _, name := range names {
 		if filepath.Ext(name) == filepath.Ext(badSuffix) {
-			earlier = append(earlier, Listed{Group: h.Group, Path: filepath.Join(s.at.group(h.Group), name)})
+			earlier = append(earlier, Listed{Group: h.Group, Path: filepath.Join(s.paths.group(h.Group), name)})
 		}
 	}
-	damaged := Listed{Group: h.Group, Path: s.at.file(&h, snapSuffix), Err: ErrCorrupt}
-	if err := execute(s.files, planAside(damaged, earlier)); err != nil {
+	damaged := Listed{Group: h.Group, Path: s.paths.file(&h, snapSuffix), Err: ErrCorrupt}
+	if err := execute(s.files, planSetAside(damaged, earlier)); err != nil {
 		return err
 	}
-	g.held = slices.Delete(g.held, i, i+1)
+	g.stored = slices.Delete(g.stored, i, i+1)
 	g.updateNewest()
 	return nil
 }
 
 // updateNewest updates g.newest. The caller holds the group's lock.
 func (g *group) updateNewest() {
-	if len(g.held) == 0 {
+	if len(g.stored) == 0 {
 		g.newest.Store(nil)
 		return
 	}
-	g.newest.Store(&g.held[0].header)
+	g.newest.Store(&g.stored[0].header)
 }
 
-// find returns where the snapshot at index is held, or -1.
+// find returns where the snapshot at index is in g.stored, or -1.
 func (g *group) find(i wire.Index) int {
-	return slices.IndexFunc(g.held, func(k *storedSnapshot) bool { return k.header.Index == i })
+	return slices.IndexFunc(g.stored, func(k *storedSnapshot) bool { return k.header.Index == i })
 }
 
-// newer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
-func (g *group) newer(h *State) error {
-	if len(g.held) == 0 || g.held[0].header.Index < h.Index {
+// checkIsNewer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
+func (g *group) checkIsNewer(h *State) error {
+	if len(g.stored) == 0 || g.stored[0].header.Index < h.Index {
 		return nil
 	}
-	if newest := &g.held[0].header; newest.Index == h.Index && newest.Term == h.Term {
+	if newest := &g.stored[0].header; newest.Index == h.Index && newest.Term == h.Term {
 		return ErrHeld
 	}
 	return ErrOvertaken
 }
 
-// adopt records a published snapshot and prunes old ones. The caller holds the group's lock.
-func (s *Store) adopt(g *group, h Header) {
-	g.held = append(g.held, &storedSnapshot{header: h})
-	slices.SortFunc(g.held, func(a, b *storedSnapshot) int { return newerFirst(&a.header, &b.header) })
+// addSnapshot records a published snapshot and prunes old ones. The caller holds the group's lock.
+func (s *Store) addSnapshot(g *group, h Header) {
+	g.stored = append(g.stored, &storedSnapshot{header: h})
+	slices.SortFunc(g.stored, func(a, b *storedSnapshot) int { return newerFirst(&a.header, &b.header) })
 	g.updateNewest()
 	s.prune(g, Kept)
 }
@@ -297,7 +297,7 @@ func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.held) > 1 && g.held[1].header.Index < minIndex {
+	if len(g.stored) > 1 && g.stored[1].header.Index < minIndex {
 		s.prune(g, 1)
 	}
 }
@@ -309,11 +309,11 @@ func (s *Store) prune(g *group, keep int) {
 	if r := g.latest.Load(); r != nil && !r.source.Lapsed() { // its machine may have lost the state, and need an older one
 		referred = r.state.Index
 	}
-	for i := len(g.held) - 1; i >= 0; i-- {
-		k := g.held[i]
+	for i := len(g.stored) - 1; i >= 0; i-- {
+		k := g.stored[i]
 		outdated := i >= keep || k.header.Index < referred
-		if outdated && k.readers == 0 && absent(s.files, s.at.file(&k.header, snapSuffix)) == nil {
-			g.held = slices.Delete(g.held, i, i+1)
+		if outdated && k.readers == 0 && removeIfExists(s.files, s.paths.file(&k.header, snapSuffix)) == nil {
+			g.stored = slices.Delete(g.stored, i, i+1)
 			g.updateNewest()
 		}
 	}
@@ -321,7 +321,7 @@ func (s *Store) prune(g *group, keep int) {
 
 // makeGroupDir makes the directory of a group and its name durable.
 func (s *Store) makeGroupDir(id wire.GroupID) error {
-	return makeDir(s.files, s.at.group(id))
+	return makeDir(s.files, s.paths.group(id))
 }
 
 func makeDir(files Files, dir string) error {
@@ -348,12 +348,12 @@ func publish(files Files, from, to string) error {
 		return err
 	}
 	if err := files.Rename(from, to); err != nil {
-		return errors.Join(err, absent(files, naming))
+		return errors.Join(err, removeIfExists(files, naming))
 	}
 	if err := syncNames(files, from, to); err != nil {
 		return err
 	}
-	_ = absent(files, naming) // or the next start does it
+	_ = removeIfExists(files, naming) // or the next start does it
 	return nil
 }
 

@@ -44,12 +44,12 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 		return Summary{}, err
 	}
 	defer f.Close()
-	c := &copied{File: f, ctx: ctx}
+	c := &tempDatabase{File: f, ctx: ctx}
 	if err := c.receive(r, dir); err != nil {
 		return Summary{}, err
 	}
 	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}, tenant: only}
-	if !c.summed {
+	if !c.hasChecksum {
 		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
 	}
 	if d.file, err = boltfile.OpenForeign(c, c.size, c.pageSize, maxLeaf); err == nil {
@@ -80,7 +80,7 @@ func (d *database) convert(to io.Writer) error {
 	if d.tenant != nil {
 		prepare = d.findTenant
 	}
-	if err := cmp.Or(prepare(), d.noteOmissions()); err != nil {
+	if err := cmp.Or(prepare(), d.reportOmissions()); err != nil {
 		return err
 	}
 	w := state.NewWriter(to, d.head)
@@ -151,7 +151,7 @@ func (d *database) readMeta(key, value []byte) error {
 	return nil
 }
 
-func (d *database) noteOmissions() error {
+func (d *database) reportOmissions() error {
 	alarms := 0
 	err := d.each(alarmBucket, func(_, _ []byte) error { alarms++; return nil })
 	if alarms > 0 {

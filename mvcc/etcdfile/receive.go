@@ -42,17 +42,17 @@ var formats = []struct {
 	{0, "FLTS", "a snapshot of a flotilla group, not of etcd"},
 }
 
-// copied is a database in a temporary file.
-type copied struct {
+// tempDatabase is a database in a temporary file.
+type tempDatabase struct {
 	*os.File
 	ctx            context.Context // of the one import
 	size, pageSize int64
-	summed         bool // whether it came with a checksum
+	hasChecksum    bool // whether it came with a checksum
 	ahead          readAhead
 }
 
 // ReadAt fails once the import has ended, which stops every walk through the database.
-func (c *copied) ReadAt(b []byte, off int64) (int, error) {
+func (c *tempDatabase) ReadAt(b []byte, off int64) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -60,7 +60,7 @@ func (c *copied) ReadAt(b []byte, off int64) (int, error) {
 }
 
 // receive reads r to its end, and keeps the pages in use.
-func (c *copied) receive(r io.Reader, dir string) error {
+func (c *tempDatabase) receive(r io.Reader, dir string) error {
 	in := bufio.NewReaderSize(r, bufferBytes)
 	magic, err := in.Peek(2)
 	if err != nil && err != io.EOF {
@@ -83,7 +83,7 @@ func (c *copied) receive(r io.Reader, dir string) error {
 	return err
 }
 
-func (c *copied) copy(in *bufio.Reader, dir string) error {
+func (c *tempDatabase) copy(in *bufio.Reader, dir string) error {
 	start, err := in.Peek(2 * maxPageSize)
 	if err != nil && err != io.EOF {
 		return err
@@ -116,7 +116,7 @@ func (c *copied) copy(in *bufio.Reader, dir string) error {
 }
 
 // measure takes the sizes from the meta pages at the start of a file. Both must be intact, because either may be the newer one.
-func (c *copied) measure(start []byte) error {
+func (c *tempDatabase) measure(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)
 	if err != nil {
@@ -150,14 +150,14 @@ func describeFormat(start []byte) error {
 }
 
 // checkEnd validates a file by its length and by tail, the bytes after its last whole sector.
-func (c *copied) checkEnd(length int64, tail, sum []byte) error {
-	c.summed = len(tail) > 0
+func (c *tempDatabase) checkEnd(length int64, tail, sum []byte) error {
+	c.hasChecksum = len(tail) > 0
 	switch {
-	case length < c.size, c.summed && length < c.size+sha256.Size:
+	case length < c.size, c.hasChecksum && length < c.size+sha256.Size:
 		return faultf("the file is cut short: it has %d of %d bytes", length, c.size+sha256.Size)
-	case c.summed && len(tail) != sha256.Size, length > c.size+maxSlack:
+	case c.hasChecksum && len(tail) != sha256.Size, length > c.size+maxSlack:
 		return faultf("the file is damaged: the %d bytes after its database are no checksum", length-c.size)
-	case c.summed && !bytes.Equal(tail, sum):
+	case c.hasChecksum && !bytes.Equal(tail, sum):
 		return Fault("the file is damaged: its SHA-256 checksum does not match")
 	}
 	return nil

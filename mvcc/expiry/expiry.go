@@ -57,8 +57,8 @@ type Queue struct {
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
 	// byDeadline orders the groups that this node leads and that have no Batch under way.
 	byDeadline *btree.BTreeG[entry[wire.GroupID]]
-	// held is the number of leases in all groups, and capacity is its limit.
-	held, capacity int64
+	// tracked is the number of leases in all groups, and capacity is its limit.
+	tracked, capacity int64
 	// searchedUntil is the time that the searches so far have used up, at searchPace.
 	searchedUntil time.Duration
 	// abandoned has the groups that Abandon was called for.
@@ -66,15 +66,15 @@ type Queue struct {
 }
 
 type group struct {
-	leases    btree.Map[int64, timed] // a built-in map would keep the memory of the leases that have ended
-	overflow  *overflow               // nil while all leases fit in the queue
+	leases    btree.Map[int64, timedLease] // a built-in map would keep the memory of the leases that have ended
+	overflow  *overflow                    // nil while all leases fit in the queue
 	deadlines *btree.BTreeG[entry[int64]]
-	due       time.Duration // its place in Queue.byDeadline
+	due       time.Duration // its key in Queue.byDeadline
 	notBefore time.Duration
 	busy      bool // a Batch is under way
 }
 
-type timed struct {
+type timedLease struct {
 	Lease
 	deadline time.Duration
 	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be applied at any time in that term, even
@@ -113,7 +113,7 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	case q.hasCapacity(g, l) && !g.overflow.covers(l):
 		q.add(g, l, now)
 	default:
-		g.leaveOut(l, now)
+		g.addToOverflow(l, now)
 		g.overflow.sealed = true
 	}
 	q.schedule(id, g)
@@ -172,14 +172,15 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 	}
 }
 
-// Adopt is Renew for a lease that was read from the machine after Forget. If Renew has named the lease since, Adopt does nothing.
+// Adopt adds an existing lease to the queue. It is Renew for a lease that was read from the machine after Forget. If Renew has named the
+// lease since, Adopt does nothing.
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
 		if q.hasCapacity(g, l) && (g.overflow == nil || !g.overflow.sealed) {
 			q.add(g, l, now)
 		} else {
-			g.leaveOut(l, now)
+			g.addToOverflow(l, now)
 		}
 		q.schedule(id, g)
 	}
@@ -196,7 +197,7 @@ func (q *Queue) End(id wire.GroupID, lease int64) {
 // Forget removes all leases of a group.
 func (q *Queue) Forget(id wire.GroupID) {
 	if g := q.groups[id]; g != nil {
-		q.held -= int64(g.leases.Len())
+		q.tracked -= int64(g.leases.Len())
 		*g = group{due: g.due}
 		q.schedule(id, g)
 	}
@@ -212,13 +213,13 @@ func (q *Queue) Abandon(id wire.GroupID) {
 			q.byDeadline.Delete(e)
 		}
 	}
-	q.held = 0
+	q.tracked = 0
 	for _, g := range q.groups {
-		q.held += int64(g.leases.Len())
+		q.tracked += int64(g.leases.Len())
 	}
 }
 
-// Lead notes the term in which this node leads a group, or 0 if it does not. A new term gives the leases their Grace.
+// Lead records the term in which this node leads a group, or 0 if it does not. A new term gives the leases their Grace.
 func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	if q.terms[id] == term {
 		return
@@ -287,7 +288,7 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if appliedIn == b.Term {
 		g.notBefore = now
 		for _, l := range b.Leases {
-			if g.get(l.ID).Lease == l { // it had ended before it was adopted
+			if g.get(l.ID).Lease == l { // it had ended before Adopt added it
 				q.remove(g, l.ID)
 			}
 		}
@@ -295,7 +296,7 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	q.schedule(b.Group, g)
 }
 
-// schedule gives g its place in Queue.byDeadline after any change.
+// schedule repositions g in Queue.byDeadline after any change.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
 	q.byDeadline.Delete(entry[wire.GroupID]{g.due, id})
 	switch {
@@ -308,14 +309,14 @@ func (q *Queue) schedule(id wire.GroupID, g *group) {
 }
 
 func (q *Queue) add(g *group, l Lease, now time.Duration) {
-	q.held++
+	q.tracked++
 	g.set(l, fullTime(l, now))
 }
 
 func (q *Queue) remove(g *group, lease int64) {
 	if l, known := g.leases.Delete(lease); known {
 		g.deadlines.Delete(entry[int64]{l.deadline, lease})
-		q.held--
+		q.tracked--
 	}
 }
 
@@ -325,13 +326,13 @@ func (g *group) has(lease int64) bool {
 }
 
 // get returns the zero value for a lease that is not in the queue.
-func (g *group) get(lease int64) timed {
+func (g *group) get(lease int64) timedLease {
 	l, _ := g.leases.Get(lease)
 	return l
 }
 
 func (g *group) set(l Lease, deadline time.Duration) {
-	next := timed{Lease: l, deadline: deadline}
+	next := timedLease{Lease: l, deadline: deadline}
 	if was, known := g.leases.Get(l.ID); known {
 		if g.deadlines.Delete(entry[int64]{was.deadline, l.ID}); was.Lease == l {
 			next.dueIn = was.dueIn

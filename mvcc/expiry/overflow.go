@@ -15,10 +15,11 @@ const (
 	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart of it.
 	reservePart    = 8
 	smallGroupPart = 2048
-	// maxMarks bounds the marks of one group, markBytes is the size of one, and markSpan is the time that a new one covers.
-	maxMarks  = 256
-	markBytes = 24
-	markSpan  = 250 * time.Millisecond
+	// maxCheckpoints bounds the checkpoints of one group, checkpointBytes is the size of one, and checkpointSpan is the time that a new one
+	// covers.
+	maxCheckpoints  = 256
+	checkpointBytes = 24
+	checkpointSpan  = 250 * time.Millisecond
 	// All searches of a node together pass one lease per searchPace. They may make up for a delay of searchSlack.
 	searchPace  = time.Microsecond
 	searchSlack = 100 * time.Millisecond
@@ -32,14 +33,14 @@ const (
 
 // overflow stands for all leases of a group that do not fit in the queue. Its size does not depend on their number.
 //
-// The machine has the TTL and the stamp of each lease. Stamps rise with time, so a few marks tell for any stamp a time by which it
-// was applied. That gives a deadline that may be late, but is never early. When the first of these deadlines has come, the leader
-// searches the machine's leases for those that are due.
+// The machine has the TTL and the stamp of each lease, which is the sequence number of its last grant or renewal. Stamps rise with time, so
+// a few checkpoints tell for any stamp a time by which it was applied. That gives a deadline that may be late, but is never early. When the
+// first of these deadlines has come, the leader searches the machine's leases for those that are due.
 //
 // Only a lease in the queue can be extended in memory, and only a lease outside it is found by a search. So a lease never leaves the
 // queue while it lasts, and once a search may have found it, it enters only with a new stamp.
 type overflow struct {
-	marks []mark // by rising stamp; never empty
+	checkpoints []checkpoint // by rising stamp; never empty
 	// elected is when this node last became the leader, or zero if that was before the overflow began.
 	elected time.Duration
 	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found by a search, since they were read.
@@ -53,8 +54,9 @@ type overflow struct {
 	notBefore time.Duration
 }
 
-// mark says that the stamps after the previous mark, up to this one, were applied by the time last. The earliest was noted at first.
-type mark struct {
+// checkpoint says that the stamps after the previous checkpoint, up to this one, were applied by the time last. The earliest was recorded
+// at the time first.
+type checkpoint struct {
 	stamp       uint64
 	first, last time.Duration
 }
@@ -62,10 +64,10 @@ type mark struct {
 // hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it leaves free for the others.
 // Short leases may go further, because a late expiry and a renewal through the log cost them most.
 func (q *Queue) hasCapacity(g *group, l Lease) bool {
-	own, free := int64(g.leases.Len()), q.capacity-q.capacity/reservePart-q.held
+	own, free := int64(g.leases.Len()), q.capacity-q.capacity/reservePart-q.tracked
 	switch {
 	case own <= q.capacity/smallGroupPart:
-		return q.held < q.capacity
+		return q.tracked < q.capacity
 	case InMemory(l.TTL):
 		return own < 2*free
 	}
@@ -79,7 +81,7 @@ func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 		return 0, 0, false
 	}
 	if leases = int64(g.leases.Len()); g.overflow != nil {
-		bytes = int64(cap(g.overflow.marks)) * markBytes
+		bytes = int64(cap(g.overflow.checkpoints)) * checkpointBytes
 	}
 	return bytes + leases*leaseBytes, leases, g.overflow != nil
 }
@@ -155,51 +157,53 @@ func (o *overflow) searchAt() time.Duration {
 	return max(o.next, o.notBefore)
 }
 
-// leaveOut notes a lease that stays outside the queue.
-func (g *group) leaveOut(l Lease, now time.Duration) {
+// addToOverflow records a lease that stays outside the queue.
+func (g *group) addToOverflow(l Lease, now time.Duration) {
 	if g.overflow == nil {
-		g.overflow = &overflow{marks: []mark{{l.Stamp, now, now}}, next: never}
+		g.overflow = &overflow{checkpoints: []checkpoint{{l.Stamp, now, now}}, next: never}
 	}
 	o := g.overflow
-	switch newest := &o.marks[len(o.marks)-1]; {
+	switch newest := &o.checkpoints[len(o.checkpoints)-1]; {
 	case o.covers(l):
-	case now-newest.first < markSpan:
+	case now-newest.first < checkpointSpan:
 		newest.stamp, newest.last = l.Stamp, now
 	default:
-		if len(o.marks) == maxMarks {
-			o.mergeMarks(now)
+		if len(o.checkpoints) == maxCheckpoints {
+			o.mergeCheckpoints(now)
 		}
-		o.marks = append(o.marks, mark{l.Stamp, now, now})
+		o.checkpoints = append(o.checkpoints, checkpoint{l.Stamp, now, now})
 	}
 	o.next = min(o.next, o.deadline(l, now))
 }
 
-// covers reports whether a mark has the stamp of l. o may be nil.
-func (o *overflow) covers(l Lease) bool { return o != nil && l.Stamp <= o.marks[len(o.marks)-1].stamp }
+// covers reports whether a checkpoint has the stamp of l. o may be nil.
+func (o *overflow) covers(l Lease) bool {
+	return o != nil && l.Stamp <= o.checkpoints[len(o.checkpoints)-1].stamp
+}
 
-// mergeMarks joins the two neighbours that cover the least time for their age. So a lease is late by a small part of its TTL.
-func (o *overflow) mergeMarks(now time.Duration) {
+// mergeCheckpoints joins the two neighbours that cover the least time for their age. So a lease is late by a small part of its TTL.
+func (o *overflow) mergeCheckpoints(now time.Duration) {
 	best, minLoss := 0, math.Inf(1)
-	for i, m := range o.marks[:len(o.marks)-1] {
-		if loss := float64(o.marks[i+1].last-m.first) / float64(now-m.first); loss < minLoss {
+	for i, m := range o.checkpoints[:len(o.checkpoints)-1] {
+		if loss := float64(o.checkpoints[i+1].last-m.first) / float64(now-m.first); loss < minLoss {
 			best, minLoss = i, loss
 		}
 	}
-	o.marks[best+1].first = o.marks[best].first
-	o.marks = slices.Delete(o.marks, best, best+1)
+	o.checkpoints[best+1].first = o.checkpoints[best].first
+	o.checkpoints = slices.Delete(o.checkpoints, best, best+1)
 }
 
 // renewAll gives all leases their full time.
 func (o *overflow) renewAll(now time.Duration) {
-	o.marks = []mark{{o.marks[len(o.marks)-1].stamp, now, now}}
+	o.checkpoints = []checkpoint{{o.checkpoints[len(o.checkpoints)-1].stamp, now, now}}
 }
 
-// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no mark has its stamp, it is new.
+// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no checkpoint has its stamp, it is new.
 func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
-	i, _ := slices.BinarySearchFunc(o.marks, l.Stamp, func(m mark, stamp uint64) int { return cmp.Compare(m.stamp, stamp) })
+	i, _ := slices.BinarySearchFunc(o.checkpoints, l.Stamp, func(m checkpoint, stamp uint64) int { return cmp.Compare(m.stamp, stamp) })
 	renewed := now
-	if i < len(o.marks) {
-		renewed = o.marks[i].last
+	if i < len(o.checkpoints) {
+		renewed = o.checkpoints[i].last
 	}
 	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
 	return min(deadline, never-1)

@@ -148,8 +148,8 @@ func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
 				}
 			}
 		}
-		if len(m.leases) > 0 || len(m.q.groups) > 0 || m.q.held != 0 {
-			t.Errorf("capacity %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.held, len(m.q.groups))
+		if len(m.leases) > 0 || len(m.q.groups) > 0 || m.q.tracked != 0 {
+			t.Errorf("capacity %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.tracked, len(m.q.groups))
 		}
 	}
 }
@@ -169,7 +169,7 @@ func TestAnOverflowLeaseGetsTheSameGrace(t *testing.T) {
 	}
 }
 
-func TestMarksStayFewAndClose(t *testing.T) {
+func TestCheckpointsStayFewAndClose(t *testing.T) {
 	const grants, step = 30_000, 3 * time.Second
 	q := NewWithin(0)
 	for i := range int64(grants) {

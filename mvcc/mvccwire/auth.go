@@ -7,7 +7,7 @@ import (
 	"flotilla/internal/format/ownfield"
 )
 
-// callerField is the number of the mark that names a request's Caller.
+// callerField is the number of the extension field that names a request's Caller.
 const callerField = 1001
 
 // callerTag begins a message that has a Caller.
@@ -42,14 +42,14 @@ func RequestAs(op Op, c Caller, message []byte) []byte {
 // CutCaller returns the caller that a message begins with, and the rest of it. A caller that cannot be decoded is one without a
 // name and without rights, never the owner.
 func CutCaller(message []byte) (_ Caller, rest []byte, found bool) {
-	mark, rest, found := cutCallerMark(message)
-	if !found || len(mark) < callerHead {
+	field, rest, found := cutCallerField(message)
+	if !found || len(field) < callerHead {
 		return Caller{NeedsAuth: found}, rest, found
 	}
-	return Caller{User: string(mark[callerHead:]), Login: binary.BigEndian.Uint64(mark[1:]), NeedsAuth: mark[0] != 0}, rest, true
+	return Caller{User: string(field[callerHead:]), Login: binary.BigEndian.Uint64(field[1:]), NeedsAuth: field[0] != 0}, rest, true
 }
 
-func cutCallerMark(message []byte) (mark, rest []byte, found bool) {
+func cutCallerField(message []byte) (field, rest []byte, found bool) {
 	if !bytes.HasPrefix(message, callerTag) {
 		return nil, message, false
 	}
@@ -99,7 +99,7 @@ const (
 )
 
 // Permit returns the message of OpPermit. key and end are a range as etcd writes it, and count for NeedRead and NeedWrite.
-// The answer is a Refusal, or has the Credentials of no user.
+// The response is a Refusal, or has the Credentials of no user.
 func Permit(need Need, key, end []byte) []byte {
 	b := AppendInt(nil, ownfield.PermitNeed, int64(need))
 	return AppendBytes(AppendBytes(b, ownfield.PermitKey, key), ownfield.PermitRangeEnd, end)

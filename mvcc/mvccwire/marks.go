@@ -5,30 +5,30 @@ import (
 	"encoding/binary"
 )
 
-// A mark is a field of flotilla's own at the start of a command's message. etcd's requests have no field of its number, and
+// A mark is an extension field of flotilla's own at the start of a command's message. etcd's requests have no field of its number, and
 // version 0.2 skips it. A client can write one too, and a node of 0.2 would pass that on. So a mark must not change what a command
 // does while such a node may be a member.
-const claimField = 1000
+const lockRequestField = 1000
 
-// ClaimMark names the request for a lock or a leadership that a transaction belongs to. It does not change what the transaction does.
+// ClaimMark tags a transaction with the lock or election request that it belongs to. It does not change what the transaction does.
 type ClaimMark struct {
 	// Request is drawn at random by the node that serves the request.
 	Request uint64
-	// Key is the key that the transaction writes for the request. Without one, the transaction says that the request is given up.
+	// Key is the key that the transaction writes for the request. Without one, the transaction says that the request is cancelled.
 	Key []byte
 }
 
-// claimTag begins a message that has a ClaimMark.
-var claimTag = binary.AppendUvarint(nil, claimField<<3|typeBytes)
+// lockRequestTag begins a message that has a ClaimMark.
+var lockRequestTag = binary.AppendUvarint(nil, lockRequestField<<3|typeBytes)
 
 // Append appends m as a field. It must be the first of a TxnRequest, to which RequestAs may add a caller.
 func (m ClaimMark) Append(b []byte) []byte {
-	return AppendBytes(b, claimField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
+	return AppendBytes(b, lockRequestField, append(binary.BigEndian.AppendUint64(nil, m.Request), m.Key...))
 }
 
 // WithoutMarks returns a message without the marks at its start.
 func WithoutMarks(message []byte) []byte {
-	for f := (Fields{Rest: message}); f.Next() && (f.Number == claimField || f.Number == callerField); {
+	for f := (Fields{Rest: message}); f.Next() && (f.Number == lockRequestField || f.Number == callerField); {
 		message = f.Rest
 	}
 	return message
@@ -39,9 +39,9 @@ func ReadClaimMark(command []byte) (_ ClaimMark, found bool) {
 	if len(command) == 0 || Op(command[0]) != OpTxn {
 		return ClaimMark{}, false
 	}
-	_, message, _ := cutCallerMark(command[1:])
+	_, message, _ := cutCallerField(command[1:])
 	f := Fields{Rest: message}
-	if !bytes.HasPrefix(message, claimTag) || !f.Next() || len(f.Bytes) < 8 {
+	if !bytes.HasPrefix(message, lockRequestTag) || !f.Next() || len(f.Bytes) < 8 {
 		return ClaimMark{}, false
 	}
 	return ClaimMark{Request: binary.BigEndian.Uint64(f.Bytes), Key: f.Bytes[8:]}, true
@@ -52,7 +52,7 @@ var timeTag = binary.AppendUvarint(nil, timeField<<3|typeFixed64)
 
 const timeField = 1002
 
-// AppendTime appends the time at which a leader takes a command, in Unix milliseconds. The command must be well-formed.
+// AppendTime appends the time at which a leader proposes a command, in Unix milliseconds. The command must be well-formed.
 func AppendTime(command []byte, millis int64) []byte {
 	return binary.LittleEndian.AppendUint64(append(command, timeTag...), uint64(millis))
 }

@@ -1,6 +1,6 @@
-// Package mvccwire has the requests and answers of a keyspace's state machine.
+// Package mvccwire has the requests and responses of a keyspace's state machine.
 //
-// A request is one Op byte and the protobuf bytes of etcd's request. An answer is a status byte, the keyspace's revision and the
+// A request is one Op byte and the protobuf bytes of etcd's request. A response (Answer) is a status byte, the keyspace's revision and the
 // protobuf bytes of etcd's response without its header. The package needs no protobuf library.
 package mvccwire
 
@@ -59,7 +59,7 @@ func Request(op Op, message []byte) []byte {
 }
 
 // Exact returns a Put or Txn that is refused if the record of one of its puts takes the keyspace beyond its quota. Otherwise only
-// the request is weighed, which lacks the values that puts with ignore_value store again. Version 0.2 does not know the result's op.
+// the request is counted, which lacks the values that puts with ignore_value store again. Version 0.2 does not know the result's op.
 func Exact(command []byte) []byte {
 	if Op(command[0]) == OpPut {
 		return Request(OpExactPut, command[1:])
@@ -70,10 +70,10 @@ func Exact(command []byte) []byte {
 // WithinField is the field that Within adds. etcd's requests have none of this number.
 const WithinField = 15
 
-// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the answer is ErrAnswerTooLarge.
+// Within appends a limit to a query of OpRange or OpTxn. If its pairs exceed size, the response is ErrAnswerTooLarge.
 func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
 
-// Expire returns the command that revokes a lease if it still has that stamp. If not, the answer is ErrLeaseNotFound.
+// Expire returns the command that revokes a lease if it still has that stamp. If not, the response is ErrLeaseNotFound.
 // The caller may append a term as field 3 (ownfield.ExpireTerm). The command then counts only in an entry of that term.
 func Expire(id int64, stamp uint64) []byte {
 	return AppendInt(AppendInt([]byte{byte(OpLeaseExpire)}, ownfield.ExpireLease, id), ownfield.ExpireStamp, int64(stamp))
@@ -91,16 +91,16 @@ func RaiseCorrupt() []byte {
 	return AppendInt(command, etcdfield.AlarmRequestAlarm, corrupt)
 }
 
-// Answer is what a keyspace says to a request.
+// Answer is a keyspace's response to a request.
 type Answer struct {
 	Revision int64  // of the keyspace, after the request
 	Message  []byte // etcd's response without its header
 }
 
-// AnswerHead is the length of an answer before its message: a Refusal or 0, and the revision in big-endian order.
+// AnswerHead is the length of a response before its message: a Refusal or 0, and the revision in big-endian order.
 const AnswerHead = 9
 
-// ReadAnswer splits an answer without copying it. If the error is a Refusal, the Revision is valid.
+// ReadAnswer splits a response without copying it. If the error is a Refusal, the Revision is valid.
 func ReadAnswer(b []byte) (Answer, error) {
 	if len(b) < AnswerHead {
 		return Answer{}, errors.New("the keyspace's answer is cut short")

@@ -6,7 +6,7 @@ import (
 	"flotilla/internal/format/ownfield"
 )
 
-// despiteField is the mark that DespiteRetirement adds. etcd's requests have no field of this number.
+// despiteField is the extension field that DespiteRetirement adds. etcd's requests have no field of this number.
 const despiteField = 1003
 
 // Retire returns the command that says whether a restore has given the keyspace's name to another. From then on, the writes of clients
@@ -18,7 +18,7 @@ func DespiteRetirement(command []byte) []byte {
 	return AppendBool(slices.Clip(command), despiteField, true)
 }
 
-// CutDespiteRetirement returns what precedes that mark in the message of a command, or all of it.
+// CutDespiteRetirement returns what precedes that field in the message of a command, or all of it.
 func CutDespiteRetirement(message []byte) (before []byte, found bool) {
 	for f, rest := (Fields{Rest: message}), message; f.Next(); rest = f.Rest {
 		if f.Number == despiteField {

@@ -19,7 +19,7 @@ func Bump(to io.Writer, from io.Reader, n int64) error {
 }
 
 // Bump raises the revision by n > 0, and compacts there. Keys keep their revisions. The records that the compaction makes obsolete
-// stay in the stream, and the replica that restores it sweeps them.
+// stay in the stream, and the replica that restores it garbage-collects them.
 func (h *Head) Bump(n int64) error {
 	if n < 1 || n > maxRevision-h.Revision {
 		return invalid("revision %d cannot rise by %d", h.Revision, n)

@@ -111,24 +111,24 @@ func (r *Reader) Visit(v Visitor) error {
 	}
 }
 
-// pass gives an item to use, unless it has a fault.
-func pass[T any](item T, fault error, use func(T) error) error {
-	if fault != nil || use == nil {
-		return fault
+// pass gives an item to use, unless it is invalid.
+func pass[T any](item T, invalidErr error, use func(T) error) error {
+	if invalidErr != nil || use == nil {
+		return invalidErr
 	}
 	return use(item)
 }
 
 func (r *Reader) frame() (kind byte, err error) {
 	if kind, err = r.r.ReadByte(); err != nil {
-		return 0, cut(err)
+		return 0, truncatedError(err)
 	}
 	n, err := binary.ReadUvarint(r.r)
 	if n > maxFrame {
 		return 0, invalid("frame of %d bytes", n)
 	}
 	if err != nil {
-		return 0, cut(err)
+		return 0, truncatedError(err)
 	}
 	return kind, r.fill(int(n))
 }
@@ -140,13 +140,13 @@ func (r *Reader) fill(n int) error {
 		step := min(n-have, max(have, bufferBytes))
 		r.body = slices.Grow(r.body, step)[:have+step]
 		if _, err := io.ReadFull(r.r, r.body[have:]); err != nil {
-			return cut(err)
+			return truncatedError(err)
 		}
 	}
 	return nil
 }
 
-func cut(err error) error {
+func truncatedError(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return invalid("it is cut short")
 	}

@@ -94,7 +94,7 @@ type Head struct {
 	Revision  int64  // at least 1
 	Compacted int64  // -1 before the first compaction, as in etcd
 	Quota     int64  // 0 for the default
-	Stamp     uint64 // the last one given to a lease
+	Stamp     uint64 // the last sequence number given to a lease; see Lease.Stamp
 	Alarms    []Alarm
 	Auth      Auth
 	Retired   bool // see mvccwire.Retire

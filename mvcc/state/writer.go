@@ -68,11 +68,11 @@ func (w *Writer) Part(index int64, body []byte) error {
 
 // Close ends the stream. It leaves the underlying writer open.
 func (w *Writer) Close() error {
-	var fault error
+	var invalidErr error
 	if !w.continued {
-		fault = w.rules.admitEnd()
+		invalidErr = w.rules.admitEnd()
 	}
-	w.err = w.frame(frameEnd, nil, fault)
+	w.err = w.frame(frameEnd, nil, invalidErr)
 	return w.Pause()
 }
 
@@ -84,10 +84,10 @@ func (w *Writer) Pause() error {
 	return w.err
 }
 
-// frame writes w.body and tail as one frame, unless they have a fault.
-func (w *Writer) frame(kind byte, tail []byte, fault error) error {
+// frame writes w.body and tail as one frame, unless they are invalid.
+func (w *Writer) frame(kind byte, tail []byte, invalidErr error) error {
 	if w.err == nil {
-		w.err = fault
+		w.err = invalidErr
 	}
 	w.write(binary.AppendUvarint(append(w.w.AvailableBuffer(), kind), uint64(len(w.body)+len(tail))))
 	w.write(w.body)

@@ -7,7 +7,7 @@ type Hub struct {
 	watches  int
 	withPrev int       // how many of them have PrevKV
 	serial   uint64    // of the newest watch
-	waiting  []*Stream // to be woken  by the next revision, because they owe an answer to a progress request
+	waiting  []*Stream // to be woken by the next revision, because they have yet to answer a progress request
 	matches  []*watch  // scratch
 }
 

@@ -13,7 +13,7 @@ type node struct {
 	*watch
 	left, right *node
 	priority    uint32
-	reach       bound
+	maxEnd      bound
 }
 
 // bound is the exclusive end of a range of keys. The empty bound is above all keys.
@@ -27,7 +27,7 @@ func (w *watch) before(o *watch) bool {
 
 func (x *index) add(w *watch) {
 	low, high := x.root.split(w)
-	x.root = join(join(low, &node{watch: w, priority: rand.Uint32(), reach: w.end}), high)
+	x.root = join(join(low, &node{watch: w, priority: rand.Uint32(), maxEnd: w.end}), high)
 }
 
 func (x *index) remove(w *watch) { x.root = x.root.without(w) }
@@ -37,7 +37,7 @@ func (x *index) all() []*watch { return x.root.appendAll(nil) }
 
 // appendMatches appends the watches whose range has key.
 func (n *node) appendMatches(to []*watch, key []byte) []*watch {
-	for ; n != nil && n.reach.above(key); n = n.right {
+	for ; n != nil && n.maxEnd.above(key); n = n.right {
 		to = n.left.appendMatches(to, key)
 		if string(key) < n.key {
 			break
@@ -63,10 +63,10 @@ func (n *node) split(w *watch) (low, high *node) {
 		return nil, nil
 	case n.before(w):
 		n.right, high = n.right.split(w)
-		return n.measured(), high
+		return n.updateMaxEnd(), high
 	default:
 		low, n.left = n.left.split(w)
-		return low, n.measured()
+		return low, n.updateMaxEnd()
 	}
 }
 
@@ -76,10 +76,10 @@ func join(low, high *node) *node {
 		return cmp.Or(low, high)
 	case low.priority > high.priority:
 		low.right = join(low.right, high)
-		return low.measured()
+		return low.updateMaxEnd()
 	default:
 		high.left = join(low, high.left)
-		return high.measured()
+		return high.updateMaxEnd()
 	}
 }
 
@@ -92,15 +92,15 @@ func (n *node) without(w *watch) *node {
 	default:
 		n.left = n.left.without(w)
 	}
-	return n.measured()
+	return n.updateMaxEnd()
 }
 
-// measured sets reach after a child has changed.
-func (n *node) measured() *node {
-	n.reach = n.end
+// updateMaxEnd sets maxEnd after a child has changed.
+func (n *node) updateMaxEnd() *node {
+	n.maxEnd = n.end
 	for _, child := range [...]*node{n.left, n.right} {
-		if child != nil && n.reach != "" && (child.reach == "" || child.reach > n.reach) {
-			n.reach = child.reach
+		if child != nil && n.maxEnd != "" && (child.maxEnd == "" || child.maxEnd > n.maxEnd) {
+			n.maxEnd = child.maxEnd
 		}
 	}
 	return n

@@ -26,7 +26,7 @@ type queue struct {
 	firstRuns []run // space for the first run of responses to come
 	bytes     int
 	taken     int64 // how many responses have left
-	usual     int   // how many left last time, up to maxReserved
+	lastCount int   // how many left last time, up to maxReserved
 	sealed    int64 // the responses up to this number take no more events
 	admitted  int64 // the last revision that Publish began to queue
 }
@@ -66,7 +66,7 @@ func queuedSize(events []Event) (bytes int) {
 // push queues r and returns its number.
 func (q *queue) push(r Response) int64 {
 	if q.responses == nil {
-		q.responses = make([]Response, 0, q.usual)
+		q.responses = make([]Response, 0, q.lastCount)
 	}
 	q.responses = append(q.responses, r)
 	q.bytes += responseCost
@@ -112,7 +112,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 // allocRun saves most responses an allocation.
 func (q *queue) allocRun() (capacity []run) {
 	if len(q.firstRuns) == 0 {
-		q.firstRuns = make([]run, max(q.usual, 1))
+		q.firstRuns = make([]run, max(q.lastCount, 1))
 	}
 	capacity, q.firstRuns = q.firstRuns[:0:1], q.firstRuns[1:]
 	return capacity
@@ -129,7 +129,7 @@ func (q *queue) take() []Response {
 	q.reserveExisting()
 	q.reserved = 0
 	q.taken += int64(len(responses))
-	q.usual = min(len(responses), maxReserved)
+	q.lastCount = min(len(responses), maxReserved)
 	q.responses, q.events, q.firstRuns, q.bytes, q.sealed = nil, nil, nil, 0, q.taken
 	return responses
 }

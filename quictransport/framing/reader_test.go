@@ -23,7 +23,7 @@ func TestFrameMemoryFollowsArrival(t *testing.T) {
 	}
 }
 
-// countingReader notes the largest buffer it was asked to fill beyond what it had given.
+// countingReader records the largest buffer it was asked to fill beyond what it had given.
 type countingReader struct {
 	r     io.Reader
 	given int

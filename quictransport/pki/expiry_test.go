@@ -14,21 +14,21 @@ import (
 func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
 	ca := newCA(t)
 	node, client := source(t, ca, NodeName("alpha", 7), -time.Minute), source(t, ca, ClientName("alpha"), time.Hour)
-	_, err := client.Current().verify(shown(node), x509.ExtKeyUsageServerAuth)
+	_, err := client.Current().verify(presented(node), x509.ExtKeyUsageServerAuth)
 	var e *Error
 	if !errors.As(err, &e) || e.Fault != FaultExpired || !strings.Contains(e.Error(), "node 7") || !strings.Contains(e.Next(), "node 7") {
 		t.Fatalf("got %v", err)
 	}
 }
 
-func shown(s *Source) tls.ConnectionState {
+func presented(s *Source) tls.ConnectionState {
 	return tls.ConnectionState{PeerCertificates: []*x509.Certificate{s.Current().Certificate.Leaf}}
 }
 
 func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 	node := source(t, newCA(t), NodeName("alpha", 7), time.Hour)
 	testenv.Bubble(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
-		if _, err := node.Current().verify(shown(node), x509.ExtKeyUsageServerAuth); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
+		if _, err := node.Current().verify(presented(node), x509.ExtKeyUsageServerAuth); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)
 		}
 	})

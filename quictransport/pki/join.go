@@ -128,8 +128,8 @@ func (c *Credentials) issuer() *x509.Certificate {
 func (c *Credentials) joinConfig() *tls.Config {
 	conf := c.serverConfig(tls.VerifyClientCertIfGiven, JoinProtocol, RoleNode)
 	if issuer := c.issuer(); issuer != nil {
-		shown := &conf.Certificates[0]
-		shown.Certificate = append(slices.Clip(shown.Certificate), issuer.Raw)
+		presented := &conf.Certificates[0]
+		presented.Certificate = append(slices.Clip(presented.Certificate), issuer.Raw)
 	}
 	return conf
 }

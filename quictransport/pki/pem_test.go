@@ -128,11 +128,11 @@ func TestIntermediateCA(t *testing.T) {
 		}
 		save(t, dir, NodeFile, encodeCertificates(root.Certificate, middle.Certificate, b.Certificate))
 		c := must(LoadNode(dir, "alpha", 1))
-		var shown tls.ConnectionState
+		var presented tls.ConnectionState
 		for _, der := range c.Certificate.Certificate {
-			shown.PeerCertificates = append(shown.PeerCertificates, must(x509.ParseCertificate(der)))
+			presented.PeerCertificates = append(presented.PeerCertificates, must(x509.ParseCertificate(der)))
 		}
-		if name, err := c.verify(shown, x509.ExtKeyUsageServerAuth); name != c.Name {
+		if name, err := c.verify(presented, x509.ExtKeyUsageServerAuth); name != c.Name {
 			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
 		}
 		time.Sleep(2 * time.Hour)

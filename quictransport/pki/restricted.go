@@ -55,7 +55,7 @@ func perHandshake(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.C
 // refusal is the error of a listener's check, with the certificate that has failed it.
 type refusal struct {
 	error
-	shown *x509.Certificate
+	presented *x509.Certificate
 }
 
 // Unwrap returns the error of the check.
@@ -73,7 +73,7 @@ func refuse(cs tls.ConnectionState, err error) error {
 // another reason. Nothing in the certificate is verified, not even that the caller has its key.
 func RefusedCertificate(err error) *x509.Certificate {
 	if r, ok := errors.AsType[refusal](err); ok {
-		return r.shown
+		return r.presented
 	}
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
 		return e.UnverifiedCertificates[0]

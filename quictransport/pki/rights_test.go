@@ -28,13 +28,13 @@ func issueRestricted(t *testing.T, ca *Authority, cluster string, r Rights, vali
 
 // admits reports whether a listener accepts the certificate of b, or no certificate if b is nil.
 func admits(listener *tls.Config, protocol string, b *Bundle) bool {
-	shown := &tls.Certificate{}
+	presented := &tls.Certificate{}
 	if b != nil {
-		shown.Certificate, shown.PrivateKey = [][]byte{b.Certificate.Raw}, b.key
+		presented.Certificate, presented.PrivateKey = [][]byte{b.Certificate.Raw}, b.key
 	}
 	err, _ := handshake(listener, &tls.Config{
 		InsecureSkipVerify: true, NextProtos: []string{protocol},
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return presented, nil },
 	})
 	return err == nil
 }

@@ -25,7 +25,7 @@ type Network struct {
 
 // NewNetwork returns a network on which a datagram takes delay to arrive.
 func NewNetwork(delay time.Duration) *Network {
-	return &Network{delay: delay, router: router{cut: map[way]bool{}}, endpoints: map[string]*Endpoint{}}
+	return &Network{delay: delay, router: router{cut: map[directedLink]bool{}}, endpoints: map[string]*Endpoint{}}
 }
 
 // Endpoint is one socket on a Network. Close it as a real one; its address can be listened on again then.
@@ -98,7 +98,7 @@ func (n *Network) Cut(a, b string) {
 
 // CutOneWay drops every datagram from one to the other.
 func (n *Network) CutOneWay(from, to string) {
-	n.router.set(func(r *router) { r.cut[way{from, to}] = true })
+	n.router.set(func(r *router) { r.cut[directedLink{from, to}] = true })
 }
 
 // Heal ends every cut and all loss.
@@ -126,15 +126,15 @@ func (n *Network) Sent() int {
 	return n.router.sent
 }
 
-// way is one direction between two sockets.
-type way struct{ from, to string }
+// directedLink is one direction between two sockets.
+type directedLink struct{ from, to string }
 
 // router delivers datagrams, or does not. Drops happen at the receiver, as they do in real networks: the sender
 // sees no error.
 type router struct {
 	simnet.PerfectRouter
 	mu         sync.Mutex
-	cut        map[way]bool
+	cut        map[directedLink]bool
 	loss       float64
 	rng        *rand.Rand
 	sent       int
@@ -163,5 +163,5 @@ func (r *router) drops(p simnet.Packet) bool {
 	if r.maxPayload > 0 && len(p.Data) > r.maxPayload {
 		return true
 	}
-	return r.cut[way{p.From.String(), p.To.String()}] || r.loss > 0 && r.rng.Float64() < r.loss
+	return r.cut[directedLink{p.From.String(), p.To.String()}] || r.loss > 0 && r.rng.Float64() < r.loss
 }

@@ -43,7 +43,7 @@ type Assembled struct {
 // assembly is one attempt to write the archive of a plan.
 type assembly struct {
 	*plan
-	made Assembled
+	result Assembled
 	// truncated has an error for each keyspace that ends before a piece which cannot be used.
 	truncated []error
 }
@@ -88,16 +88,16 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 		return Assembled{}, err
 	}
 	for _, err := range a.truncated {
-		a.blame(err)
+		a.addFault(err)
 	}
-	if a.made.Lacking = append(append([]string{}, a.lacking...), a.made.Lacking...); len(a.faults) > 0 {
+	if a.result.Lacking = append(append([]string{}, a.lacking...), a.result.Lacking...); len(a.faults) > 0 {
 		err = fmt.Errorf("%w: %w", ErrPartial, a.faults[0])
 	}
-	return a.made, err
+	return a.result, err
 }
 
 func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, report func(done, all int)) error {
-	name := a.found.name(ctx, a.bucket)
+	name := a.incarnation.name(ctx, a.bucket)
 	first, err := a.catalog.without(a.leftOut())
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
 	k := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		if s, err = a.follow(ctx, k.history, k.chain, a.moment); !isTransient(err) {
+		if s, err = a.replayWithFallback(ctx, k.history, k.chain, a.moment); !isTransient(err) {
 			return err
 		}
 		if err := a.relist(ctx, k.history); err != nil {
@@ -182,9 +182,9 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	case err != nil && s != nil:
 		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, formatTime(s.Time.UnixMilli()), err))
 		return s, nil
-	case isFault(err) || IsUnsound(err):
+	case isPieceError(err) || IsUnsound(err):
 		delete(a.keyspaces, id)
-		a.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		a.addFault(fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return nil, errLeftOut
 	}
 	return s, err
@@ -196,10 +196,10 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 		return err
 	}
 	defer s.Close()
-	if a.made.Keyspaces++; s.Time.After(a.made.Newest) {
-		a.made.Newest = s.Time.UTC()
+	if a.result.Keyspaces++; s.Time.After(a.result.Newest) {
+		a.result.Newest = s.Time.UTC()
 	}
-	a.made.Avoided = append(a.made.Avoided, s.Avoided...)
+	a.result.Avoided = append(a.result.Avoided, s.Avoided...)
 	return a.addState(id, s.index, s.term, s.machine.WriteState, add)
 }
 

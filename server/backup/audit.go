@@ -20,7 +20,8 @@ var (
 )
 
 const (
-	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the sweep.
+	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the retention is
+	// applied.
 	idleAuditInterval = 24 * time.Hour
 	// markerCheckInterval is how often the marker is checked while anything is shipped.
 	markerCheckInterval = 5 * time.Minute
@@ -93,7 +94,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil || s.followSeries() != t.settings.Series {
 		return err
 	}
-	var lacking []string
+	var incomplete []string
 	var list []auditResult
 	for g, r := range results {
 		x := watermark{Group: g, To: shipped[g].Index}
@@ -103,14 +104,14 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		if r.isComplete() {
 			x.Seen = began
 		} else {
-			lacking = append(lacking, extent{Group: g, Name: shipped[g].Name}.subject())
+			incomplete = append(incomplete, extent{Group: g, Name: shipped[g].Name}.subject())
 		}
 		watermarks.add(x)
 		r.Seen = watermarks[g].Seen
 		list = append(list, r)
 	}
-	if slices.Sort(lacking); s.audits.setLacking(lacking) {
-		s.log.Warn("the bucket has lost objects, which are shipped again; earlier moments may be gone", "of", firstOf(lacking))
+	if slices.Sort(incomplete); s.audits.setIncomplete(incomplete) {
+		s.log.Warn("the bucket has lost objects, which are shipped again; earlier moments may be gone", "of", abbreviateNames(incomplete))
 	}
 	for some := range slices.Chunk(list, perAudit) {
 		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
@@ -232,12 +233,12 @@ func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval
 	shipments, waited := s.shipments.Load(), time.Since(a.last)
 	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < idleAuditInterval && (a.retryDelay == 0 || waited < a.retryDelay) {
 		if a.done && a.checkMarker.due(markerCheckInterval, shipments) {
-			a.checkMarker = periodicTask{time.Now(), shipments, s.attempt(workAuditing, settings, s.checkMarker)}
+			a.checkMarker = periodicTask{time.Now(), shipments, s.runWork(workAuditing, settings, s.checkMarker)}
 		}
 		return
 	}
 	a.checkMarker = periodicTask{time.Now(), shipments, true}
-	done := s.attempt(workAuditing, settings, s.audit) && len(s.audits.lackingNow()) == 0
+	done := s.runWork(workAuditing, settings, s.audit) && len(s.audits.incompleteGroups()) == 0
 	if a.periodicTask, a.retryDelay = (periodicTask{time.Now(), shipments, done}), min(max(2*a.retryDelay, auditRetryDelay), sortInterval); done {
 		a.retryDelay = 0
 	}

@@ -42,7 +42,7 @@ func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 			c.wait(shipInterval)
 			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
 		}
-		if f := c.leader(g).figures(g); !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
+		if f := c.leader(g).keyspaceStatus(g); !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
 			t.Errorf("warned: %v, and now %v with %+v", warned, c.findings(), f)
 		}
 		c.expect("busy", Moment{}, busy)
@@ -73,7 +73,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		}
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
-		if f := c.nodes[1].figures(spans[0].Group); f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
+		if f := c.nodes[1].keyspaceStatus(spans[0].Group); f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
 			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
 		}
 		for _, m := range past {
@@ -83,7 +83,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 	})
 }
 
-// Objects vanish and all nodes crash under load. The newest state comes back in the same life, and no moment restores wrongly.
+// Objects vanish and all nodes crash under load. The newest state comes back in the same incarnation, and no moment restores wrongly.
 func TestBackupBecomesCompleteAgain(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
@@ -91,7 +91,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 			c.startAll()
 			g := c.create("a")
 			c.configure(catalog.Backup{KeepSeconds: 120})
-			var past []moment
+			var past []recordedState
 			for range 40 {
 				if files := slices.Concat(c.files("packs/*"), c.files("keyspaces/*/*/*"), c.files("whole/*")); r.IntN(6) == 0 && len(files) > 0 {
 					c.remove(files[r.IntN(len(files))])
@@ -102,7 +102,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 				past = append(past, c.apply(g, randomCommand(r)))
 			}
 			c.wait(time.Minute)
-			c.lives(1)
+			c.incarnations(1)
 			c.expect("a", Moment{}, past[len(past)-1])
 			for _, m := range past {
 				if got, err := c.restored("a", Moment{Time: m.time}); got.sum != m.sum && !errors.Is(err, ErrNoMoment) {
@@ -227,7 +227,7 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 	})
 }
 
-func TestDamageThatSortingMeetsIsShippedAgain(t *testing.T) {
+func TestDamageFoundBySortingIsShippedAgain(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		m := c.apply(c.create("a"), put("k", "1", 0))
@@ -243,13 +243,13 @@ func TestDamageThatSortingMeetsIsShippedAgain(t *testing.T) {
 	})
 }
 
-func TestMarkOfAForkOutlivesARestart(t *testing.T) {
+func TestForkMarkerSurvivesARestart(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.threeRuns(catalog.Backup{})
 		r := c.reader()
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
 		c.wait(3 * shipInterval)
-		c.lives(2)
+		c.incarnations(2)
 	})
 }

@@ -60,7 +60,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		defer cancel()
 		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
 		if s.ctx.Err() == nil {
-			s.workErrors.note(work, err)
+			s.workErrors.record(work, err)
 		}
 		j.mu.Lock()
 		defer j.mu.Unlock()
@@ -103,7 +103,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 // keeps, and the others at the interval of the settings if they have changed at all.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 	if !s.isCoordinator() {
-		s.workErrors.note(workCatalog, nil)
+		s.workErrors.record(workCatalog, nil)
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
@@ -123,14 +123,14 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 	}
 	if !leads {
-		s.workErrors.note(workSnapshots, nil)
+		s.workErrors.record(workSnapshots, nil)
 	}
 }
 
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	j := &s.jobs
 	j.mu.Lock()
-	current := j.saved != nil && j.savedTo == t.settings.Series && !differs(j.saved, view)
+	current := j.saved != nil && j.savedTo == t.settings.Series && !catalogsDiffer(j.saved, view)
 	if current {
 		j.saved = view // the next comparison skips a table that has not changed
 	}
@@ -152,15 +152,15 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	})
 }
 
-// differs reports whether two catalogs differ in more than where the replicas are.
-func differs(was, now *catalog.View) bool {
-	unplaced := func(g catalog.Group) catalog.Group {
+// catalogsDiffer reports whether two catalogs differ in more than where the replicas are.
+func catalogsDiffer(was, now *catalog.View) bool {
+	withoutPlacement := func(g catalog.Group) catalog.Group {
 		g.Voters, g.Learners, g.Leader, g.Origin, g.Members = nil, nil, 0, wire.Membership{}, wire.Membership{}
 		g.Since, g.Lost, g.Left, g.Spreading = nil, nil, nil, false
 		return g
 	}
 	for g := range now.ChangedSince(was) {
-		if old, found := was.FindGroup(g.ID); !found || !reflect.DeepEqual(unplaced(old), unplaced(*g)) {
+		if old, found := was.FindGroup(g.ID); !found || !reflect.DeepEqual(withoutPlacement(old), withoutPlacement(*g)) {
 			return true
 		}
 	}
@@ -185,7 +185,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	if err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
-	s.audits.done(id)
+	s.audits.clearWork(id)
 	s.announce(ctx, t, []position{after})
 	return nil
 }

@@ -26,8 +26,8 @@ type savedCatalog struct {
 	saved int64
 }
 
-// deletions counts the groups that a catalog has seen deleted. It is the Revision in the extent of its snapshot. From it the retention,
-// which has no key, knows the last catalog that has a deleted keyspace.
+// deletions counts the groups that a catalog has seen deleted, with the garbage-collected ones below the id v.Spent. It is the Revision in
+// the extent of its snapshot. From it the retention, which has no key, knows the last catalog that has a deleted keyspace.
 func deletions(v *catalog.View) int64 {
 	n := int64(v.Spent)
 	for i := range v.Groups {
@@ -83,7 +83,7 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCatalog, faults []error, err error) {
 	err = errNoCatalog
 	for _, p := range slices.Backward(snapshots) {
-		if c, err = r.readCatalog(ctx, p); !isFault(err) || errors.Is(err, ErrKey) {
+		if c, err = r.readCatalog(ctx, p); !isPieceError(err) || errors.Is(err, ErrKey) {
 			break
 		}
 		faults = append(faults, err)
@@ -102,7 +102,7 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 		return after, faults, err
 	}
 	before, faults, err := r.lastCatalog(ctx, snapshots[:i])
-	if isFault(err) {
+	if isPieceError(err) {
 		return after, []error{err}, nil
 	} else if err == nil && deletions(before.View) == deletions(after.View) {
 		return after, nil, nil
@@ -117,7 +117,7 @@ func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory
 		return 0, err
 	}
 	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
-	if isFault(err) || errors.Is(err, errNoCatalog) { // a single keyspace can be restored without one
+	if isPieceError(err) || errors.Is(err, errNoCatalog) { // a single keyspace can be restored without one
 		return 0, nil
 	} else if err != nil {
 		return 0, err

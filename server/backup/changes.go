@@ -24,10 +24,10 @@ func appendChange(b []byte, c, before change) []byte {
 }
 
 // encodeChanges returns the content of a section with the commands, and gives e their times if there are any.
-func encodeChanges(e *extent, commands []flotilla.Command, marks []mark) (content []byte) {
+func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
 	now, before := time.Now().UnixMilli(), change{}
 	for i, command := range commands {
-		c := change{command, max(timeOf(command, marks, now), before.time)}
+		c := change{command, max(timeOf(command, appliedPoints, now), before.time)}
 		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
 			e.First = c.time
 		}

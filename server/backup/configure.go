@@ -50,8 +50,8 @@ func locationOf(b catalog.Backup) bucket.Location {
 // open makes a target of settings, without a request.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
-	if life, ok := parseID(b.Life); ok {
-		t.cluster = life
+	if incarnation, ok := parseID(b.Life); ok {
+		t.cluster = incarnation
 	} else if b.Life != "" {
 		return nil, fmt.Errorf("%.64q is not the id of a life", b.Life)
 	}
@@ -168,8 +168,8 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	}
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
-	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
-		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
+	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
+		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newIncarnationAdvice)
 	}
 	if err == nil {
 		_, err = s.register(ctx, t)

@@ -31,8 +31,8 @@ func (s *Shipper) catalogHasLeader() bool {
 	return slices.Contains(s.host.Reached(), meta.Leader)
 }
 
-// maySweep reports whether this node may apply the retention.
-func (s *Shipper) maySweep() bool {
+// mayApplyRetention reports whether this node may apply the retention.
+func (s *Shipper) mayApplyRetention() bool {
 	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
 }
 

@@ -41,7 +41,7 @@ func each(ids []flotilla.NodeID, do func(flotilla.NodeID)) {
 }
 
 // writeAndExpect writes to keyspace "a" once all nodes serve, and checks that the backup has that a round later.
-func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) moment {
+func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState {
 	c.t.Helper()
 	for _, s := range c.nodes {
 		<-s.host.Ready()
@@ -94,7 +94,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 	simulate(t, 5, func(t *testing.T, c *cluster) {
 		g, stay, gone := c.twoOfFive(catalog.Backup{KeepSeconds: 300})
 		each(gone, c.kill)
-		past := []moment{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
+		past := []recordedState{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
 		c.killAll()
 		for _, id := range stay { // this makes every group unverified
 			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), positionsFile)))
@@ -110,12 +110,12 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
 		c.wait(4 * shipInterval)
-		c.lives(1)
+		c.incarnations(1)
 		for _, m := range past {
 			c.expect("a", Moment{Revision: m.revision}, m)
 		}
-		if marks := c.files("recoveries/*"); len(marks) != 1 || c.findings() != nil {
-			t.Errorf("marks %v, findings %v", marks, c.findings())
+		if appliedPoints := c.files("recoveries/*"); len(appliedPoints) != 1 || c.findings() != nil {
+			t.Errorf("marks %v, findings %v", appliedPoints, c.findings())
 		}
 	})
 }
@@ -136,7 +136,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			}
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
 			c.recoverWithout(gone)
-			lives := c.lives(2)
+			lives := c.incarnations(2)
 			c.source.Life = lives[1].ID
 			c.writeAndExpect(g, "in the new life")
 			c.source.Life = lives[0].ID
@@ -175,7 +175,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		lost := saved()
 		each(gone, c.kill)
 		c.recoverWithout(gone)
-		c.lives(1)
+		c.incarnations(1)
 		plan, err := recovery.PlanGroup(ctx, left.host, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
@@ -185,7 +185,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		}
 		check(t, recovery.RunGroup(ctx, left.host, plan, command))
 		c.wait(4 * shipInterval)
-		lives := c.lives(2)
+		lives := c.incarnations(2)
 		if c.source.Life = lives[0].ID; saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}

@@ -24,11 +24,11 @@
 //
 // The format:
 //
-//	object.go          sections and the index; sealing and opening them
+//	object.go          sections and the index; encoding and decoding them
 //	keys.go            the names of objects
 //	changes.go         the commands in a section
 //	parenthash.go      the hash that links a section to the history before it
-//	lives.go           the lives (incarnations) of clusters at a location, and choosing one
+//	incarnations.go    the incarnations of clusters at a location, and choosing one
 //	watermarks.go      up to when each keyspace is complete
 //
 // At the nodes:
@@ -40,7 +40,7 @@
 //	pack.go            building and sending a pack
 //	base.go            large bases, and the snapshots of groups that are not keyspaces
 //	configure.go       checking and storing the settings
-//	folder.go          choosing the folder of the cluster's life
+//	folder.go          choosing the folder of the cluster's incarnation
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
@@ -62,7 +62,7 @@
 //	replay.go          Restore
 //	retry.go           downloads and listings that resume after a failure
 //	faults.go          telling a damaged piece from a transient error
-//	fallback.go        other ways to a moment, around such pieces
+//	fallback.go        other chains to a moment, around such pieces
 //	spool.go           fetching each pack once for all keyspaces
 //	scratch.go         whether the keyspaces fit on this machine
 //	verify.go          Verify

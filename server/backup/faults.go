@@ -27,8 +27,8 @@ func (p *piece) id() pieceID {
 	return pieceID{p.object.Key, -1}
 }
 
-// fault is the error of a piece that cannot be used, while others may be.
-type fault struct {
+// pieceError is the error of a piece that cannot be used, while others may be.
+type pieceError struct {
 	error
 	piece pieceID
 	// bad and intact are the sections of the piece. Without a readable index, bad is the piece itself.
@@ -36,9 +36,9 @@ type fault struct {
 }
 
 // Unwrap returns the cause, which is an *ObjectError unless the bucket has not delivered the piece.
-func (f *fault) Unwrap() error { return f.error }
+func (f *pieceError) Unwrap() error { return f.error }
 
-func isFault(err error) bool { return errors.As(err, new(*fault)) }
+func isPieceError(err error) bool { return errors.As(err, new(*pieceError)) }
 
 // IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup. Any other error may be transient, or
 // local to this machine.
@@ -46,20 +46,21 @@ func IsUnsound(err error) bool {
 	return errors.As(err, new(*ObjectError)) || errors.Is(err, ErrNoMoment) || errors.Is(err, ErrDiffers) || errors.Is(err, errChanges)
 }
 
-// classify classifies err, with which reading p has ended. It returns a *fault if the piece is to blame, and otherwise another error.
+// classify classifies err, with which reading p has ended. It returns a *pieceError if the piece itself is the cause, and otherwise another
+// error.
 func (r *Reader) classify(ctx context.Context, p piece, err error) error {
-	f := &fault{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
+	f := &pieceError{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
-	case isFault(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
+	case isPieceError(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
 		return err
 	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
 		return f.error
 	case errors.Is(err, ErrDamaged):
-		return r.confirm(ctx, p, f)
+		return r.confirmDamage(ctx, p, f)
 	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
 		return f
 	}
-	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUnread) && r.bucketResponds(ctx) {
+	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUndelivered) && r.bucketResponds(ctx) {
 		return f
 	}
 	return f.error
@@ -73,12 +74,12 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 	return err == nil
 }
 
-// confirm fetches a piece again that seems damaged, and finds out which of its sections are.
-func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
+// confirmDamage fetches a piece again that seems damaged, and finds out which of its sections are.
+func (r *Reader) confirmDamage(ctx context.Context, p piece, f *pieceError) (err error) {
 	r.spool.forget(p.object.Key)
-	var sections, bad []placed
+	var sections, bad []locatedSection
 	if p.packed != nil {
-		sections = []placed{*p.packed}
+		sections = []locatedSection{*p.packed}
 	} else {
 		sections, err = r.indexOf(ctx, p.object)
 	}
@@ -98,7 +99,7 @@ func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
 	f.bad = nil
 	for _, s := range sections {
 		part := piece{extent: s.Extent, object: p.object, packed: &s}
-		if slices.ContainsFunc(bad, func(b placed) bool { return b.offset == s.offset }) {
+		if slices.ContainsFunc(bad, func(b locatedSection) bool { return b.offset == s.offset }) {
 			f.bad = append(f.bad, part)
 		} else {
 			f.intact = append(f.intact, part)
@@ -108,7 +109,7 @@ func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
 }
 
 // badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It needs no key.
-func badSections(ctx context.Context, b bucket.Bucket, key string, sections []placed) ([]placed, error) {
+func badSections(ctx context.Context, b bucket.Bucket, key string, sections []locatedSection) ([]locatedSection, error) {
 	if len(sections) == 0 {
 		return nil, nil
 	}
@@ -122,7 +123,7 @@ func badSections(ctx context.Context, b bucket.Bucket, key string, sections []pl
 }
 
 // badSectionsIn is badSections for a reader of the stored bytes.
-func badSectionsIn(stored io.Reader, sections []placed) (bad []placed, _ error) {
+func badSectionsIn(stored io.Reader, sections []locatedSection) (bad []locatedSection, _ error) {
 	for _, s := range sections {
 		sum := sha256.New()
 		if _, err := io.CopyN(sum, stored, s.Length); err != nil {

@@ -41,7 +41,7 @@ type historyState struct {
 //  1. A node ships, sorts and deletes nothing until it has listed the folder, or has taken over the result from a running peer.
 //  2. A group of which the folder has more than any node remembers is unverified. It waits until its log proves to have that too.
 //     A group that the local catalog cannot have had is unverified until group 0 confirms that catalog.
-//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a mark there, because the logs show the fork only for a
+//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a marker object there, because the logs show the fork only for a
 //     while.
 type forkDetector struct {
 	mu sync.Mutex
@@ -98,8 +98,8 @@ func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state histo
 func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) historyState {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	for _, answer := range historyService.Gather(ctx, s.host, s.host.Reached(), state) {
-		s.mergeHistoryState(answer)
+	for _, reply := range historyService.Gather(ctx, s.host, s.host.Reached(), state) {
+		s.mergeHistoryState(reply)
 	}
 	return s.mergeHistoryState(state)
 }
@@ -132,7 +132,7 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 	return found
 }
 
-// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin another life, if its level allows that.
+// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin another incarnation, if its level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	known := s.mergeHistoryState(historyState{})
 	if known.Series != t.settings.Series {
@@ -161,8 +161,8 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		defer cancel()
 		t.forkMarked = t.bucket.Put(bounded, fmt.Sprint(forksFolder(t.cluster), t.settings.Series), strings.NewReader(formatTime(time.Now().UnixMilli()))) == nil
 	}
-	if s.leads(wire.MetadataGroup) && s.mayBeginLife() {
-		err = errors.Join(err, s.beginLife(ctx, *t))
+	if s.leads(wire.MetadataGroup) && s.mayBeginIncarnation() {
+		err = errors.Join(err, s.beginIncarnation(ctx, *t))
 	}
 	return err
 }

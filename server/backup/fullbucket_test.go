@@ -11,7 +11,7 @@ import (
 )
 
 // A directory without its folder for partial objects takes no Put, as a full one, but lists and deletes.
-func TestABucketThatTakesNothingCanBeFreed(t *testing.T) {
+func TestAFullBucketCanBeFreed(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")

@@ -18,7 +18,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-func TestOtherKeysLeaveNoGap(t *testing.T) {
+func TestRekeyingLeavesNoGap(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		var public, private []string
@@ -51,7 +51,7 @@ func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
 	}}
 	for _, at := range []int64{500, 850} {
-		if c, err := choose([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+		if c, err := chooseChain([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
 		}
 	}
@@ -107,14 +107,14 @@ func TestGapIsLoggedOnce(t *testing.T) {
 	})
 }
 
-// A command has the time at which its leader took it. So the first one after a base can be older than the base.
+// A command has the time at which its leader proposed it. So the first one after a base can be older than the base.
 func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 	l := &keyspaceHistory{[]piece{
 		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
 		{extent: extent{Kind: kindChanges, From: 9, To: 12, First: 899, Last: 950}},
 	}}
-	if beyond := l.chains()[0].beyond; beyond.Kind != kindBase {
+	if beyond := l.chains()[0].afterGap; beyond.Kind != kindBase {
 		t.Errorf("verify would report lost objects before %+v", beyond.extent)
 	}
 }
@@ -150,11 +150,11 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 		{extent: extent{Kind: kindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
 	}}
 	histories := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
-	if c, err := choose(histories, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
+	if c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
 		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
 	}
 	for _, at := range []int64{509, 511} {
-		if c, err := choose(histories, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+		if c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
 		}
 	}

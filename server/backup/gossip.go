@@ -31,9 +31,9 @@ const (
 
 // gossip is the message of a call between two nodes, its answer, and the content of positionsFile.
 type gossip struct {
-	Series uint64
-	Tell   []position
-	Ask    []flotilla.GroupID
+	Series    uint64
+	Positions []position
+	Wanted    []flotilla.GroupID
 }
 
 // announce records what this node has shipped, and passes it on.
@@ -41,14 +41,14 @@ func (s *Shipper) announce(ctx context.Context, t *target, positions []position)
 	s.tracker.merge(t.settings.Series, positions)
 	s.shipments.Add(1)
 	for some := range slices.Chunk(positions, perGossip) {
-		s.gossip(ctx, gossip{Series: t.settings.Series, Tell: some})
+		s.gossip(ctx, gossip{Series: t.settings.Series, Positions: some})
 	}
 }
 
 // fetchPositions learns the positions of groups from the other nodes. This one may be new, or have been down when they were announced.
 func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
 	for some := range slices.Chunk(groups, perGossip) {
-		s.gossip(ctx, gossip{Series: t.settings.Series, Ask: some})
+		s.gossip(ctx, gossip{Series: t.settings.Series, Wanted: some})
 	}
 }
 
@@ -67,20 +67,20 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return node == s.host.NodeID() })
 	for a := range gossipService.Each(ctx, s.host, others, g) {
 		if a.Err == nil {
-			s.tracker.merge(a.Reply.Series, a.Reply.Tell)
+			s.tracker.merge(a.Reply.Series, a.Reply.Positions)
 		}
 	}
 }
 
 func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
-	answer := gossip{Series: s.followSeries()}
-	if s.tracker.merge(g.Series, g.Tell); len(g.Tell) > 0 {
+	reply := gossip{Series: s.followSeries()}
+	if s.tracker.merge(g.Series, g.Positions); len(g.Positions) > 0 {
 		s.shipments.Add(1)
 	}
-	for _, id := range g.Ask {
+	for _, id := range g.Wanted {
 		p, known, _ := s.tracker.position(id)
 		if known {
-			answer.Tell = append(answer.Tell, p)
+			reply.Positions = append(reply.Positions, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
 			if index, _ := m.Latest(); index > p.Index { // what a snapshot has brought has opened no backlog
@@ -88,7 +88,7 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (g
 			}
 		}
 	}
-	return answer, nil
+	return reply, nil
 }
 
 // storedPositions is the content of positionsFile. A position that is too high would leave a hole in the backup, hence the checksum.
@@ -117,20 +117,20 @@ func (s *Shipper) loadPositions() {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
 		s.everFollowed.Store(g.Series, nil)
-		s.tracker.merge(g.Series, g.Tell)
+		s.tracker.merge(g.Series, g.Positions)
 	}
 }
 
-// stored says which version of the tracker positionsFile has, and since when.
-type stored struct {
+// positionsFileState says which version of the tracker positionsFile has, and since when.
+type positionsFileState struct {
 	series, version uint64
 	at              time.Time
 }
 
 // storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeInterval, unless this is the last call
 // or the first of a series.
-func (s *Shipper) storePositions(was stored, last bool) stored {
-	now := stored{s.series.Load(), s.tracker.version(), time.Now()}
+func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
+	now := positionsFileState{s.series.Load(), s.tracker.version(), time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
 		return was
 	}
@@ -138,7 +138,7 @@ func (s *Shipper) storePositions(was stored, last bool) stored {
 	if len(positions) == 0 {
 		return was
 	}
-	body := codec.Marshal(&gossip{Series: series, Tell: positions})
+	body := codec.Marshal(&gossip{Series: series, Positions: positions})
 	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
 	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil { // the host reports a disk that fails
 		return was

@@ -168,15 +168,15 @@ func (c *cluster) leader(g flotilla.GroupID) (leader *Shipper) {
 	return leader
 }
 
-// moment is a keyspace's state right after a command.
-type moment struct {
+// recordedState is a keyspace's state right after a command.
+type recordedState struct {
 	time     time.Time
 	revision int64
 	sum      [32]byte
 }
 
 // apply has a keyspace apply a command, and lets enough time pass for the next one to get a later time.
-func (c *cluster) apply(g flotilla.GroupID, command []byte) (m moment) {
+func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, _ *Shipper) error {
 		s := c.leader(g)
@@ -191,7 +191,7 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m moment) {
 	})
 	c.wait(time.Second)
 	m.time = time.Now()
-	c.wait(2 * markMillis * time.Millisecond)
+	c.wait(2 * appliedPointMillis * time.Millisecond)
 	return m
 }
 
@@ -220,17 +220,17 @@ func (c *cluster) reader() *Reader {
 }
 
 // restored returns the state of a keyspace at m, as the backup has it.
-func (c *cluster) restored(name string, m Moment) (moment, error) {
+func (c *cluster) restored(name string, m Moment) (recordedState, error) {
 	s, err := c.reader().Restore(c.t.Context(), name, m)
 	if err != nil {
-		return moment{}, err
+		return recordedState{}, err
 	}
 	defer s.Close()
 	sum, err := s.sum()
-	return moment{s.Time, s.Revision, sum}, err
+	return recordedState{s.Time, s.Revision, sum}, err
 }
 
-func (c *cluster) expect(name string, m Moment, want moment) {
+func (c *cluster) expect(name string, m Moment, want recordedState) {
 	c.t.Helper()
 	if got, err := c.restored(name, m); err != nil || got.sum != want.sum {
 		c.t.Errorf("%s at %+v: revision %d with hash %.4x, %v; want revision %d with hash %.4x", name, m, got.revision, got.sum, err, want.revision, want.sum)

@@ -102,7 +102,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
-		var last moment
+		var last recordedState
 		for _, value := range []string{"for the old key", "for the new key"} {
 			key, err := age.GenerateX25519Identity()
 			check(t, err)

@@ -29,10 +29,10 @@ func (p *plan) checkEnds(watermarks watermarks) {
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
-		switch until, err := watermarks.complete(c); {
-		case c.beyond != nil || !at.IsZero() && !at.After(until):
+		switch until, err := watermarks.completeUntil(c); {
+		case c.afterGap != nil || !at.IsZero() && !at.After(until):
 		case err != nil:
-			p.blame(fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
+			p.addFault(fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
 			if uncertain = append(uncertain, c.base.Name); until.Before(earliest) {
 				earliest = until
@@ -40,7 +40,7 @@ func (p *plan) checkEnds(watermarks watermarks) {
 		}
 	}
 	if len(uncertain) > 0 {
-		p.note("the backup of %s is known to be complete only up to %s: a later write may be missing", firstOf(uncertain), formatTime(earliest.UnixMilli()))
+		p.addWarning("the backup of %s is known to be complete only up to %s: a later write may be missing", abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
 	}
 }
 
@@ -54,8 +54,8 @@ func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspa
 		histories = x.current(histories)
 	}
 	for _, l := range histories {
-		if c, found := l.newestChain(); found && c.beyond == nil {
-			if _, err := watermarks.complete(c); err != nil {
+		if c, found := l.newestChain(); found && c.afterGap == nil {
+			if _, err := watermarks.completeUntil(c); err != nil {
 				results = append(results, Verdict{Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision}, Err: err})
 			}
 		}

@@ -28,10 +28,10 @@ func keyspacesFolder(c wire.ClusterID, name string) string {
 // groupsFolder has a folder for each group that is not a keyspace.
 func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
 
-// forksFolder has a mark once the cluster has been found to have another history than its folder.
+// forksFolder has a marker object once the cluster has been found to have another history than its folder.
 func forksFolder(c wire.ClusterID) string { return c.String() + "/forks/" }
 
-// recoveriesFolder has a mark for each recovery of group 0 that has lost nothing which the folder has.
+// recoveriesFolder has a marker object for each recovery of group 0 that has lost nothing which the folder has.
 func recoveriesFolder(c wire.ClusterID) string { return c.String() + "/recoveries/" }
 
 // packKey begins with the time, so that packs are listed in their order.

@@ -12,12 +12,12 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// piece is an object in a group's folder, or a section of a pack.
+// piece is one stored part of a group's history: an object in the group's folder, or a section of a pack.
 type piece struct {
 	extent
 	object bucket.Object
 	// packed is set for a section of a pack.
-	packed *placed
+	packed *locatedSection
 	// after is set for changes in a chain. The sections that end there or earlier are not needed, and may be for another key.
 	after wire.Index
 }
@@ -63,8 +63,8 @@ type chain struct {
 	base    piece
 	changes []piece
 	end     extent
-	// beyond is the first piece after a hole that follows the end, if there is one.
-	beyond *piece
+	// afterGap is the first piece after a hole that follows the end, if there is one.
+	afterGap *piece
 }
 
 func (l *keyspaceHistory) chainFrom(base piece) chain {
@@ -74,7 +74,7 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 			continue
 		}
 		if p.From > c.end.To {
-			c.beyond = &p
+			c.afterGap = &p
 			break
 		}
 		p.after = c.end.To
@@ -85,11 +85,11 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 	for _, p := range l.ofKind(kindBase) {
 		if p.To <= c.end.To {
 			lastBase = max(lastBase, p.Last)
-		} else if c.beyond == nil || p.First < c.beyond.First || p.To == c.beyond.From { // changes may be older than the base they follow
-			c.beyond = &p
+		} else if c.afterGap == nil || p.First < c.afterGap.First || p.To == c.afterGap.From { // changes may be older than the base they follow
+			c.afterGap = &p
 		}
 	}
-	if c.beyond == nil { // before a gap, a base does not prove that the state still held: its replica may have been cut off
+	if c.afterGap == nil { // before a gap, a base does not prove that the state still held: its replica may have been cut off
 		c.end.Last = lastBase
 	}
 	return c
@@ -124,11 +124,11 @@ func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
 	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup began anew, or the bucket was out of reach for too long",
-		ErrNoMoment, c.end.Revision, formatTime(c.end.Last), c.beyond.object.Key, formatTime(c.beyond.First))
+		ErrNoMoment, c.end.Revision, formatTime(c.end.Last), c.afterGap.object.Key, formatTime(c.afterGap.First))
 }
 
-// choose returns the chain that leads to m most quickly. histories are those of one name, oldest first.
-func choose(histories []*keyspaceHistory, m Moment) (chain, error) {
+// chooseChain returns the chain that leads to m most quickly. histories are those of one name, oldest first.
+func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 	for at, l := range slices.Backward(histories) {
 		bases := l.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
@@ -141,7 +141,7 @@ func choose(histories []*keyspaceHistory, m Moment) (chain, error) {
 			c := l.chainFrom(base)
 			switch {
 			case !m.Time.IsZero() || m.Revision == 0:
-				if c.beyond != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
+				if c.afterGap != nil && (m.Time.IsZero() || m.Time.UnixMilli() > c.end.Last) {
 					return c, c.gapError()
 				}
 				return c, nil
@@ -149,16 +149,16 @@ func choose(histories []*keyspaceHistory, m Moment) (chain, error) {
 				continue // this base may have later commands that made no revision
 			case c.end.Revision >= m.Revision:
 				return c, nil
-			case c.beyond != nil:
+			case c.afterGap != nil:
 				return c, c.gapError()
 			}
 			break // an earlier history may have had the revision
 		}
-		if l.hasLost(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
-			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describe([]*keyspaceHistory{l}))
+		if l.lacksBaseFor(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
+			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{l}))
 		}
 	}
-	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(histories))
+	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
 }
 
 // precedes reports whether m is before the first time, or the revision, of p.
@@ -177,8 +177,8 @@ func (m Moment) isListedFor(l *keyspaceHistory) bool {
 	return slices.ContainsFunc(l.spans(), func(s Span) bool { return m.Time.Equal(s.From) || m.Time.Equal(s.To) })
 }
 
-// hasLost reports whether l had begun by m, but has no base that early. An earlier history must not be used in its place then.
-func (l *keyspaceHistory) hasLost(m Moment) bool {
+// lacksBaseFor reports whether l had begun by m, but has no base that early. An earlier history must not be used in its place then.
+func (l *keyspaceHistory) lacksBaseFor(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == k && !m.precedes(p) })
 	}
@@ -210,7 +210,7 @@ func (l *keyspaceHistory) spans() (spans []Span) {
 	for _, c := range l.chains() {
 		s := Span{
 			Name: c.base.Name, Group: c.base.Group, From: timeAt(c.base.Last), To: timeAt(c.end.Last),
-			FromRevision: c.base.Revision, ToRevision: c.end.Revision, Gap: c.beyond != nil, Deleted: len(l.ofKind(kindEnded)) > 0,
+			FromRevision: c.base.Revision, ToRevision: c.end.Revision, Gap: c.afterGap != nil, Deleted: len(l.ofKind(kindEnded)) > 0,
 		}
 		for _, p := range l.pieces {
 			if c.base.To <= p.To && p.To <= c.end.To && p.Kind != kindEnded {
@@ -229,8 +229,8 @@ func (p *piece) size() int64 {
 	return p.object.Size
 }
 
-// describe says in a few words what can be restored.
-func describe(histories []*keyspaceHistory) string {
+// describeSpans says in a few words what can be restored.
+func describeSpans(histories []*keyspaceHistory) string {
 	var spans []Span
 	for _, l := range histories {
 		spans = append(spans, l.spans()...)

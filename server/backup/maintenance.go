@@ -24,20 +24,20 @@ import (
 
 const (
 	// sortInterval is how often packs are sorted into folders. A restore reads the index of every pack, and sorting costs a request for
-	// each keyspace that has changed. sweepInterval is how often the retention is applied, which lists the whole bucket. With a short
+	// each keyspace that has changed. retentionInterval is how often the retention is applied, which lists the whole bucket. With a short
 	// retention both are a quarter of that.
-	sortInterval  = 30 * time.Minute
-	sweepInterval = 6 * time.Hour
+	sortInterval      = 30 * time.Minute
+	retentionInterval = 6 * time.Hour
 	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the free space, and maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
-	// singlePacks bounds the packs that one turn sorts alone, because each then costs a request for every keyspace in it.
+	// singlePacks bounds the packs that one run sorts alone, because each then costs a request for every keyspace in it.
 	singlePacks = 64
-	// maxUnread is how many packs a batch leaves behind because the bucket does not deliver them. More mean that it is down.
-	maxUnread = 8
+	// maxUndelivered is how many packs a batch leaves behind because the bucket does not deliver them. More mean that it is down.
+	maxUndelivered = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
-	// maintenanceTimeout bounds one batch, and one sweep.
+	// maintenanceTimeout bounds one batch, and one run of the retention.
 	maintenanceTimeout = time.Hour
 )
 
@@ -56,7 +56,7 @@ func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
 // runMaintenance sorts packs, applies the retention and audits while this node is the coordinator. A new one does each once, because it does
 // not know what the old one has left.
 func (s *Shipper) runMaintenance() {
-	var sorting, sweeping periodicTask
+	var sorting, retention periodicTask
 	checked := time.Now()
 	var audits auditSchedule
 	var expiry time.Time
@@ -68,20 +68,20 @@ func (s *Shipper) runMaintenance() {
 			s.sortIfOverdue(view.Backup())
 		}
 		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
-			// The first turn comes early, or frequent elections would put it off forever.
+			// The first run comes early, or frequent elections would put it off forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
-			sorting, sweeping, settings = periodicTask{last: early}, periodicTask{last: time.Now().Add(sortInterval/6 - sweepInterval)}, b
-			s.workErrors.note(workMaintenance, nil)
-			s.workErrors.note(workAuditing, nil)
-			s.audits.setLacking(nil)
-			audits = auditSchedule{periodicTask: sweeping}
+			sorting, retention, settings = periodicTask{last: early}, periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}, b
+			s.workErrors.record(workMaintenance, nil)
+			s.workErrors.record(workAuditing, nil)
+			s.audits.setIncomplete(nil)
+			audits = auditSchedule{periodicTask: retention}
 			continue
 		}
 		if !s.ownsFolder() {
 			continue
 		}
 		if !s.isReconciled(view) {
-			s.attempt(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
+			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
 			continue
 		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
@@ -89,24 +89,24 @@ func (s *Shipper) runMaintenance() {
 			sorting = periodicTask{time.Now(), shipments, s.runTask(settings, s.sortOrFreeSpace)}
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
-			sweeping.done = false
+			retention.done = false
 		}
-		if sorting.done && s.maySweep() && sweeping.due(min(sweepInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
-			sweeping = periodicTask{time.Now(), shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
-				expiry, err = sweep(ctx, t, s.host.View, time.Now())
+		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
+			retention = periodicTask{time.Now(), shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
+				expiry, err = applyRetention(ctx, t, s.host.View, time.Now())
 				return err
 			})}
 		}
-		s.auditIfDue(&audits, settings, min(sweepInterval, quarter))
+		s.auditIfDue(&audits, settings, min(retentionInterval, quarter))
 	}
 }
 
 // runTask runs one task, and reports whether it has succeeded.
 func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *target) error) bool {
-	return s.attempt(workMaintenance, settings, do)
+	return s.runWork(workMaintenance, settings, do)
 }
 
-func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
+func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
 	t, err := s.open(settings)
 	if err == nil {
 		defer t.close()
@@ -115,7 +115,7 @@ func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.
 		err = s.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
 	}
 	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
-		s.workErrors.note(work, err)
+		s.workErrors.record(work, err)
 	}
 	return err == nil
 }
@@ -126,9 +126,9 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.sortPacks(ctx, t) == nil {
 		return nil
 	}
-	var swept error
-	if s.maySweep() {
-		_, swept = sweep(ctx, t, s.host.View, time.Now())
+	var sweepErr error
+	if s.mayApplyRetention() {
+		_, sweepErr = applyRetention(ctx, t, s.host.View, time.Now())
 	}
 	packs, err := listPacks(ctx, t.bucket, t.cluster)
 	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {
@@ -137,7 +137,7 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if err == nil {
 		err = s.sortPacks(ctx, t)
 	}
-	return cmp.Or(err, swept)
+	return cmp.Or(err, sweepErr)
 }
 
 // sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,
@@ -171,10 +171,10 @@ type batch struct {
 	spool    *os.File
 	size     int64
 	count    int
-	sections map[flotilla.GroupID][]placed
-	taken    []string
+	sections map[flotilla.GroupID][]locatedSection
+	toDelete []string
 	// damaged are sections that each get an object of their own. They displace no intact copy, and a restore can name them.
-	damaged []placed
+	damaged []locatedSection
 }
 
 // sort sorts the first of packs, and returns the rest.
@@ -186,18 +186,18 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 	if err := os.Remove(b.spool.Name()); err != nil {
 		return nil, err
 	}
-	b.sections = map[flotilla.GroupID][]placed{}
-	var unread []error
+	b.sections = map[flotilla.GroupID][]locatedSection{}
+	var readErrs []error
 	for ; len(packs) > 0 && (b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
-		if err := b.take(ctx, t, packs[0]); errors.Is(err, errUnread) && len(unread) < maxUnread {
+		if err := b.addPack(ctx, t, packs[0]); errors.Is(err, errUndelivered) && len(readErrs) < maxUndelivered {
 			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
-			unread = append(unread, fmt.Errorf("%s: %w", packs[0].Key, err))
+			readErrs = append(readErrs, fmt.Errorf("%s: %w", packs[0].Key, err))
 		} else if err != nil {
 			return nil, fmt.Errorf("%s: %w", packs[0].Key, err)
 		}
 	}
-	if len(b.taken) == 0 && len(unread) > 0 {
-		return nil, unread[0]
+	if len(b.toDelete) == 0 && len(readErrs) > 0 {
+		return nil, readErrs[0]
 	}
 	putting, failing := errgroup.WithContext(ctx)
 	putting.SetLimit(putsAtOnce)
@@ -207,16 +207,16 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 		}
 	}
 	for _, s := range b.damaged {
-		putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, []placed{s}) }) })
+		putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, []locatedSection{s}) }) })
 	}
 	if err := putting.Wait(); err != nil {
 		return nil, err
 	}
-	return packs, t.bucket.Delete(ctx, b.taken)
+	return packs, t.bucket.Delete(ctx, b.toDelete)
 }
 
-// take copies a pack to the file. One that cannot be read stays in the bucket for the retention, where a restore names it.
-func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
+// addPack copies a pack to the file. One that cannot be read stays in the bucket for the retention, where a restore names it.
+func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 	sections, bad, err := b.copy(ctx, t, o)
 	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // the copy may be wrong where the pack is not
 		sections, bad, err = b.copy(ctx, t, o)
@@ -225,24 +225,24 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 		return nil
 	}
 	for _, s := range bad {
-		t.noteDamage(pieceID{o.Key, s.offset})
+		t.reportDamage(pieceID{o.Key, s.offset})
 	}
-	made, _ := packTime(o.Key)
-	old := time.Since(time.UnixMilli(made)) > t.keep()
+	createdAt, _ := packTime(o.Key)
+	old := time.Since(time.UnixMilli(createdAt)) > t.keep()
 	if len(bad) > 0 && !old { // an old one is sorted, because its intact sections may be bases that are still needed
 		err = fmt.Errorf("%w: a section has another checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
 		if old {
-			b.taken = append(b.taken, o.Key)
+			b.toDelete = append(b.toDelete, o.Key)
 		}
 		return nil
 	} else if err != nil {
 		return err
 	}
 	for _, s := range sections {
-		if slices.ContainsFunc(bad, func(x placed) bool { return x.offset == s.offset }) {
+		if slices.ContainsFunc(bad, func(x locatedSection) bool { return x.offset == s.offset }) {
 			s.Extent.Last++ // its object must not take the name, and so the place, of an intact copy
 			s.offset += b.size
 			b.damaged = append(b.damaged, s)
@@ -251,12 +251,12 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 		s.offset += b.size
 		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
 	}
-	b.size, b.count, b.taken = b.size+o.Size, b.count+len(sections), append(b.taken, o.Key)
+	b.size, b.count, b.toDelete = b.size+o.Size, b.count+len(sections), append(b.toDelete, o.Key)
 	return nil
 }
 
 // copy downloads a pack to the end of the file. It returns its sections, and those of them that have a wrong checksum.
-func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []placed, err error) {
+func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []locatedSection, err error) {
 	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
 	}
@@ -273,8 +273,8 @@ func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections,
 
 // runsOf divides the sections of one group into those of single objects: each base alone, and changes as far as they follow each other.
 // It leaves out the changes that earlier ones cover.
-func runsOf(sections []placed) (runs [][]placed) {
-	slices.SortFunc(sections, func(a, b placed) int { return compareExtents(a.Extent, b.Extent) })
+func runsOf(sections []locatedSection) (runs [][]locatedSection) {
+	slices.SortFunc(sections, func(a, b locatedSection) int { return compareExtents(a.Extent, b.Extent) })
 	for _, s := range sections {
 		var last extent
 		if n := len(runs); n > 0 {
@@ -282,7 +282,7 @@ func runsOf(sections []placed) (runs [][]placed) {
 		}
 		switch e := s.Extent; {
 		case e.Kind != kindChanges || last.Kind != kindChanges || e.Name != last.Name || e.From > last.To:
-			runs = append(runs, []placed{s})
+			runs = append(runs, []locatedSection{s})
 		case e.To > last.To:
 			runs[len(runs)-1] = append(runs[len(runs)-1], s)
 		}
@@ -290,26 +290,26 @@ func runsOf(sections []placed) (runs [][]placed) {
 	return runs
 }
 
-// compareExtents orders by name and kind, and then by place in the log. Of two that begin alike, the one that was shipped first has the
+// compareExtents orders by name and kind, and then by position in the log. Of two that begin alike, the one that was shipped first has the
 // better times, and it is the shorter one.
 func compareExtents(a, b extent) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
 }
 
 // extentOf returns the extent of an object with these sections, of which there is at least one.
-func extentOf(sections []placed) extent {
+func extentOf(sections []locatedSection) extent {
 	e, last := sections[0].Extent, sections[len(sections)-1].Extent
 	e.To, e.Revision, e.Last = last.To, last.Revision, last.Last
 	return e
 }
 
-func (b *batch) put(ctx context.Context, t *target, run []placed) error {
+func (b *batch) put(ctx context.Context, t *target, run []locatedSection) error {
 	if e := run[0].Extent; e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
 	}
 	return putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
 		for _, s := range run {
-			if err := w.addSealed(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
+			if err := w.addEncoded(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
 				return err
 			}
 		}

@@ -25,8 +25,8 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 	})
 }
 
-// A cluster that is founded again with another CA has another id. Its marker's name shows that it is the successor.
-func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
+// A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that it is the successor.
+func TestLatestIncarnationIsFoundAcrossClusterIDs(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
 		for _, value := range []string{"old", "new"} {
@@ -61,7 +61,7 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 }
 
 // Only the catalog shows that the disks were reverted, because the lost history had nothing but settings.
-func TestRevertedCatalogBeginsAnotherLife(t *testing.T) {
+func TestRevertedCatalogBeginsANewIncarnation(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		c.configure(catalog.Backup{})
@@ -77,6 +77,6 @@ func TestRevertedCatalogBeginsAnotherLife(t *testing.T) {
 		c.replaceDisks(image)
 		c.startAll()
 		c.wait(6 * shipInterval)
-		c.lives(2)
+		c.incarnations(2)
 	})
 }

@@ -11,14 +11,14 @@ import (
 	"flotilla"
 )
 
-// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was founded again ship into the folder of
+// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was bootstrapped again ship into the folder of
 // the lost one. It is the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
 // minBump is less than what a restore adds to a revision, and more than the revision of an extent can be too low.
 const minBump = 500_000_000
 
-func mixed(p, q piece) error {
+func mixedError(p, q piece) error {
 	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first", ErrMixed, q.object.Key)}
 }
 
@@ -39,14 +39,14 @@ func newContinuityCheck(have flotilla.Index, want parentHash, e extent, content 
 	return &continuityCheck{have: have, want: want, got: parentHashIn(content)}
 }
 
-// pass records a command that the replay has applied already.
-func (s *continuityCheck) pass(c change) {
+// skip records a command that the replay has applied already.
+func (s *continuityCheck) skip(c change) {
 	if c.Index == s.have {
 		s.got = parentHashOf(c.Command)
 	}
 }
 
-// check is called once all of those have passed.
+// check is called once all applied commands are skipped.
 func (s *continuityCheck) check() error {
 	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has", ErrMixed, s.have)
@@ -67,7 +67,7 @@ func (l *keyspaceHistory) checkRevisions() error {
 	for i := 1; i < len(pieces); i++ {
 		p, q := pieces[i-1], pieces[i]
 		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > minBump || rise/minBump > int64(q.To-p.To)>>10 {
-			return mixed(q, p)
+			return mixedError(q, p)
 		}
 	}
 	return nil
@@ -106,7 +106,7 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 			const longestRestore = dayMillis
 			restored, last := p.Revision/1000, pieces[len(pieces)-1]
 			if last.Last < restored && restored <= p.Last && p.Last < restored+longestRestore && last.Revision < p.Revision {
-				return mixed(p, last)
+				return mixedError(p, last)
 			}
 		}
 		before = append(before, pieces[0])
@@ -123,7 +123,7 @@ func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
 			one, err := r.lastParentHash(ctx, p, p.From, end)
 			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
 			if err == nil && otherErr == nil && one != other { // a piece that cannot be read matters only to a replay that needs it
-				return mixed(p, furthest)
+				return mixedError(p, furthest)
 			}
 		}
 		if p.To > furthest.To {

@@ -123,24 +123,24 @@ type objectWriter struct {
 
 // add appends a section with the content that write writes.
 func (w *objectWriter) add(e extent, after parentHash, write func(io.Writer) error) error {
-	return w.seal(e, func(sealed io.Writer) error {
-		if _, err := io.Copy(sealed, bytes.NewReader(after.frame())); err != nil {
+	return w.encodeSection(e, func(out io.Writer) error {
+		if _, err := io.Copy(out, bytes.NewReader(after.frame())); err != nil {
 			return err
 		}
-		compressed := newEncoder(sealed)
+		compressed := newEncoder(out)
 		return errors.Join(write(compressed), compressed.Close())
 	})
 }
 
 // addSmall is add for content that is in memory.
 func (w *objectWriter) addSmall(e extent, after parentHash, content []byte) error {
-	return w.seal(e, func(sealed io.Writer) error {
-		_, err := sealed.Write(smallEncoder().EncodeAll(content, after.frame()))
+	return w.encodeSection(e, func(out io.Writer) error {
+		_, err := out.Write(smallEncoder().EncodeAll(content, after.frame()))
 		return err
 	})
 }
 
-func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
+func (w *objectWriter) encodeSection(e extent, write func(io.Writer) error) error {
 	sum := sha256.New()
 	stored := &byteio.CountingWriter{To: io.MultiWriter(w.out, sum)}
 	if len(w.recipients) == 0 {
@@ -160,8 +160,8 @@ func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
 	return nil
 }
 
-// addSealed appends a section of another object as it is stored.
-func (w *objectWriter) addSealed(s section, stored io.Reader) error {
+// addEncoded appends a section of another object as it is stored.
+func (w *objectWriter) addEncoded(s section, stored io.Reader) error {
 	w.index.Sections = append(w.index.Sections, s)
 	_, err := io.CopyN(w.out, stored, s.Length)
 	return err
@@ -192,14 +192,14 @@ func putObject(ctx context.Context, b bucket.Bucket, key string, w objectWriter,
 	return b.Put(ctx, key, from)
 }
 
-// placed is a section with its offset in an object.
-type placed struct {
+// locatedSection is a section with its offset in an object.
+type locatedSection struct {
 	section
 	offset int64
 }
 
 // readIndex returns the sections of an object of size bytes, of which read returns a part.
-func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int64) ([]byte, error)) ([]placed, error) {
+func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int64) ([]byte, error)) ([]locatedSection, error) {
 	if size < int64(trailerBytes) {
 		return nil, fmt.Errorf("%w: it has only %d bytes", ErrDamaged, size)
 	}
@@ -228,9 +228,9 @@ func readIndex(cluster wire.ClusterID, size int64, read func(offset, length int6
 	if x.Cluster != cluster {
 		return nil, fmt.Errorf("%w: it is of the cluster %s", ErrForeign, x.Cluster)
 	}
-	sections, offset := make([]placed, len(x.Sections)), int64(0)
+	sections, offset := make([]locatedSection, len(x.Sections)), int64(0)
 	for i, s := range x.Sections {
-		sections[i] = placed{s, offset}
+		sections[i] = locatedSection{s, offset}
 		if offset += min(s.Length, size); s.Length == 0 || offset > start {
 			break
 		}
@@ -270,9 +270,9 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// unseal passes the content of a section to use. The checksum is known only afterwards, so the work of use is valid only if the
+// decodeSection passes the content of a section to use. The checksum is known only afterwards, so the work of use is valid only if the
 // result is nil. Damage comes before any other error, because it may be their cause.
-func unseal(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
+func decodeSection(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
 	sum, source := sha256.New(), &watchedReader{r: io.LimitReader(stored, s.Length)}
 	summed := io.TeeReader(source, sum)
 	err := decode(summed, s.Encrypted, identities, use)

@@ -44,8 +44,8 @@ type pack struct {
 	more bool
 }
 
-// due is a keyspace that this node is to ship.
-type due struct {
+// dueKeyspace is a keyspace that this node is to ship.
+type dueKeyspace struct {
 	group   catalog.Group
 	machine *mvcc.Machine
 }
@@ -68,7 +68,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			failures = append(failures, err)
 		}
 	}
-	s.workErrors.note(workKeyspace, errors.Join(panics...)) // as workShipping, it would make the packs of all others small
+	s.workErrors.record(workKeyspace, errors.Join(panics...)) // as workShipping, it would make the packs of all others small
 	var err error
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putTimeout)
@@ -81,13 +81,13 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 		}
 	}
 	if ctx.Err() == nil {
-		s.workErrors.note(workShipping, errors.Join(append(failures, err)...))
+		s.workErrors.record(workShipping, errors.Join(append(failures, err)...))
 	}
 	return p.more && err == nil
 }
 
 // addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so the others are still shipped.
-func (s *Shipper) addGuarded(p *pack, t *target, d due) error {
+func (s *Shipper) addGuarded(p *pack, t *target, d dueKeyspace) error {
 	size, sections, positions, bytesLeft, more := p.bytes.Len(), p.index.Sections, p.positions, p.bytesLeft, p.more
 	err := s.guard.Attempt(d.group.ID, panicLabel, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
 	if guard.Aborted(err) {
@@ -98,7 +98,7 @@ func (s *Shipper) addGuarded(p *pack, t *target, d due) error {
 }
 
 // findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the tracker's open groups.
-func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []due) {
+func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []dueKeyspace) {
 	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
 		defer s.guard.Recover(id, panicLabel, nil)
@@ -108,12 +108,12 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
 			return // the replica is being made, or the keyspace is being imported
 		}
-		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadItsName(&g) {
+		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadRealName(&g) {
 			s.tracker.markIdle(id, wire.MaxNumber)
 			return
 		}
 		if !s.leads(id) {
-			s.audits.done(id)
+			s.audits.clearWork(id)
 		}
 		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.tracker.markIdle(id, p.Index)
@@ -123,9 +123,9 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > followerCheckAfter
 		ships := r.Err == nil && !g.Spreading && !s.isUnverified(id) && (leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		if ships {
-			list = append(list, due{group: g, machine: machine})
+			list = append(list, dueKeyspace{group: g, machine: machine})
 		} else if !leads {
-			s.left = append(s.left, id)
+			s.ledElsewhere = append(s.ledElsewhere, id)
 		}
 		if old || ships && !known {
 			unconfirmed = append(unconfirmed, id)
@@ -142,9 +142,9 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large for that.
-func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
+func (s *Shipper) addKeyspace(p *pack, t *target, d dueKeyspace) error {
 	index, revision := d.machine.Latest()
-	at, known, marks := s.tracker.snapshot(d.group.ID) // after Latest, so that its commands have their marks
+	at, known, appliedPoints := s.tracker.snapshot(d.group.ID) // after Latest, so that its commands have their applied points
 	if !known || renamed(&d.group, at) {
 		return s.addBase(p, t, d, position{Group: d.group.ID, Name: cmp.Or(d.group.FormerName, d.group.Name)}, true)
 	}
@@ -171,13 +171,13 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: at.Index, To: last, Revision: revision, First: now, Last: now}
 	if last < index {
 		p.more, e.Revision = true, at.Revision
-		for _, m := range marks {
+		for _, m := range appliedPoints {
 			if m.index <= last {
 				e.Revision = m.revision
 			}
 		}
 	}
-	content := encodeChanges(&e, commands, marks)
+	content := encodeChanges(&e, commands, appliedPoints)
 	if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 
 // addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With restart, the changes continue from the
 // base. Otherwise they continue from where they are, and pass it.
-func (s *Shipper) addBase(p *pack, t *target, d due, at position, restart bool) error {
+func (s *Shipper) addBase(p *pack, t *target, d dueKeyspace, at position, restart bool) error {
 	if s.jobs.has(at.Group) {
 		return nil
 	}

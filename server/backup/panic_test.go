@@ -24,7 +24,7 @@ func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 			s := c.leader(id)
 			g, _ := s.host.View().FindGroup(id)
 			p.out = out
-			return s.addGuarded(p, &target{}, due{group: g, machine: s.node.Store().Lookup(id)})
+			return s.addGuarded(p, &target{}, dueKeyspace{group: g, machine: s.node.Store().Lookup(id)})
 		}
 		if err := add("a", panicsAfterWriting{&p.bytes}); !guard.Aborted(err) {
 			t.Fatalf("got %v", err)

@@ -17,30 +17,30 @@ type plan struct {
 	*Reader
 	moment    Moment
 	catalog   savedCatalog
-	keyspaces map[wire.GroupID]*source
+	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
 	// lacking are the sentences for Assembled.Lacking. faults are those of them that make the archive partial.
 	lacking []string
 	faults  []error
 }
 
-// source is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
-type source struct {
+// keyspaceSource is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
+type keyspaceSource struct {
 	history *keyspaceHistory
 	chain   chain
 }
 
-func (p *plan) note(format string, args ...any) {
+func (p *plan) addWarning(format string, args ...any) {
 	p.lacking = append(p.lacking, fmt.Sprintf(format, args...))
 }
 
-func (p *plan) blame(err error) {
+func (p *plan) addFault(err error) {
 	p.lacking, p.faults = append(p.lacking, err.Error()), append(p.faults, err)
 }
 
 // newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
 func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
-	p := &plan{Reader: r, moment: Moment{Time: at}, keyspaces: map[wire.GroupID]*source{}, snapshots: map[wire.GroupID]piece{}}
+	p := &plan{Reader: r, moment: Moment{Time: at}, keyspaces: map[wire.GroupID]*keyspaceSource{}, snapshots: map[wire.GroupID]piece{}}
 	snapshots, err := r.allSnapshots(ctx)
 	if err == nil {
 		err = p.findCatalog(ctx, snapshots[wire.MetadataGroup])
@@ -54,15 +54,15 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 		return nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
-		if err := r.unreadable[key]; errors.Is(err, errUnread) {
-			p.blame(err)
+		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
+			p.addFault(err)
 		} else {
-			p.note("%v", err)
+			p.addWarning("%v", err)
 		}
 	}
 	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
-		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
+		p.addFault(fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
 	}
 	byName := p.byName(histories)
 	for g := range p.catalog.Live() {
@@ -85,7 +85,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
-		p.blame(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
+		p.addFault(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
 	}
 	if p.catalog = newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
@@ -94,7 +94,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		return err
 	}
 	for _, fault := range faults {
-		p.blame(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
+		p.addFault(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
 	}
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
@@ -103,19 +103,19 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		} else if g.Name != "" && g.Until == 0 {
 			last, err := p.lastTerms(ctx, catalogs, newest, g.Name, g.ID)
 			if err != nil {
-				p.blame(fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
+				p.addFault(fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 			}
-			g.Access = narrowed(g.Access, last.Access)
-			if holder, held := newest.Keyspace(g.Name); held {
-				now, _ = newest.FindGroup(holder)
-				g.Access = narrowed(g.Access, now.Access)
+			g.Access = intersectAccess(g.Access, last.Access)
+			if owner, exists := newest.Keyspace(g.Name); exists {
+				now, _ = newest.FindGroup(owner)
+				g.Access = intersectAccess(g.Access, now.Access)
 			}
 		}
 	}
 	return nil
 }
 
-// byName returns the histories that can have the state of each keyspace of the catalog, and notes those that the catalog does not know.
+// byName returns the histories that can have the state of each keyspace of the catalog, and warns of those that the catalog does not know.
 func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
 	byName := map[string][]*keyspaceHistory{}
 	for _, l := range histories {
@@ -123,11 +123,11 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 		switch g, _ := p.catalog.FindGroup(e.Group); {
 		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name: // not one that was shipped under a temporary name
 			byName[e.Name] = append(byName[e.Name], l)
-		case !p.hadBegun(l):
+		case !p.existedByMoment(l):
 		case isLater(e, p.catalog.View):
-			p.note("keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
-		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveLived(l):
-			p.note("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
+			p.addWarning("keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
+		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(l):
+			p.addWarning("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
 		}
 	}
 	return byName
@@ -139,16 +139,16 @@ func isLater(e extent, view *catalog.View) bool {
 		return false
 	}
 	_, known := view.FindGroup(e.Group)
-	owner, taken := view.Keyspace(e.Name)
-	return !known || taken && owner < e.Group
+	owner, exists := view.Keyspace(e.Name)
+	return !known || exists && owner < e.Group
 }
 
-func (p *plan) hadBegun(l *keyspaceHistory) bool {
+func (p *plan) existedByMoment(l *keyspaceHistory) bool {
 	return p.moment.Time.IsZero() || slices.ContainsFunc(l.pieces, func(x piece) bool { return x.First <= p.moment.Time.UnixMilli() })
 }
 
-// mayHaveLived reports whether nothing shows that a deleted keyspace had ended by the moment.
-func (p *plan) mayHaveLived(l *keyspaceHistory) bool {
+// mayHaveExisted reports whether nothing shows that a deleted keyspace had ended by the moment.
+func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
 	at := p.moment.Time.UnixMilli()
 	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
 }
@@ -156,23 +156,23 @@ func (p *plan) mayHaveLived(l *keyspaceHistory) bool {
 // findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
 // Changes to which nothing leads show a loss too, also before any audit has counted them.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
-	if len(histories) > 0 && !slices.ContainsFunc(histories, p.hadBegun) {
-		p.note("keyspace %s is left out: its backup begins after that moment", name)
+	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
+		p.addWarning("keyspace %s is left out: its backup begins after that moment", name)
 		return
 	}
 	c, err := p.chainOf(histories)
 	hasChanges := func(l *keyspaceHistory) bool { return len(l.ofKind(kindChanges)) > 0 }
 	switch {
 	case err != nil && p.moment.Time.IsZero() && shipped == 0 && !slices.ContainsFunc(histories, hasChanges):
-		p.note("keyspace %s is left out: it has no base", name)
+		p.addWarning("keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
-		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		p.addFault(fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return
-	case c.beyond != nil && p.moment.Time.IsZero():
-		p.blame(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
+	case c.afterGap != nil && p.moment.Time.IsZero():
+		p.addFault(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
-	p.keyspaces[id] = &source{historyOf(histories, c), c}
+	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c}
 }
 
 // chainOf is choose, except that the latest state may be one before a gap.
@@ -182,7 +182,7 @@ func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
 			return c, nil
 		}
 	}
-	return choose(histories, p.moment)
+	return chooseChain(histories, p.moment)
 }
 
 // newestChain returns the chain from the newest base, if there is one.
@@ -197,23 +197,23 @@ func (l *keyspaceHistory) newestChain() (chain, bool) {
 // findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all are later.
 func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
 	if len(snapshots) == 0 {
-		p.note("group %d is left out: it was never saved", id)
+		p.addWarning("group %d is left out: it was never saved", id)
 		return nil
 	}
 	until := savedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
-		if err := p.readPieces(ctx, []piece{s}, discard); isFault(err) {
-			p.blame(fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
+		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {
+			p.addFault(fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
 			continue
 		} else if err != nil {
 			return err
 		}
 		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
-			p.note("group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
+			p.addWarning("group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil
 	}
-	p.note("group %d is left out: none of its snapshots can be used", id)
+	p.addWarning("group %d is left out: none of its snapshots can be used", id)
 	return nil
 }
 

@@ -55,9 +55,10 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool { return !isDeleted(c.View, id) }), nil
 }
 
-// OtherLives returns the ids of the other lives at the same location. A purge leaves them alone, and nothing of an earlier life expires.
+// OtherLives returns the ids of the other incarnations at the same location. A purge leaves them alone, and nothing of an earlier
+// incarnation expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
-	found, err := findLives(ctx, r.bucket)
+	found, err := findIncarnations(ctx, r.bucket)
 	for id := range found {
 		if id != r.cluster {
 			ids = append(ids, id.String())
@@ -70,7 +71,7 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 // Purge removes the data of keyspaces from the backup permanently, under every name that their groups have had. The caller makes sure that
 // they are deleted. It needs no key, and can be repeated after any error. If a pack cannot be read, it removes all else and names that.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
-	toDelete := func(s placed) bool { return slices.Contains(ids, s.Extent.Group) }
+	toDelete := func(s locatedSection) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
 		var keys []string
 		packs := map[string]bucket.Object{}
@@ -114,7 +115,7 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 
 // repack replaces a pack by one without some sections. That gets a new key with the same time, because readers rely on objects never
 // changing. The old one goes only when the new one was read back.
-func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(placed) bool) error {
+func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(locatedSection) bool) error {
 	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), toDelete); len(kept) > 0 {
 		stored, err := r.fetchVerbatim(ctx, o)
 		if err != nil {
@@ -123,7 +124,7 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(plac
 		key := o.Key[:strings.LastIndex(o.Key, "-")+1] + strings.ToLower(rand.Text()[:8])
 		err = putObject(ctx, verifyingBucket{r.bucket}, key, objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) (err error) {
 			for _, s := range kept {
-				err = cmp.Or(err, w.addSealed(s.section, bytes.NewReader(stored[s.offset:])))
+				err = cmp.Or(err, w.addEncoded(s.section, bytes.NewReader(stored[s.offset:])))
 			}
 			return err
 		})
@@ -155,11 +156,11 @@ func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, er
 
 // chownLikeFolder gives a new file in a directory the owner of its folder. The nodes could not read one that root has written.
 func (r *Reader) chownLikeFolder(key string) error {
-	if bucket.IsS3(r.place) || os.Geteuid() != 0 {
+	if bucket.IsS3(r.url) || os.Geteuid() != 0 {
 		return nil
 	}
 	var folder, file syscall.Stat_t
-	path := filepath.Join(r.place, key)
+	path := filepath.Join(r.url, key)
 	err := cmp.Or(syscall.Stat(filepath.Dir(path), &folder), syscall.Stat(path, &file))
 	if err == nil && file.Uid != folder.Uid {
 		err = os.Lchown(path, int(folder.Uid), int(folder.Gid))

@@ -49,15 +49,15 @@ type Source struct {
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster. It is not safe for concurrent use.
 type Reader struct {
 	bucket bucket.Bucket
-	// found is the life that is read, and cluster the id in its keys and objects.
-	found      foundLife
-	cluster    wire.ClusterID
-	marker     bucket.Object
-	identities []age.Identity
-	tempDir    string
-	place      string
+	// incarnation is the incarnation that is read, and cluster the id in its keys and objects.
+	incarnation foundIncarnation
+	cluster     wire.ClusterID
+	marker      bucket.Object
+	identities  []age.Identity
+	tempDir     string
+	url         string
 	// packs has the sections of the packs that were listed last. unreadable are the packs whose index is damaged or foreign.
-	packs      map[string][]placed
+	packs      map[string][]locatedSection
 	unreadable map[string]error
 	spool      *spool
 	// freeSpace replaces the query of the file system, in tests.
@@ -66,7 +66,7 @@ type Reader struct {
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{tempDir: s.TempDir, place: s.URL}
+	r := &Reader{tempDir: s.TempDir, url: s.URL}
 	for _, file := range s.IdentityFiles {
 		text, err := textutil.ReadFile(file, maxIdentityBytes)
 		if err != nil {
@@ -98,8 +98,8 @@ func trimLines(text string) string {
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
-	r.found, err = chooseLife(ctx, r.bucket, s)
-	r.cluster, r.marker = r.found.id, r.found.named
+	r.incarnation, err = chooseIncarnation(ctx, r.bucket, s)
+	r.cluster, r.marker = r.incarnation.id, r.incarnation.nameObject
 	return err
 }
 
@@ -107,9 +107,9 @@ func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
 func (r *Reader) Close() { r.bucket.Close() }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.found.cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.incarnation.cluster }
 
-// Life returns the id of the life that is read, in hexadecimal.
+// Life returns the id of the incarnation that is read, in hexadecimal.
 func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
@@ -117,8 +117,8 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, a lost end does not show
 	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
 		spans = append(spans, l.spans()...)
-		if c, found := l.newestChain(); found && c.beyond == nil {
-			_, lost := watermarks.complete(c)
+		if c, incarnation := l.newestChain(); incarnation && c.afterGap == nil {
+			_, lost := watermarks.completeUntil(c)
 			spans[len(spans)-1].Lost = lost != nil
 		}
 		return nil
@@ -177,7 +177,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 		return nil, err
 	}
 	known := r.packs
-	r.packs, r.unreadable = map[string][]placed{}, map[string]error{}
+	r.packs, r.unreadable = map[string][]locatedSection{}, map[string]error{}
 	var mu sync.Mutex
 	reading, failing := errgroup.WithContext(ctx)
 	reading.SetLimit(fetchesAtOnce)
@@ -191,13 +191,13 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				if errors.Is(err, ErrDamaged) { // perhaps only in transit
 					sections, err = r.indexOf(failing, o)
 				}
-				alone := errors.Is(err, errUnread) && r.bucketResponds(failing)
+				onlyThisPack := errors.Is(err, errUndelivered) && r.bucketResponds(failing)
 				mu.Lock()
 				defer mu.Unlock()
 				switch r.packs[o.Key] = sections; {
 				case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 					r.unreadable[o.Key] = &ObjectError{o.Key, err}
-				case alone:
+				case onlyThisPack:
 					r.unreadable[o.Key] = fmt.Errorf("read %s: %w", o.Key, err)
 				case err != nil && !errors.Is(err, bucket.ErrMissing):
 					return fmt.Errorf("read %s: %w", o.Key, err)
@@ -212,7 +212,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 // unreadableSince returns the error of a pack that cannot be read and may have changes after that time, or nil.
 func (r *Reader) unreadableSince(ms int64) error {
 	for key, err := range r.unreadable {
-		if made, _ := packTime(key); made >= ms {
+		if createdAt, _ := packTime(key); createdAt >= ms {
 			return err
 		}
 	}
@@ -223,21 +223,21 @@ func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([
 	return fetch(ctx, r.bucket, key, offset, length)
 }
 
-func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]placed, error) {
+func (r *Reader) indexOf(ctx context.Context, o bucket.Object) ([]locatedSection, error) {
 	return readIndex(r.cluster, o.Size, func(offset, length int64) ([]byte, error) { return r.fetch(ctx, o.Key, offset, length) })
 }
 
-// opened is a piece that is ready to be read: its sections, and their stored bytes unless those are too many.
-type opened struct {
-	sections []placed
+// openedPiece is a piece that is ready to be read: its sections, and their stored bytes unless those are too many.
+type openedPiece struct {
+	sections []locatedSection
 	stored   []byte
 	err      error
 }
 
-func (r *Reader) open(ctx context.Context, p piece) (o opened) {
+func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 	switch {
 	case p.packed != nil:
-		o.sections = []placed{*p.packed}
+		o.sections = []locatedSection{*p.packed}
 		if p.size() > maxFetched {
 			return o
 		}
@@ -258,8 +258,8 @@ func (r *Reader) open(ctx context.Context, p piece) (o opened) {
 	return o
 }
 
-// errEnough is what a user of sections returns when it needs no more.
-var errEnough = errors.New("enough")
+// errStopReading is what a user of sections returns when it needs no more.
+var errStopReading = errors.New("enough")
 
 // readPieces passes the content of each section of the pieces to use, in order. It fetches the next pieces meanwhile. The work of use on a
 // section is valid only if the result is nil.
@@ -268,20 +268,20 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	defer cancel()
-	ahead := make([]chan opened, len(pieces))
+	ahead := make([]chan openedPiece, len(pieces))
 	for i, p := range pieces {
 		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
 			if ahead[next] == nil {
-				ahead[next] = make(chan opened, 1)
+				ahead[next] = make(chan openedPiece, 1)
 				fetching.Go(func() {
 					if err := guard.Catch(func() error { ahead[next] <- r.open(ctx, pieces[next]); return nil }); err != nil {
-						ahead[next] <- opened{err: err}
+						ahead[next] <- openedPiece{err: err}
 					}
 				})
 			}
 		}
 		switch err := r.readPiece(ctx, p, <-ahead[i], use); {
-		case err == errEnough:
+		case err == errStopReading:
 			return nil
 		case err != nil:
 			return r.classify(ctx, p, err)
@@ -290,7 +290,7 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 	return nil
 }
 
-func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(extent, io.Reader) error) error {
+func (r *Reader) readPiece(ctx context.Context, p piece, o openedPiece, use func(extent, io.Reader) error) error {
 	if o.err != nil {
 		return o.err
 	}
@@ -311,7 +311,7 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 			}
 			continue
 		}
-		if err := unseal(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) }); err != nil {
+		if err := decodeSection(s.section, stored, r.identities, func(content io.Reader) error { return use(s.Extent, content) }); err != nil {
 			return err
 		}
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // threeRuns leaves the keyspace "a" as a base and three objects of changes, and returns the state after each of those.
-func (c *cluster) threeRuns(b catalog.Backup) (past []moment) {
+func (c *cluster) threeRuns(b catalog.Backup) (past []recordedState) {
 	c.startAll()
 	g := c.create("a")
 	c.configure(b)
@@ -145,7 +145,7 @@ func sampleObject(t testing.TB) []byte {
 func changesIn(stored []byte) (changes []change, err error) {
 	sections, err := readIndex(wire.ClusterID{1}, int64(len(stored)), func(offset, length int64) ([]byte, error) { return stored[offset:][:length], nil })
 	for _, s := range sections {
-		err = errors.Join(err, unseal(s.section, bytes.NewReader(stored[s.offset:]), nil, func(content io.Reader) error {
+		err = errors.Join(err, decodeSection(s.section, bytes.NewReader(stored[s.offset:]), nil, func(content io.Reader) error {
 			return readChanges(content, func(c change) error {
 				changes = append(changes, c)
 				return nil

@@ -17,13 +17,14 @@ import (
 // keyspace, or one that has replaced another. A restore would take those for the newest state, and the retention could erase them.
 //
 // So after a recovery the coordinator compares the folder with the catalog, before it saves a catalog there or deletes anything. If the
-// folder knows more, that is a fork: it stays as it is, and the cluster begins another life. Otherwise the life continues, and a mark tells
-// later coordinators that the catalogs beyond the recovery are the cluster's own. The keyspaces are shipped all the while.
+// folder knows more, that is a fork: it stays as it is, and the cluster begins another incarnation. Otherwise the incarnation continues,
+// and a marker object tells later coordinators that the catalogs beyond the recovery are the cluster's own. The keyspaces are shipped all
+// the while.
 
 // reconciliation names a folder, and a recovery that it agrees with.
 type reconciliation struct {
-	place backupLocation
-	index wire.Index
+	location backupLocation
+	index    wire.Index
 }
 
 func reconciliationOf(view *catalog.View) reconciliation {
@@ -35,33 +36,33 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
 }
 
-// reconcile compares the folder with the recoveries in view that it has no mark of. The next round acts on a fork that it finds.
+// reconcile compares the folder with the recoveries in view that it has no marker of. The next round acts on a fork that it finds.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
-	markOf := func(e epoch.Epoch) string { return fmt.Sprint(recoveriesFolder(t.cluster), uint64(e)) }
-	marks := map[string]bool{}
+	markerKey := func(e epoch.Epoch) string { return fmt.Sprint(recoveriesFolder(t.cluster), uint64(e)) }
+	markers := map[string]bool{}
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
 		if err != nil {
 			return err
 		}
-		marks[o.Key] = true
+		markers[o.Key] = true
 	}
 	r := view.Recovery()
-	open := r.Forks
+	unchecked := r.Forks
 	for i, f := range r.Forks {
-		if f.Epoch == 0 || marks[markOf(f.Epoch)] { // a mark also covers the recoveries before its own
-			open = r.Forks[i+1:]
+		if f.Epoch == 0 || markers[markerKey(f.Epoch)] { // a marker also covers the recoveries before its own
+			unchecked = r.Forks[i+1:]
 		}
 	}
-	if len(open) == 0 {
+	if len(unchecked) == 0 {
 		s.reconciled.Store(reconciliationOf(view))
 		return nil
 	}
-	fork, err := t.findLostChanges(ctx, view, open)
+	fork, err := t.findLostChanges(ctx, view, unchecked)
 	if err != nil || fork != "" {
 		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
-	if err = t.bucket.Put(ctx, markOf(r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
+	if err = t.bucket.Put(ctx, markerKey(r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
 	return err
@@ -92,9 +93,9 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 }
 
 // PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If the folder has a later state of the
-// group, or cannot be listed, the backup begins another life, and PrepareRecovery reports that. In the old folder, the lost state would
+// group, or cannot be listed, the backup begins another incarnation, and PrepareRecovery reports that. In the old folder, the lost state would
 // count as the newest until the log had passed its index, and would then expire although it is the last copy of some writes.
-func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
+func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newIncarnation bool, _ error) {
 	settings := s.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
@@ -111,11 +112,11 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	if !s.mayBeAhead(ctx, t, id, keptUpTo) {
 		return false, nil
 	}
-	if !s.mayBeginLife() {
+	if !s.mayBeginIncarnation() {
 		return false, refusal("the upgrade is not finalized")
 	}
-	// Once the catalog has the new life, a bucket that is down must not hold up the recovery.
-	if err := s.beginLife(ctx, *t); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
+	// Once the catalog has the new incarnation, a bucket that is down must not hold up the recovery.
+	if err := s.beginIncarnation(ctx, *t); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}
 	return true, nil

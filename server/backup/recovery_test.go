@@ -31,7 +31,7 @@ import (
 type lostCluster struct {
 	*cluster
 	groups map[string]wire.GroupID
-	past   map[string][]moment
+	past   map[string][]recordedState
 }
 
 // Making a backup costs more than reading it, so each check gets a copy of the same one.
@@ -39,10 +39,10 @@ func TestRecovery(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		x, original := newLostCluster(c), c.source.URL
 		for i, try := range []func(){
-			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
-			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
+			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.flakyConnectionIsNotDamage,
+			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyReportsMissingObjects, x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
 			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
-			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyLifeIsNotTheLatest,
+			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
 			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
@@ -53,7 +53,7 @@ func TestRecovery(t *testing.T) {
 
 func newLostCluster(c *cluster) *lostCluster {
 	c.startAll()
-	x, names := &lostCluster{c, map[string]wire.GroupID{}, map[string][]moment{}}, []string{"a", "b", "gone"}
+	x, names := &lostCluster{c, map[string]wire.GroupID{}, map[string][]recordedState{}}, []string{"a", "b", "gone"}
 	ctx, s := c.t.Context(), c.nodes[1]
 	admin := s.host.Admin()
 	for _, name := range names {
@@ -77,7 +77,7 @@ func newLostCluster(c *cluster) *lostCluster {
 	c.wait(2 * shipInterval)
 	target, err := s.open(s.host.View().Backup())
 	check(c.t, err)
-	_, err = sweep(ctx, target, s.host.View, time.Now())
+	_, err = applyRetention(ctx, target, s.host.View, time.Now())
 	check(c.t, err)
 	c.killAll()
 	return x
@@ -101,7 +101,7 @@ func (x *lostCluster) flip(pieces ...piece) {
 }
 
 // sortThrough sorts the packs, with b in front of the bucket.
-func (x *lostCluster) sortThrough(b *faulty) error {
+func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	r := x.readerThrough(b)
 	packs, err := listPacks(x.t.Context(), r.bucket, r.cluster)
 	check(x.t, err)
@@ -131,7 +131,7 @@ func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[
 		body, err := io.ReadAll(group)
 		check(x.t, err)
 		if g, _ := saved.Catalog().FindGroup(group.Group); g.Name != "" {
-			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m moment) bool { return m.sum == sha256.Sum256(body) })
+			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m recordedState) bool { return m.sum == sha256.Sum256(body) })
 		}
 	}
 	if !maps.Equal(got, want) {
@@ -146,7 +146,7 @@ func (x *lostCluster) assembleWhole(r *Reader) Assembled {
 	return made
 }
 
-func (x *lostCluster) says(what any, parts ...string) {
+func (x *lostCluster) expectMentions(what any, parts ...string) {
 	x.t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(fmt.Sprint(what), part) {
@@ -164,13 +164,13 @@ func (x *lostCluster) olderBaseIsUsedInstead() {
 	base := x.pieces("a", kindBase)[1]
 	x.flip(base)
 	x.expect("a", Moment{}, x.past["a"][2])
-	x.says(x.assembleWhole(x.reader()).Avoided, base.object.Key)
-	x.says(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
+	x.expectMentions(x.assembleWhole(x.reader()).Avoided, base.object.Key)
+	x.expectMentions(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
 }
 
 // The sorted object has only its later sections intact, and the packs only the first.
 func (x *lostCluster) overlappingCopyIsUsedInstead() {
-	check(x.t, x.sortThrough(&faulty{keeps: true}))
+	check(x.t, x.sortThrough(&faultyBucket{keeps: true}))
 	for _, p := range x.pieces("a", kindChanges) {
 		if p.Revision > x.past["a"][0].revision {
 			x.flip(p)
@@ -187,12 +187,12 @@ func (x *lostCluster) damagedEndIsNamed() {
 	before, last := x.past["a"][1], x.past["a"][2]
 	for _, m := range []Moment{{}, {Time: last.time}, {Revision: last.revision}} {
 		_, err := x.restored("a", m)
-		x.says(err, "damaged", fmt.Sprint("--revision ", before.revision))
+		x.expectMentions(err, "damaged", fmt.Sprint("--revision ", before.revision))
 	}
 	x.expect("a", Moment{Revision: before.revision}, before)
 	x.expect("a", Moment{Time: before.time}, before)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
-	x.says(made.Lacking, "keyspace a ends early")
+	x.expectMentions(made.Lacking, "keyspace a ends early")
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
@@ -200,17 +200,17 @@ func (x *lostCluster) lostTenantsStopNoOther() {
 	check(x.t, err)
 	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})
-	x.says(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
+	x.expectMentions(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
 	if terms, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
 		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", terms, err)
 	}
 }
 
-func (x *lostCluster) badLineIsNoDamage() {
+func (x *lostCluster) flakyConnectionIsNotDamage() {
 	broken := func(_ string, _ int, body []byte) io.Reader {
 		return io.MultiReader(bytes.NewReader(body[:min(len(body), 100)]), iotest.ErrReader(io.ErrUnexpectedEOF))
 	}
-	check(x.t, x.sortThrough(&faulty{answer: broken}))
+	check(x.t, x.sortThrough(&faultyBucket{respond: broken}))
 	back := time.Now().Add(20 * time.Second)
 	down := func(_ string, _ int, body []byte) io.Reader {
 		if time.Now().Before(back) {
@@ -224,31 +224,31 @@ func (x *lostCluster) badLineIsNoDamage() {
 		}
 		return bytes.NewReader(body)
 	}
-	for _, answer := range []func(string, int, []byte) io.Reader{down, broken, garbled} {
-		check(x.t, x.latestFaults(x.readerThrough(&faulty{answer: answer, breaksListings: true})))
-		if made := x.assembleWhole(x.readerThrough(&faulty{answer: answer, breaksListings: true})); len(made.Avoided) > 0 {
+	for _, respond := range []func(string, int, []byte) io.Reader{down, broken, garbled} {
+		check(x.t, x.latestFaults(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true})))
+		if made := x.assembleWhole(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true})); len(made.Avoided) > 0 {
 			x.t.Error(made.Avoided)
 		}
 	}
 }
 
 func (x *lostCluster) badSectorIsNoDamage() {
-	check(x.t, x.sortThrough(&faulty{}))
+	check(x.t, x.sortThrough(&faultyBucket{}))
 	base := x.pieces("a", kindBase)[1].object.Key
-	r := x.readerThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
+	r := x.readerThrough(&faultyBucket{respond: func(key string, _ int, body []byte) io.Reader {
 		if key == base {
 			return iotest.ErrReader(syscall.EIO)
 		}
 		return bytes.NewReader(body)
 	}})
-	x.says(x.assembleWhole(r).Avoided, base)
+	x.expectMentions(x.assembleWhole(r).Avoided, base)
 	if err := x.latestFaults(r); err == nil || IsUnsound(err) {
 		x.t.Errorf("verify says %v", err)
 	}
 }
 
 func (x *lostCluster) packsAreFetchedOnce() {
-	b := &faulty{}
+	b := &faultyBucket{}
 	r := x.readerThrough(b)
 	r.freeSpace = func(string) (int64, error) { return 1 << 40, nil }
 	x.assembleWhole(r)
@@ -259,15 +259,15 @@ func (x *lostCluster) packsAreFetchedOnce() {
 	}
 }
 
-func (x *lostCluster) verifyMissesWhatIsGone() {
-	check(x.t, x.sortThrough(&faulty{}))
+func (x *lostCluster) verifyReportsMissingObjects() {
+	check(x.t, x.sortThrough(&faultyBucket{}))
 	x.flip(x.pieces("a", kindBase)[0], x.pieces("gone", kindBase)[1])
 	check(x.t, x.latestFaults(x.reader()))
 	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
 	_, faults := x.verify()
-	x.says(faults, "keyspace b is in the saved catalog", "/a/", "/gone/")
+	x.expectMentions(faults, "keyspace b is in the saved catalog", "/a/", "/gone/")
 	check(x.t, os.RemoveAll(x.files("groups/0")[0]))
-	x.says(x.latestFaults(x.reader()), "the catalog is missing")
+	x.expectMentions(x.latestFaults(x.reader()), "the catalog is missing")
 }
 
 func (x *lostCluster) tooLittleSpaceIsRefused() {
@@ -279,7 +279,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 		return free, nil
 	}
 	_, err := r.Restore(x.t.Context(), "a", Moment{})
-	x.says(err, "keyspace a needs 49 MiB")
+	x.expectMentions(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
 	x.assembleWhole(r)
 	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !fileutil.IsDiskFull(err) {
@@ -316,11 +316,11 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 }
 
 func (x *lostCluster) purgeLeavesTheOthers() {
-	check(x.t, x.sortThrough(&faulty{keeps: true}))
+	check(x.t, x.sortThrough(&faultyBucket{keeps: true}))
 	check(x.t, os.RemoveAll(x.files("keyspaces/a")[0])) // so that it depends on the new packs
 	ids, err := x.reader().Deleted(x.t.Context(), slices.Collect(maps.Values(x.groups)))
 	check(x.t, err)
-	if done, err := x.readerThrough(&faulty{truncates: true}).Purge(x.t.Context(), ids); err == nil || done.Objects == 0 {
+	if done, err := x.readerThrough(&faultyBucket{truncates: true}).Purge(x.t.Context(), ids); err == nil || done.Objects == 0 {
 		x.t.Errorf("in a bucket that stores nothing: %+v, %v", done, err)
 	}
 	_, err = x.reader().Purge(x.t.Context(), ids)
@@ -336,13 +336,13 @@ func (x *lostCluster) purgeLeavesTheOthers() {
 }
 
 func (x *lostCluster) sortingKeepsPacksUntilReadBack() {
-	x.says(x.sortThrough(&faulty{truncates: true}), " back: ")
+	x.expectMentions(x.sortThrough(&faultyBucket{truncates: true}), " back: ")
 	x.assembleWhole(x.reader())
 }
 
 func (x *lostCluster) sortingPassesABadSector() {
 	first := x.files("packs/*")[0]
-	check(x.t, x.sortThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
+	check(x.t, x.sortThrough(&faultyBucket{respond: func(key string, _ int, body []byte) io.Reader {
 		if strings.HasSuffix(first, key) {
 			return iotest.ErrReader(syscall.EIO)
 		}
@@ -355,7 +355,7 @@ func (x *lostCluster) sortingPassesABadSector() {
 
 // All of b is lost, and an earlier group has a base under that name.
 func (x *lostCluster) predecessorIsNotTheLatest() {
-	check(x.t, x.sortThrough(&faulty{}))
+	check(x.t, x.sortThrough(&faultyBucket{}))
 	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
 	r, ctx := x.reader(), x.t.Context()
 	s, err := r.Restore(ctx, "a", Moment{})
@@ -366,7 +366,7 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 		return w.add(e, parentHash{}, s.machine.WriteState)
 	}))
 	_, err = x.restored("b", Moment{})
-	x.says(err, "gives the one before")
+	x.expectMentions(err, "gives the one before")
 	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
 }
 
@@ -375,7 +375,7 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 	r, bases := x.reader(), x.pieces("a", kindBase)
 	lose := func(p piece) {
 		_, err := r.readPacks(x.t.Context())
-		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s placed) bool { return s.Extent == p.extent })))
+		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s locatedSection) bool { return s.Extent == p.extent })))
 	}
 	lose(bases[1])
 	lose(x.pieces("a", kindChanges)[1])
@@ -396,19 +396,19 @@ func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	}
 }
 
-func (x *lostCluster) emptyLifeIsNotTheLatest() {
+func (x *lostCluster) emptyIncarnationIsNotTheLatest() {
 	r := x.reader()
-	check(x.t, r.bucket.Put(x.t.Context(), entry{newLife(), newLife(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
-	if got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife}); err != nil || got.id != r.cluster {
+	check(x.t, r.bucket.Put(x.t.Context(), seriesEntry{newIncarnationID(), newIncarnationID(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
+	if got, err := chooseIncarnation(x.t.Context(), r.bucket, Source{Life: LatestLife}); err != nil || got.id != r.cluster {
 		x.t.Errorf("the latest is %v, %v", got.id, err)
 	}
 }
 
-// faulty is a bucket that misbehaves, and counts the downloads of each key.
-type faulty struct {
+// faultyBucket is a bucket that misbehaves, and counts the downloads of each key.
+type faultyBucket struct {
 	bucket.Bucket
-	// answer, if set, makes the body of the nth download of a key.
-	answer func(key string, nth int, body []byte) io.Reader
+	// respond, if set, makes the body of the nth download of a key.
+	respond func(key string, nth int, body []byte) io.Reader
 	// With keeps nothing is deleted, with truncates a Put loses a byte, and with breaksListings every other listing breaks off.
 	keeps, truncates, breaksListings bool
 
@@ -417,27 +417,27 @@ type faulty struct {
 	listings int
 }
 
-func (x *lostCluster) readerThrough(b *faulty) *Reader {
+func (x *lostCluster) readerThrough(b *faultyBucket) *Reader {
 	r := x.reader()
 	b.Bucket, b.gets = r.bucket.(retryingBucket).Bucket, map[string]int{}
 	r.bucket = retryingBucket{b}
 	return r
 }
 
-func (b *faulty) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+func (b *faultyBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.gets[key]++; b.answer == nil {
+	if b.gets[key]++; b.respond == nil {
 		return b.Bucket.Get(ctx, key, offset, length)
 	}
 	body, err := fetch(ctx, b.Bucket, key, offset, length)
 	if err != nil {
 		return nil, err
 	}
-	return io.NopCloser(b.answer(key, b.gets[key], body)), nil
+	return io.NopCloser(b.respond(key, b.gets[key], body)), nil
 }
 
-func (b *faulty) Put(ctx context.Context, key string, r io.Reader) error {
+func (b *faultyBucket) Put(ctx context.Context, key string, r io.Reader) error {
 	body, err := io.ReadAll(r)
 	if b.truncates {
 		body = body[:len(body)-1]
@@ -445,14 +445,14 @@ func (b *faulty) Put(ctx context.Context, key string, r io.Reader) error {
 	return errors.Join(err, b.Bucket.Put(ctx, key, bytes.NewReader(body)))
 }
 
-func (b *faulty) Delete(ctx context.Context, keys []string) error {
+func (b *faultyBucket) Delete(ctx context.Context, keys []string) error {
 	if b.keeps {
 		return nil
 	}
 	return b.Bucket.Delete(ctx, keys)
 }
 
-func (b *faulty) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+func (b *faultyBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		n := 0
 		for o, err := range b.Bucket.List(ctx, folder) {

@@ -29,14 +29,14 @@ type audits struct {
 	results map[flotilla.GroupID]auditResult
 	// failed says when each group was found incomplete, until an audit finds it complete. Its result counts as complete once the work is done.
 	failed map[flotilla.GroupID]time.Time
-	// lacking names the groups that this node's last audit has found incomplete, sorted.
-	lacking []string
+	// incomplete names the groups that this node's last audit has found incomplete, sorted.
+	incomplete []string
 }
 
 func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
 
-// noteDamage asks for an audit, in which that piece counts as missing.
-func (t *target) noteDamage(id pieceID) {
+// reportDamage asks for an audit, in which that piece counts as missing.
+func (t *target) reportDamage(id pieceID) {
 	if t.audits == nil {
 		return
 	}
@@ -50,7 +50,7 @@ func (a *audits) isDamaged(p piece) bool {
 	return found || p.object.Size <= int64(trailerBytes)
 }
 
-func (a *audits) take(r auditResult) {
+func (a *audits) setResult(r auditResult) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r.Seen = max(r.Seen, a.results[r.Group].Seen)
@@ -59,7 +59,7 @@ func (a *audits) take(r auditResult) {
 
 // record stores a result that comes from an audit.
 func (a *audits) record(r auditResult) {
-	a.take(r)
+	a.setResult(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.failed == nil {
@@ -86,8 +86,8 @@ func (a *audits) of(g flotilla.GroupID) *auditResult {
 	return &r
 }
 
-// done drops the work for a group. If something is still missing, the next audit asks again.
-func (a *audits) done(g flotilla.GroupID) { a.take(auditResult{Group: g}) }
+// clearWork drops the work for a group. If something is still missing, the next audit asks again.
+func (a *audits) clearWork(g flotilla.GroupID) { a.setResult(auditResult{Group: g}) }
 
 func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	a.mu.Lock()
@@ -96,27 +96,27 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	maps.DeleteFunc(a.failed, func(g flotilla.GroupID, _ time.Time) bool { return gone(g) })
 }
 
-// setLacking reports whether one of the names is new.
-func (a *audits) setLacking(names []string) (changed bool) {
+// setIncomplete reports whether one of the names is new.
+func (a *audits) setIncomplete(names []string) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, name := range names {
-		if _, known := slices.BinarySearch(a.lacking, name); !known {
+		if _, known := slices.BinarySearch(a.incomplete, name); !known {
 			changed = true
 			a.losses.Add(1)
 		}
 	}
-	a.lacking = names
+	a.incomplete = names
 	return changed
 }
 
-func (a *audits) lackingNow() []string {
+func (a *audits) incompleteGroups() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.lacking
+	return a.incomplete
 }
 
-func firstOf(names []string) string {
+func abbreviateNames(names []string) string {
 	const maxCount = 4
 	if len(names) > maxCount {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxCount], ", "), len(names)-maxCount)
@@ -125,20 +125,20 @@ func firstOf(names []string) string {
 }
 
 // refill adds to the pack what an audit has found missing of a keyspace: the commands if the log still has them, and otherwise a base.
-func (s *Shipper) refill(p *pack, t *target, d due) error {
+func (s *Shipper) refill(p *pack, t *target, d dueKeyspace) error {
 	r := s.audits.of(d.group.ID)
 	at, known, _ := s.tracker.position(d.group.ID)
 	if !known || !r.asksForWork() {
 		return nil
 	}
-	defer func() { s.audits.take(*r) }()
-	for least := max(p.bytesLeft-maxShareBytes, 0); len(r.Holes) > 0; {
-		if p.bytesLeft <= least {
+	defer func() { s.audits.setResult(*r) }()
+	for floor := max(p.bytesLeft-maxShareBytes, 0); len(r.Holes) > 0; {
+		if p.bytesLeft <= floor {
 			p.more = true
 			return nil
 		}
 		h := &r.Holes[0]
-		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-least)
+		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-floor)
 		if err != nil || last == h.From || !allTimed(commands) {
 			r.Baseless, r.Holes = r.Baseless || h.Needed, r.Holes[1:]
 			continue
@@ -161,10 +161,10 @@ func (s *Shipper) refill(p *pack, t *target, d due) error {
 
 // findTakeOver reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
 // a snapshot lacks them, and a new base would leave a gap.
-func (s *Shipper) findTakeOver(t *target, d due, at position) bool {
+func (s *Shipper) findTakeOver(t *target, d dueKeyspace, at position) bool {
 	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
-	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
+	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Positions: []position{at}}) {
 		if a.Err == nil {
 			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group}) // the local position may be outdated too
 			return true
@@ -175,12 +175,12 @@ func (s *Shipper) findTakeOver(t *target, d due, at position) bool {
 
 func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
-	if g.Series != s.followSeries() || len(g.Tell) != 1 {
+	if g.Series != s.followSeries() || len(g.Positions) != 1 {
 		return none, refusal
 	}
-	s.tracker.merge(g.Series, g.Tell)
-	at, _, _ := s.tracker.position(g.Tell[0].Group)
-	if at.Index > g.Tell[0].Index {
+	s.tracker.merge(g.Series, g.Positions)
+	at, _, _ := s.tracker.position(g.Positions[0].Group)
+	if at.Index > g.Positions[0].Index {
 		return none, nil
 	}
 	m := s.node.Store().Lookup(at.Group)

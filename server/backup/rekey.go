@@ -6,8 +6,9 @@ import (
 	"flotilla/catalog"
 )
 
-// Other keys begin a series, because each keyspace needs a base that they open. But what was shipped is still there. So the changes
-// continue from where they are, and no moment is lost while the bases are being uploaded.
+// New encryption keys begin a new series (a run of the backup with one location and one set of keys), because each keyspace needs a base
+// that they open. But what was shipped is still there. So the changes continue from where they are, and no moment is lost while the bases
+// are being uploaded.
 
 // onlyRekeyed reports whether a backup stays at its location, and has other keys.
 func onlyRekeyed(was, now catalog.Backup) bool {

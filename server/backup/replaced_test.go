@@ -57,7 +57,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		c.lead(0, 1)
 		c.lead(old, 3)
 		c.wait(time.Second)
-		c.net.Cut(c.addrs[1], c.addrs[3]) // the way to the keyspace's leader is through node 2
+		c.net.Cut(c.addrs[1], c.addrs[3]) // the route to the keyspace's leader is through node 2
 		made := c.replace(s, "a", old)
 		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
 			t.Errorf("the notes: %s", notes)

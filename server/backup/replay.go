@@ -70,7 +70,7 @@ func (s *State) Close() error {
 }
 
 // Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns. Where an object
-// cannot be used, it takes any other way to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
+// cannot be used, it takes any other chain to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -84,14 +84,14 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err != nil {
 			return err
 		}
-		c, err := choose(histories, m)
+		c, err := chooseChain(histories, m)
 		if err != nil {
 			return errors.Join(r.unreadableSince(c.end.Last), err)
 		}
 		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
 			return err
 		}
-		if s, err = r.follow(ctx, historyOf(histories, c), c, m); err != nil && s != nil {
+		if s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m); err != nil && s != nil {
 			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
 		}
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
@@ -100,7 +100,7 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err := r.unreadableSince(c.end.Last); err != nil {
 			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
-		if s.Complete, err = watermarks.complete(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
+		if s.Complete, err = watermarks.completeUntil(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
 		}
 		if s.Successor, err = r.lostSuccessor(ctx, histories); s.Successor != 0 && m.Time.IsZero() {
@@ -168,7 +168,7 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 		})
 	}
 	if err != nil {
-		return nil, errors.Join(scratchFault(err), s.Close())
+		return nil, errors.Join(wrapScratchError(err), s.Close())
 	}
 	return s, nil
 }
@@ -183,13 +183,13 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		continuity, last := newContinuityCheck(have, s.parentHash, e, content), flotilla.Command{}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
-				continuity.pass(c)
+				continuity.skip(c)
 				return nil
 			}
 			if keepGoing, err := wanted(c); err != nil {
 				return err
 			} else if !keepGoing {
-				return errEnough
+				return errStopReading
 			}
 			if err := continuity.check(); err != nil {
 				return err
@@ -222,7 +222,7 @@ func (s *State) flush() error {
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0
 	_, s.Revision = s.machine.Latest()
-	return scratchFault(err)
+	return wrapScratchError(err)
 }
 
 // sum returns the SHA-256 of the state.

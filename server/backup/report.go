@@ -16,17 +16,17 @@ import (
 	"flotilla/server/survey"
 )
 
-// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
+// keyspaceStatus returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
 // that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
-func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
+func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	defer s.guard.Recover(g, "the status of the backup", nil)
 	if s.followSeries() == 0 {
 		return nil
 	}
-	placed, _ := s.host.View().FindGroup(g)
+	group, _ := s.host.View().FindGroup(g)
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
-	if answers := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !answers || placed.Until != 0 {
+	if reports := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !reports || group.Until != 0 {
 		return nil
 	}
 	f := &protocol.KeyspaceBackup{Revision: p.Revision}
@@ -53,10 +53,10 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return f
 }
 
-// late returns the names of the keyspaces led here whose backup is lateAfter behind, and the largest lag of all.
-func (s *Shipper) late() (names []string, worst float64) {
+// laggingKeyspaces returns the names of the keyspaces led here whose backup is lateAfter behind, and the largest lag of all.
+func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 	for _, id := range s.tracker.openGroups() {
-		if f := s.figures(id); f != nil {
+		if f := s.keyspaceStatus(id); f != nil {
 			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
 				g, _ := s.host.View().FindGroup(id)
 				names = append(names, g.Name)
@@ -72,17 +72,17 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	warn := func(kind *findings.Kind, text, next string) {
 		list = append(list, emit.OnNode(self, kind, text, next))
 	}
-	if names, worst := s.late(); len(names) > 0 {
+	if names, worst := s.laggingKeyspaces(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
 		warn(findings.BackupBehind, fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
 			fmt.Sprintf("check the way from node %d to the bucket; writes go on meanwhile", self))
 	}
-	if names := s.audits.lackingNow(); len(names) > 0 {
-		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
+	if names := s.audits.incompleteGroups(); len(names) > 0 {
+		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
-	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
-		warn(findings.BackupFailing, fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newLifeAdvice)
+	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
+		warn(findings.BackupFailing, fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newIncarnationAdvice)
 	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes); why != "" {
 		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
 	}
@@ -98,12 +98,12 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 	return []prometheus.Collector{
 		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 { return oneIf[s.series.Load() != 0] }),
 		gauge("behind_seconds", "The age of the oldest change that the backup lacks, among the keyspaces led here.", func() float64 {
-			_, worst := s.late()
+			_, worst := s.laggingKeyspaces()
 			return worst
 		}),
 		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.workErrors.any()] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
-			func() float64 { return float64(len(s.audits.lackingNow())) }),
+			func() float64 { return float64(len(s.audits.incompleteGroups())) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_losses_total", Help: "How often a group was found incomplete in the bucket."},
 			func() float64 { return float64(s.audits.losses.Load()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
@@ -130,7 +130,7 @@ type workErrors struct {
 	of  map[string]error
 }
 
-func (t *workErrors) note(work string, err error) {
+func (t *workErrors) record(work string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch was := t.of[work]; {

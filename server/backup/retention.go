@@ -13,40 +13,40 @@ import (
 
 const dayMillis = 24 * 60 * 60 * 1000
 
-// sweep deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
+// applyRetention deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
 // is shipped, or the zero time. view returns the present catalog.
-func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, err error) {
-	if next, err = sweepOnce(ctx, t, view, now); err != nil { // a full bucket takes the marks only after the first deletions
-		next, err = sweepOnce(ctx, t, view, now)
+func applyRetention(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, err error) {
+	if next, err = applyRetentionOnce(ctx, t, view, now); err != nil { // a full bucket accepts the marker objects only after the first deletions
+		next, err = applyRetentionOnce(ctx, t, view, now)
 	}
 	return next, err
 }
 
-// sweepOnce continues if it cannot write a mark, and then deletes all that does not depend on one.
-func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
+// applyRetentionOnce continues if it cannot write a marker object, and then deletes all that does not depend on one.
+func applyRetentionOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
 	var toDelete []string
-	var unmarked, unread error
-	mark := func(e extent) bool {
-		if unmarked == nil {
-			unmarked = putEmpty(ctx, t, e)
+	var markerErr, readErr error
+	putMarker := func(e extent) bool {
+		if markerErr == nil {
+			markerErr = putEmpty(ctx, t, e)
 		}
-		return unmarked == nil
+		return markerErr == nil
 	}
 	visit := func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
 		deleted := isDeleted(view(), e.Group) // a group that this catalog has never contained does not count as deleted
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{Kind: kindEnded, Group: e.Group, Name: e.Name, First: now.UnixMilli(), Last: now.UnixMilli()}
-			if mark(ended) {
+			if putMarker(ended) {
 				l.pieces = append(l.pieces, piece{extent: ended})
 			}
 		}
 		expired, due, err := l.safelyExpired(ctx, t, deleted, now)
-		unread = cmp.Or(unread, err)
+		readErr = cmp.Or(readErr, err)
 		if len(expired) > 0 && len(expired) < len(l.pieces) && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
 			began := expired[0].extent // without it, the moments that go would seem to be those of an earlier keyspace of this name
 			began.Kind = kindBegan
-			if !mark(began) {
+			if !putMarker(began) {
 				expired = expired[1:] // the first base says the same
 			}
 		}
@@ -63,7 +63,7 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 			return next, err
 		}
 	}
-	return next, cmp.Or(t.bucket.Delete(ctx, toDelete), unmarked, unread)
+	return next, cmp.Or(t.bucket.Delete(ctx, toDelete), markerErr, readErr)
 }
 
 // putEmpty stores an object whose name carries all its information.
@@ -71,22 +71,22 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(*objectWriter) error { return nil })
 }
 
-// safelyExpired is expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
+// safelyExpired returns the same as expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
 func (l *keyspaceHistory) safelyExpired(ctx context.Context, t *target, deleted bool, now time.Time) (expired []piece, due int64, _ error) {
 	expired, due = l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
-	bases, going := l.ofKind(kindBase), len((&keyspaceHistory{expired}).ofKind(kindBase))
-	if going == 0 || going == len(bases) {
+	bases, expiredBases := l.ofKind(kindBase), len((&keyspaceHistory{expired}).ofKind(kindBase))
+	if expiredBases == 0 || expiredBases == len(bases) {
 		return expired, due, nil
 	}
-	next, r := bases[going].object, &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
-	var bad []placed
+	next, r := bases[expiredBases].object, &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
+	var bad []locatedSection
 	sections, err := r.indexOf(ctx, next)
 	if err == nil {
 		bad, err = badSections(ctx, r.bucket, next.Key, sections)
 	}
 	switch {
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
-		t.noteDamage(bases[going].id())
+		t.reportDamage(bases[expiredBases].id())
 		rest := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.object == next })
 		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
 	case err != nil:
@@ -101,13 +101,13 @@ func (l *keyspaceHistory) safelyExpired(ctx context.Context, t *target, deleted 
 // since its end. Of the snapshots of a group that is not a keyspace, the newest stays, and the last of each day within keep. So do the
 // catalogs on both sides of a deletion, because the earlier one has the last trust and settings of that keyspace.
 func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
-	soon := func(at int64) {
+	dueAt := func(at int64) {
 		if at > now && (due == 0 || at < due) {
 			due = at
 		}
 	}
 	for _, p := range l.ofKind(kindEnded) {
-		if soon(p.Last + keep); deleted && p.Last+keep <= now {
+		if dueAt(p.Last + keep); deleted && p.Last+keep <= now {
 			return slices.Concat(slices.DeleteFunc(slices.Clone(l.pieces), func(x piece) bool { return x.Kind == kindEnded }), l.ofKind(kindEnded)), 0
 		}
 	}
@@ -116,16 +116,16 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		p, next := snapshots[i], snapshots[i+1]
 		later := snapshots[min(i+2, len(snapshots)-1)]                       // a snapshot is named before it is made, so its name may lack a deletion
 		if p.Revision != later.Revision && later.Last+keep+dayMillis > now { // the day allows for the keyspace's end being marked later
-			soon(later.Last + keep + dayMillis)
+			dueAt(later.Last + keep + dayMillis)
 		} else if p.Last+keep <= now || p.Last/dayMillis == next.Last/dayMillis && p.Revision == snapshots[max(i-1, 0)].Revision {
 			expired = append(expired, p)
 		} else {
-			soon(p.Last + keep)
+			dueAt(p.Last + keep)
 		}
 	}
 	bases, needed := l.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
-		if soon(bases[i].Last + keep); bases[i].Last+keep <= now {
+		if dueAt(bases[i].Last + keep); bases[i].Last+keep <= now {
 			needed = i
 		}
 	}

@@ -22,8 +22,8 @@ const (
 	stallTimeout = 30 * time.Second
 )
 
-// errUnread marks an object that the bucket has not delivered. That says nothing about its content.
-var errUnread = errors.New("the bucket does not deliver it")
+// errUndelivered marks an object that the bucket has not delivered. That says nothing about its content.
+var errUndelivered = errors.New("the bucket does not deliver it")
 
 // retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes so many requests that some will.
 type retryingBucket struct{ bucket.Bucket }
@@ -43,7 +43,7 @@ func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outageTimeout && syncutil.Sleep(ctx, o.backoff) == nil
 }
 
-// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUnread, and that of ctx.
+// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUndelivered, and that of ctx.
 func (b retryingBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
 }
@@ -79,7 +79,7 @@ func (d *download) Read(b []byte) (int, error) {
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
 		default:
-			d.err = fmt.Errorf("%w: %v", errUnread, err) // the cause may be an EOF, or the cancellation of a stalled request
+			d.err = fmt.Errorf("%w: %v", errUndelivered, err) // the cause may be an EOF, or the cancellation of a stalled request
 		}
 	}
 	return 0, d.err

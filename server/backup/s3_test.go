@@ -24,11 +24,11 @@ func TestShipsToS3(t *testing.T) {
 				return nil
 			})
 		}
-		shipped := func() bool { return s.figures(g).BehindSeconds == 0 }
+		shipped := func() bool { return s.keyspaceStatus(g).BehindSeconds == 0 }
 		await("the base", shipped)
 		server.Fail(s3test.Denied)
 		first := c.apply(g, put("k", "1", 0))
-		await("the warning", func() bool { return s.figures(g).Error != "" })
+		await("the warning", func() bool { return s.keyspaceStatus(g).Error != "" })
 		server.Fail(nil)
 		second := c.apply(g, put("k", "2", 0))
 		await("catching up", shipped)

@@ -39,8 +39,8 @@ func (r *Reader) free(dir string) (int64, error) {
 	return fileutil.FreeSpace(dir)
 }
 
-// scratchFault marks an error of a replay that has run out of space.
-func scratchFault(err error) error {
+// wrapScratchError marks an error of a replay that has run out of space.
+func wrapScratchError(err error) error {
 	if fileutil.IsDiskFull(err) && !errors.Is(err, ErrScratch) {
 		return fmt.Errorf("%w: %w", ErrScratch, err)
 	}
@@ -140,11 +140,11 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 			return nil
 		})
 		if err == nil && (e.To >= c.end.To || m.precedes(piece{extent: e})) {
-			return errEnough
+			return errStopReading
 		}
 		return err
 	})
-	if isFault(err) || errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) {
+	if isPieceError(err) || errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) {
 		err = nil
 	}
 	return f, err

@@ -67,8 +67,8 @@ type Shipper struct {
 	seenAt int64
 	// waiting says that the last round could not ship yet, for a transient reason. left has the keyspaces with a backlog
 	// that it has left to another leader.
-	waiting bool
-	left    []flotilla.GroupID
+	waiting      bool
+	ledElsewhere []flotilla.GroupID
 	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
@@ -88,11 +88,11 @@ type Shipper struct {
 // target is the settings of a backup, ready for use.
 type target struct {
 	settings catalog.Backup
-	// cluster is the id of the cluster's present life, which names the folder.
+	// cluster is the id of the cluster's present incarnation, which names the folder.
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
-	// audits is notified of damage, unless it is nil. forkMarked says that the mark of a fork is stored.
+	// audits is notified of damage, unless it is nil. forkMarked says that the marker object of a fork is stored.
 	audits     *audits
 	forkMarked bool
 }
@@ -125,7 +125,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	gossipService.Serve(s.host, s.serveGossip)
 	probeService.Serve(s.host, s.serveProbe)
 	node.SetShipper(keyspaceObserver{s})
-	node.SetBackupFigures(s.figures)
+	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
@@ -179,8 +179,8 @@ func (s *Shipper) followSeries() uint64 {
 	return now.Series
 }
 
-// recoverReplacedEarlier corrects bygone after a restart, at which the series did not begin. A keyspace has had its name during the series
-// if an earlier one of that name was shipped.
+// recoverReplacedEarlier corrects replacedEarlier after a restart, at which the series did not begin. A keyspace has had its name during
+// the series if an earlier one of that name was shipped.
 func (s *Shipper) recoverReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
@@ -189,7 +189,7 @@ func (s *Shipper) recoverReplacedEarlier() {
 	})
 }
 
-// watchCatalog notes what the next round would see too late: when a restored keyspace gets its name, and that one is deleted.
+// watchCatalog records what the next round would see too late: when a restored keyspace gets its name, and that one is deleted.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
 	for view := range s.host.Topology(s.ctx) {
@@ -220,9 +220,9 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 	return s.named[g]
 }
 
-// hadItsName reports whether a keyspace that was set aside has had a real name during the series. Any other must get no base, which
-// would pass for the state of the name's holder.
-func (s *Shipper) hadItsName(g *catalog.Group) bool {
+// hadRealName reports whether a keyspace that was set aside has had a real name during the series. Any other must get no base, which
+// would pass for the state of the name's present owner.
+func (s *Shipper) hadRealName(g *catalog.Group) bool {
 	s.following.Lock()
 	defer s.following.Unlock()
 	return g.FormerName != "" && !s.replacedEarlier[g.ID]
@@ -259,17 +259,17 @@ func (s *Shipper) run() {
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipInterval)
 	defer ticks.Stop()
-	file := stored{version: s.tracker.version()}
+	file := positionsFileState{version: s.tracker.version()}
 	s.waiting = s.series.Load() != 0
 	for last := false; !last; {
 		done := func() {}
 		var poll <-chan time.Time
-		if s.waiting || len(s.left) > 0 {
+		if s.waiting || len(s.ledElsewhere) > 0 {
 			poll = time.After(pollInterval)
 		}
 		select {
 		case <-poll:
-			if !s.waiting && !slices.ContainsFunc(s.left, s.leads) {
+			if !s.waiting && !slices.ContainsFunc(s.ledElsewhere, s.leads) {
 				continue
 			}
 		case <-ticks.C:
@@ -297,7 +297,7 @@ func (t *target) close() {
 // round ships what is due, and reports whether there is more.
 func (s *Shipper) round(ctx context.Context) (more bool) {
 	view := s.host.View()
-	s.waiting, s.left = false, nil
+	s.waiting, s.ledElsewhere = false, nil
 	if s.followSeries() != view.Backup().Series || !s.host.Serving() {
 		s.waiting = !view.Backup().IsZero()
 		return false
@@ -315,20 +315,20 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	s.findNew(view)
 	if s.target == nil {
 		t, err := s.open(view.Backup())
-		if s.workErrors.note(workShipping, err); err != nil {
+		if s.workErrors.record(workShipping, err); err != nil {
 			return false
 		}
 		s.target = t
 	}
 	err := s.checkHistory(ctx, s.target)
 	if err != nil && ctx.Err() == nil {
-		s.workErrors.note(workShipping, err)
+		s.workErrors.record(workShipping, err)
 	}
 	if !s.ownsFolder() || !s.host.View().Backup().Equal(s.target.settings) {
 		s.waiting = err == nil
 		return false
 	}
-	s.workErrors.note(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))
+	s.workErrors.record(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))
 	s.saveOtherGroups(s.target, view)
 	return s.shipPack(ctx, s.target, view)
 }

@@ -34,15 +34,15 @@ func randomCommand(r *rand.Rand) []byte {
 	return put(key, strings.Repeat("v", r.IntN(200)), 0)
 }
 
-// One node at a time is killed, and the bucket comes and goes, while packs are sorted and bases renewed. Every moment must come back.
-func TestEveryMomentComesBack(t *testing.T) {
+// One node at a time is killed, and the bucket comes and goes, while packs are sorted and bases renewed. Every moment must be restorable.
+func TestEveryMomentCanBeRestored(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(10)) {
 		simulate(t, 3, func(t *testing.T, c *cluster) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			c.startAll()
 			g := c.create("a")
 			c.configure(catalog.Backup{KeepSeconds: 300}) // a new base and a sorting every 75 s
-			var past []moment
+			var past []recordedState
 			var down flotilla.NodeID
 			for range 100 {
 				switch r.IntN(12) {
@@ -124,12 +124,12 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
-		if f := c.nodes[1].figures(g); !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
+		if f := c.nodes[1].keyspaceStatus(g); !slices.Equal(c.findings(), []string{"backup_behind", "backup_failing"}) || f.BehindSeconds < 60 || f.Error == "" {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)
 		}
 		c.setBucketUp(true)
 		c.wait(2 * shipInterval)
-		if f := c.nodes[1].figures(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
+		if f := c.nodes[1].keyspaceStatus(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
 			t.Errorf("after the outage: %v, %+v", c.findings(), f)
 		}
 		c.expect("a", Moment{}, m)
@@ -141,12 +141,12 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 		c.startAll()
 		g := c.create("a")
 		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
-		if f := c.nodes[1].figures(g); f == nil || f.BehindSeconds == 0 {
+		if f := c.nodes[1].keyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
 			t.Errorf("before the first round: %+v", f)
 		}
 		c.setBucketUp(false)
-		if c.wait(time.Second); c.nodes[1].figures(g).BehindSeconds < 1 {
-			t.Errorf("a second later: %+v", c.nodes[1].figures(g))
+		if c.wait(time.Second); c.nodes[1].keyspaceStatus(g).BehindSeconds < 1 {
+			t.Errorf("a second later: %+v", c.nodes[1].keyspaceStatus(g))
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestRetention(t *testing.T) {
 		gone := c.apply(c.create("gone"), put("k", "1", 0))
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "gone"))
-		var past []moment
+		var past []recordedState
 		for i := range 20 {
 			past = append(past, c.apply(g, put("k", fmt.Sprint(i), 0)))
 			if c.wait(9 * time.Second); i == 4 {

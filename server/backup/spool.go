@@ -23,7 +23,7 @@ type spool struct {
 	packs map[string]*spooled
 }
 
-// spooled is a pack's place in the file.
+// spooled is a pack's position in the file.
 type spooled struct {
 	offset int64
 	once   sync.Once
@@ -49,8 +49,8 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 }
 
 // section returns the stored bytes of a section of the pack o, or nil.
-func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, at *placed) []byte {
-	p := s.place(o)
+func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, at *locatedSection) []byte {
+	p := s.reserve(o)
 	if p == nil {
 		return nil
 	}
@@ -72,8 +72,8 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 	return stored
 }
 
-// place returns the position of a pack in the file, or nil if it is not spooled.
-func (s *spool) place(o bucket.Object) *spooled {
+// reserve returns the position of a pack in the file, or nil if it is not spooled.
+func (s *spool) reserve(o bucket.Object) *spooled {
 	if s == nil {
 		return nil
 	}

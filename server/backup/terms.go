@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Terms are what the catalog has of a keyspace: who has access, and its settings.
+// Terms are what the catalog has of a keyspace: its access rules, and its settings (Wishes).
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
@@ -59,7 +59,7 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 		if err != nil {
 			return Terms{}, err
 		}
-		t.Access = narrowed(t.Access, later.Access)
+		t.Access = intersectAccess(t.Access, later.Access)
 	}
 	t.Revoked = newest.Revocations()
 	return t, nil
@@ -67,35 +67,35 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 
 // lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it, has the name.
 func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog, name string, id wire.GroupID) (_ Terms, err error) {
-	over := func(c savedCatalog) bool {
+	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
-		_, held := c.Keyspace(name)
-		return isDeleted(c.View, id) || g.FormerName == name && !held
+		_, exists := c.Keyspace(name)
+		return isDeleted(c.View, id) || g.FormerName == name && !exists
 	}
-	if over(c) {
-		var unread error // of the last catalog that the search has passed
+	if isGone(c) {
+		var readErr error // of the last catalog that the search has passed
 		sort.Search(len(catalogs)-1, func(i int) bool {
 			older, err := r.readCatalog(ctx, catalogs[i])
-			if err == nil && over(older) {
+			if err == nil && isGone(older) {
 				return true
 			}
-			c, unread = older, err
+			c, readErr = older, err
 			return false
 		})
-		if unread != nil {
-			return Terms{}, unread
+		if readErr != nil {
+			return Terms{}, readErr
 		}
 	}
-	holder, held := c.Keyspace(name)
-	if g, _ := c.FindGroup(id); !held || cmp.Or(g.FormerName, g.Name) != name {
+	owner, exists := c.Keyspace(name)
+	if g, _ := c.FindGroup(id); !exists || cmp.Or(g.FormerName, g.Name) != name {
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
-	g, _ := c.FindGroup(holder)
+	g, _ := c.FindGroup(owner)
 	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: certauth.Shared(c.View, &g)}, nil
 }
 
-// narrowed returns the access that admits only the clients that both a and b admit.
-func narrowed(a, b catalog.Access) catalog.Access {
+// intersectAccess returns the access that admits only the clients that both a and b admit.
+func intersectAccess(a, b catalog.Access) catalog.Access {
 	both := catalog.Access{Open: a.Open && b.Open, Suspended: a.Suspended || b.Suspended}
 	for _, ca := range a.Authorities {
 		if slices.Contains(b.Authorities, ca) {

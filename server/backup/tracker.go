@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// markMillis is how far apart the commands that share one mark may be.
-	markMillis = 100
-	// maxMarks bounds the marks of a group. During a long outage of the bucket they are thinned out.
-	maxMarks = 1024
+	// appliedPointMillis is how far apart the commands that share one point may be.
+	appliedPointMillis = 100
+	// maxAppliedPoints bounds the applied points of a group. During a long outage of the bucket they are thinned out.
+	maxAppliedPoints = 1024
 )
 
 // position says how far the backup of one group has come. It travels between nodes, so its fields keep their order.
@@ -30,23 +30,23 @@ type position struct {
 	SinceBase int64
 }
 
-// mark records that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
-type mark struct {
+// appliedPoint records that the commands after the previous point, up to index, were applied between first and last, and have led to revision.
+type appliedPoint struct {
 	index       flotilla.Index
 	revision    int64
 	first, last int64
 }
 
-// tracker is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes what
+// tracker is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica records what
 // it applies until it learns that this is shipped. So any replica can continue when it becomes the leader.
 //
 // A position only rises, and only for what is in the bucket. If it is outdated, commands are shipped twice, which is harmless.
 type tracker struct {
 	mu sync.Mutex
-	// series is that of the settings. Positions of another one mean nothing.
+	// series identifies the present run of the backup, as the settings name it. Positions of another one mean nothing.
 	series    uint64
 	positions map[flotilla.GroupID]position
-	// open has the groups with a local replica that may have something to ship, and their marks, oldest first.
+	// open has the groups with a local replica that may have something to ship, and their applied points, oldest first.
 	open map[flotilla.GroupID]*backlog
 	// changes counts the changes of positions.
 	changes uint64
@@ -55,8 +55,8 @@ type tracker struct {
 // backlog is what a replica has beyond its group's position.
 type backlog struct {
 	// since is when the oldest command that is not shipped was applied, or when the replica was found to lack a base.
-	since int64
-	marks []mark
+	since         int64
+	appliedPoints []appliedPoint
 	// pendingBase is the index of a base that is being uploaded and will be the position, if hasPendingBase is set.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
@@ -102,7 +102,7 @@ func (l *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
 	return l.open[g] != nil && now-l.open[g].askedAt <= followerCheckAfter.Milliseconds()
 }
 
-// applied notes a batch of commands.
+// applied records a batch of commands.
 func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,23 +110,23 @@ func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 		return
 	}
 	b := l.backlogLocked(g, now)
-	if n := len(b.marks); n > 0 && index <= b.marks[n-1].index { // the replica applies them again after a restart
+	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index { // the replica applies them again after a restart
 		return
-	} else if n > 0 && now-b.marks[n-1].first < markMillis {
-		b.marks[n-1] = mark{index, revision, b.marks[n-1].first, max(now, b.marks[n-1].last)}
+	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
+		b.appliedPoints[n-1] = appliedPoint{index, revision, b.appliedPoints[n-1].first, max(now, b.appliedPoints[n-1].last)}
 		return
 	}
-	if len(b.marks) == maxMarks {
-		b.marks = thinned(b.marks)
+	if len(b.appliedPoints) == maxAppliedPoints {
+		b.appliedPoints = thinned(b.appliedPoints)
 	}
-	b.marks = append(b.marks, mark{index, revision, now, now})
+	b.appliedPoints = append(b.appliedPoints, appliedPoint{index, revision, now, now})
 }
 
-// thinned joins neighbouring marks until about half are left. No joined mark is much longer than the others.
-func thinned(marks []mark) []mark {
-	longest := (marks[len(marks)-1].last - marks[0].first) / (maxMarks / 4)
-	kept := marks[:1]
-	for _, m := range marks[1:] {
+// thinned joins neighbouring applied points until about half are left. No joined point is much longer than the others.
+func thinned(appliedPoints []appliedPoint) []appliedPoint {
+	longest := (appliedPoints[len(appliedPoints)-1].last - appliedPoints[0].first) / (maxAppliedPoints / 4)
+	kept := appliedPoints[:1]
+	for _, m := range appliedPoints[1:] {
 		if last := &kept[len(kept)-1]; m.last-last.first <= longest || longest <= 0 {
 			m.first = last.first
 			*last = m
@@ -137,14 +137,14 @@ func thinned(marks []mark) []mark {
 	return kept
 }
 
-// timeOf returns the time of a command: that at which its leader took it, or at which the local replica applied it, if that is earlier.
+// timeOf returns the time of a command: that at which its leader proposed it, or at which the local replica applied it, if that is earlier.
 // The second counts if the leader's clock was ahead, or if the leader did not know of the backup yet and gave it no time.
-func timeOf(c flotilla.Command, marks []mark, now int64) int64 {
-	if i := sort.Search(len(marks), func(i int) bool { return marks[i].index >= c.Index }); i < len(marks) {
-		now = marks[i].last
+func timeOf(c flotilla.Command, appliedPoints []appliedPoint, now int64) int64 {
+	if i := sort.Search(len(appliedPoints), func(i int) bool { return appliedPoints[i].index >= c.Index }); i < len(appliedPoints) {
+		now = appliedPoints[i].last
 	}
-	if taken, found := mvccwire.ReadTime(c.Data); found {
-		return min(taken, now)
+	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
+		return min(proposedAt, now)
 	}
 	return now
 }
@@ -170,23 +170,23 @@ func (l *tracker) merge(series uint64, positions []position) {
 		l.positions[p.Group] = p
 		l.changes++
 		if b := l.open[p.Group]; b != nil {
-			b.marks = slices.DeleteFunc(b.marks, func(m mark) bool { return m.index <= p.Index })
-			if len(b.marks) > 0 {
-				b.since = b.marks[0].first
+			b.appliedPoints = slices.DeleteFunc(b.appliedPoints, func(m appliedPoint) bool { return m.index <= p.Index })
+			if len(b.appliedPoints) > 0 {
+				b.since = b.appliedPoints[0].first
 			}
 		}
 	}
 }
 
-// snapshot returns the position and the marks of a group.
-func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, marks []mark) {
+// snapshot returns the position and the applied points of a group.
+func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, appliedPoints []appliedPoint) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if b := l.open[g]; b != nil {
-		marks = slices.Clone(b.marks)
+		appliedPoints = slices.Clone(b.appliedPoints)
 	}
 	p, known = l.positions[g]
-	return p, known, marks
+	return p, known, appliedPoints
 }
 
 // position returns the position of a group, and since when its local replica has had something to ship, or 0.
@@ -211,7 +211,7 @@ func (l *tracker) openGroups() []flotilla.GroupID {
 func (l *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil && !b.hasPendingBase && (len(b.marks) == 0 || b.marks[len(b.marks)-1].index <= index) {
+	if b := l.open[g]; b != nil && !b.hasPendingBase && (len(b.appliedPoints) == 0 || b.appliedPoints[len(b.appliedPoints)-1].index <= index) {
 		delete(l.open, g)
 	}
 }

@@ -115,13 +115,13 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wasOverwritten reports whether the log reaches the end of a piece from before the node started with commands that were taken afterwards.
+// wasOverwritten reports whether the log reaches the end of a piece from before the node started with commands that were proposed afterwards.
 func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 	const lookBack = 16 // the last entries may be those of elections
 	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
 		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
-			taken, _ := mvccwire.ReadTime(commands[0].Data)
-			return d.Last.Last < d.StartedAt && taken >= min(d.StartedAt, d.Last.Last+maxClockSkew.Milliseconds())
+			proposedAt, _ := mvccwire.ReadTime(commands[0].Data)
+			return d.Last.Last < d.StartedAt && proposedAt >= min(d.StartedAt, d.Last.Last+maxClockSkew.Milliseconds())
 		}
 	}
 	return false
@@ -132,8 +132,8 @@ func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil && last == e.To && int64(len(commands)) < e.Revision-at.Revision && !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
-		taken, found := mvccwire.ReadTime(c.Data)
-		return !found || taken >= e.Last
+		proposedAt, found := mvccwire.ReadTime(c.Data)
+		return !found || proposedAt >= e.Last
 	})
 }
 

@@ -111,7 +111,7 @@ func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ e
 		} else if x.name == "" {
 			err = x.readPieces(ctx, []piece{p}, discard)
 		}
-		if err != nil && !isFault(err) {
+		if err != nil && !isPieceError(err) {
 			return nil, err
 		}
 		results = append(results, Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: err})
@@ -193,7 +193,7 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 		for _, v := range results {
 			if isTransient(v.Err) {
 				return cmp.Or(x.relist(ctx, l), v.Err)
-			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUnread) && !isFault(v.Err) {
+			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUndelivered) && !isPieceError(v.Err) {
 				return v.Err
 			}
 		}
@@ -203,7 +203,7 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 		return cmp.Or(ctx.Err(), err)
 	}
 	for i, v := range results {
-		if c, _ := l.newestChain(); i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.isRestorable(ctx, l, c) {
+		if c, _ := l.newestChain(); i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.afterGap == nil && x.isRestorable(ctx, l, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
 		x.report(v)
@@ -222,9 +222,9 @@ func (x *verification) wanted(l *keyspaceHistory) *keyspaceHistory {
 	return &part
 }
 
-// isRestorable reports whether any way leads to the end of c.
+// isRestorable reports whether any chain leads to the end of c.
 func (r *Reader) isRestorable(ctx context.Context, l *keyspaceHistory, c chain) bool {
-	s, err := r.follow(ctx, l, c, Moment{})
+	s, err := r.replayWithFallback(ctx, l, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
 }
 
@@ -246,14 +246,14 @@ func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
 
 func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (results []Verdict) {
 	chains, spans := l.chains(), l.spans()
-	if _, err := choose([]*keyspaceHistory{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
+	if _, err := chooseChain([]*keyspaceHistory{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
 		return []Verdict{{Span: Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}, Err: err}}
 	}
 	for i, c := range chains {
 		v := Verdict{Span: spans[i]}
 		v.Err = r.verifyChain(ctx, l, c, live, &v)
 		// A gap before a base is the trace of an outage. Changes are shipped only where they follow something, so theirs is a loss.
-		if v.Err == nil && c.beyond != nil && c.beyond.Kind == kindChanges {
+		if v.Err == nil && c.afterGap != nil && c.afterGap.Kind == kindChanges {
 			v.Err = c.gapError()
 		}
 		results = append(results, v)
@@ -275,7 +275,7 @@ func (r *Reader) verifyChain(ctx context.Context, l *keyspaceHistory, c chain, l
 		}
 	}
 	running, known := live[c.base.Group]
-	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.beyond == nil) {
+	if known && c.base.To <= running.Index && (running.Index <= c.end.To || c.afterGap == nil) {
 		points = append(points, checkpoint{index: running.Index})
 	}
 	slices.SortStableFunc(points, func(a, b checkpoint) int { return cmp.Compare(a.index, b.index) })

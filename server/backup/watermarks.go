@@ -88,13 +88,13 @@ func (s *Shipper) loadWatermarks(ctx context.Context, t *target) {
 	defer cancel()
 	r, _, _ := readWatermarks(ctx, t.bucket, t.cluster)
 	for _, x := range r {
-		s.audits.take(auditResult{Group: x.Group, Seen: x.Seen})
+		s.audits.setResult(auditResult{Group: x.Group, Seen: x.Seen})
 	}
 }
 
-// complete returns up to when the end of a chain is known to be the keyspace's state. It fails if the folder has had more. The watermarks
+// completeUntil returns up to when the end of a chain is known to be the keyspace's state. It fails if the folder has had more. The watermarks
 // must have been read before the chain was listed.
-func (r watermarks) complete(c chain) (time.Time, error) {
+func (r watermarks) completeUntil(c chain) (time.Time, error) {
 	x := r[c.base.Group]
 	if x.To > c.end.To {
 		return timeAt(c.end.Last), fmt.Errorf("%w: the objects of keyspace %s after %s were shipped, but are missing; --revision %d gives what is left",

@@ -23,7 +23,7 @@ type Reader struct {
 	catalog  *catalog.View
 	left     []wire.GroupID
 	groups   int
-	present  *Group // the group that Next returned last; nil for none
+	current  *Group // the group that Next returned last; nil for none
 	sum      [32]byte
 	err      error
 }
@@ -84,13 +84,13 @@ func (x *Reader) Sum() [32]byte { return x.sum }
 // verified.
 func (x *Reader) Next() (*Group, error) {
 	if x.err == nil {
-		x.present, x.err = x.next()
+		x.current, x.err = x.next()
 	}
-	return x.present, x.err
+	return x.current, x.err
 }
 
 func (x *Reader) next() (*Group, error) {
-	if g := x.present; g != nil {
+	if g := x.current; g != nil {
 		if _, err := io.Copy(io.Discard, g); err != nil {
 			return nil, fmt.Errorf("group %d: %w", g.Group, err)
 		}
@@ -102,8 +102,8 @@ func (x *Reader) next() (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	placed, _ := x.catalog.FindGroup(g.Group)
-	g.Kind = placed.Kind
+	entry, _ := x.catalog.FindGroup(g.Group)
+	g.Kind = entry.Kind
 	x.left, x.groups = x.left[1:], x.groups+1
 	return g, nil
 }
@@ -111,11 +111,11 @@ func (x *Reader) next() (*Group, error) {
 // begin reads up to the body of group id's snapshot.
 func (x *Reader) begin(id wire.GroupID) (*Group, error) {
 	at := x.seen.n
-	lead := make([]byte, groupSize)
-	if err := readFull(x.in, lead, "group", at); err != nil {
+	prefix := make([]byte, groupSize)
+	if err := readFull(x.in, prefix, "group", at); err != nil {
 		return nil, err
 	}
-	length, err := parseGroup(lead, at)
+	length, err := parseGroup(prefix, at)
 	if err != nil {
 		return nil, err
 	}

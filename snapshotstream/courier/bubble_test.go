@@ -19,12 +19,12 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// writeCall and writeReply write the greetings of a sender and a receiver.
-func writeCall(w io.Writer, c *call) {
-	_, _ = w.Write(byteio.AppendFrame(nil, appendCall(nil, c)))
+// writeGreeting and writeReply write the greetings of a sender and a receiver.
+func writeGreeting(w io.Writer, c *greetingRequest) {
+	_, _ = w.Write(byteio.AppendFrame(nil, appendGreeting(nil, c)))
 }
 
-func writeReply(w io.Writer, p *reply) {
+func writeReply(w io.Writer, p *greetingReply) {
 	_, _ = w.Write(byteio.AppendFrame(nil, appendReply(nil, p)))
 }
 
@@ -54,7 +54,7 @@ func TestTransfer(t *testing.T) {
 }
 
 // A snapshot that the receiver already has is not sent again, but the engine is asked to install it, since that is why it was offered.
-func TestHeldIsInstalled(t *testing.T) {
+func TestStoredSnapshotIsInstalled(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 50*chunk)
 		b.make(20, 50*chunk)
@@ -199,12 +199,12 @@ func TestSenderBehindIsRefused(t *testing.T) {
 	})
 }
 
-// Answers of a peer whose epoch is stale are rejected.
-func TestStaleAnswers(t *testing.T) {
+// Responses of a peer whose epoch is stale are rejected.
+func TestStaleResponses(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		a.make(20, 5*chunk)
 		a.fence.Apply(9)
-		w.serve = func(receiver *pipe) { writeReply(receiver, &reply{index: 20}) }
+		w.serve = func(receiver *pipe) { writeReply(receiver, &greetingReply{index: 20}) }
 		if err := a.deliver(2, 20, 1); err == nil || !strings.Contains(err.Error(), "stale") {
 			t.Error(err)
 		}
@@ -285,7 +285,7 @@ func TestStalledPeers(t *testing.T) {
 	nothing := func(*pipe) {}
 	agrees := func(receiver *pipe) {
 		if _, err := readFrame(receiver); err == nil {
-			writeReply(receiver, &reply{stamp: epoch.Stamp{Observed: 5, Applied: 5}, index: 20})
+			writeReply(receiver, &greetingReply{stamp: epoch.Stamp{Observed: 5, Applied: 5}, index: 20})
 		}
 	}
 	for want, receiver := range map[time.Duration]func(*pipe){greetingTimeout: nothing, 30 * time.Second: agrees} {
@@ -310,7 +310,7 @@ func TestStalledPeers(t *testing.T) {
 			for _, closes := range []bool{false, true} {
 				mine, theirs := newPipe()
 				if announced {
-					writeCall(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{index: 20}}})
+					writeGreeting(mine, &greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{index: 20}}})
 				}
 				ended := make(chan struct{})
 				go func() {

@@ -38,10 +38,10 @@ type Config struct {
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per second. 0 means 32 MiB/s; a
 	// negative rate means no limit.
 	Rate int64
-	// Yield, if it is not nil, takes the place of Rate for the snapshots that Hurry does not pick. They then move at full speed, and
+	// Yield, if it is not nil, takes the place of Rate for the snapshots that are not urgent (Hurry). They then move at full speed, and
 	// sleep for most of the time while it returns true. It is multiraft.Engine's Yielding.
 	Yield func() bool
-	// Hurry picks the snapshots that somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
+	// Hurry picks the urgent snapshots, which somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
 	// while the node is busy. May be nil.
 	Hurry func(wire.GroupID, wire.Index) bool
 	// Busy reports whether more urgent work waits, which halves the rate for a while. It may be nil.
@@ -149,8 +149,8 @@ func (c *Courier) Stats() Stats {
 	return Stats{SentBytes: s.sent.Load(), ReceivedBytes: s.received.Load(), Resumed: s.resumed.Load(), Refused: s.refused.Load()}
 }
 
-// bound derives a context that also ends when the Courier closes.
-func (c *Courier) bound(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+// withCloseCancel derives a context that also ends when the Courier closes.
+func (c *Courier) withCloseCancel(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.ctx, func() { cancel(errClosed) })
 	return ctx, func(cause error) {

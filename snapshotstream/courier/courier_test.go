@@ -393,23 +393,23 @@ func (c *stallingStream) Write(p []byte) (int, error) {
 }
 
 // What a sender says is checked before anything is done.
-func TestHostileCalls(t *testing.T) {
-	good := call{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3}, offers: []offer{{index: 10}}}
+func TestHostileGreetings(t *testing.T) {
+	good := greetingRequest{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3}, offers: []offer{{index: 10}}}
 	for name, b := range map[string][]byte{
 		"nothing":  nil,
 		"garbage":  []byte("garbage"),
-		"no offer": appendCall(nil, &call{m: good.m}),
-		"too many": appendCall(nil, &call{m: good.m, offers: make([]offer, maxOffers+1)}),
-		"another message": appendCall(nil, &call{
+		"no offer": appendGreeting(nil, &greetingRequest{m: good.m}),
+		"too many": appendGreeting(nil, &greetingRequest{m: good.m, offers: make([]offer, maxOffers+1)}),
+		"another message": appendGreeting(nil, &greetingRequest{
 			m: wire.Message{Type: wire.MsgHeartbeat, Group: 7, From: 1, To: 2}, offers: good.offers,
 		}),
-		"cut": appendCall(nil, &good)[:20],
+		"cut": appendGreeting(nil, &good)[:20],
 	} {
-		if _, err := parseCall(b); err == nil {
+		if _, err := parseGreeting(b); err == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
-	if c, err := parseCall(appendCall(nil, &good)); err != nil || c.m.Index != 10 || len(c.offers) != 1 {
+	if c, err := parseGreeting(appendGreeting(nil, &good)); err != nil || c.m.Index != 10 || len(c.offers) != 1 {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := readFrame(bytes.NewReader([]byte{0xff, 0xff, 0xff, 0xff})); !errors.Is(err, errFrame) {
@@ -419,10 +419,10 @@ func TestHostileCalls(t *testing.T) {
 
 // FuzzCall and FuzzReply: for any input, nothing panics, and what is read is what would be written.
 func FuzzCall(f *testing.F) {
-	f.Add(appendCall(nil, &call{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10}, offers: []offer{{index: 10}}}))
+	f.Add(appendGreeting(nil, &greetingRequest{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10}, offers: []offer{{index: 10}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if c, err := parseCall(b); err == nil {
-			if again, err := parseCall(appendCall(nil, &c)); err != nil || again.m.Index != c.m.Index {
+		if c, err := parseGreeting(b); err == nil {
+			if again, err := parseGreeting(appendGreeting(nil, &c)); err != nil || again.m.Index != c.m.Index {
 				t.Errorf("%+v became %+v, %v", c, again, err)
 			}
 		}
@@ -430,8 +430,8 @@ func FuzzCall(f *testing.F) {
 }
 
 func FuzzReply(f *testing.F) {
-	f.Add(appendReply(nil, &reply{index: 4}))
-	f.Add(appendReply(nil, &reply{no: &wire.Error{Code: wire.CodeStaleEpoch}}))
+	f.Add(appendReply(nil, &greetingReply{index: 4}))
+	f.Add(appendReply(nil, &greetingReply{refusal: &wire.Error{Code: wire.CodeStaleEpoch}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if p, err := parseReply(b); err == nil {
 			if again, err := parseReply(appendReply(nil, &p)); err != nil || again.index != p.index {

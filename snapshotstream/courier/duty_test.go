@@ -49,7 +49,7 @@ func TestSenderReportsProgressDuringVerification(t *testing.T) {
 		a, b := newPipe()
 		reports := 0
 		s := sending{session: newSession(t.Context(), a, sessionConfig{Progress: func(uint64) { reports++ }}), x: x, h: x.Header()}
-		time.AfterFunc(20*time.Second, func() { _ = newSession(t.Context(), b, sessionConfig{}).sendAnswer(answer{outcome: outcomeHeld}) })
+		time.AfterFunc(20*time.Second, func() { _ = newSession(t.Context(), b, sessionConfig{}).sendResponse(response{outcome: outcomeStored}) })
 		if err := s.finish(); err != nil || reports < 20 {
 			t.Errorf("%d reports in 20 s: %v", reports, err)
 		}

@@ -19,17 +19,17 @@ const (
 	// maxOffers bounds the snapshots that are offered at once: a Store keeps two, and those that are being read.
 	maxOffers = 8
 
-	// How many fields a call, an offer and a reply have.
-	callFields  = 5
-	offerFields = 2
-	replyFields = 5
+	// How many fields a request, an offer and a reply have.
+	requestFields = 5
+	offerFields   = 2
+	replyFields   = 5
 )
 
 // errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// call is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/internals/format.md has the layout.
-type call struct {
+// greetingRequest is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/internals/format.md has the layout.
+type greetingRequest struct {
 	stamp  epoch.Stamp
 	m      wire.Message
 	offers []offer // newest first
@@ -41,11 +41,11 @@ type offer struct {
 	id    snapshotstream.ID
 }
 
-// reply is the receiver's greeting: the snapshot it wants, or a refusal.
-type reply struct {
-	stamp epoch.Stamp
-	index wire.Index // 0 in a refusal
-	no    *wire.Error
+// greetingReply is the receiver's greeting: the snapshot it wants, or a refusal.
+type greetingReply struct {
+	stamp   epoch.Stamp
+	index   wire.Index // 0 in a refusal
+	refusal *wire.Error
 }
 
 func appendStamp(dst []byte, s epoch.Stamp) []byte {
@@ -76,8 +76,8 @@ func frameError(err error) error {
 	return nil
 }
 
-func appendCall(dst []byte, c *call) []byte {
-	dst = wire.AppendUint(wire.AppendArray(dst, callFields), version)
+func appendGreeting(dst []byte, c *greetingRequest) []byte {
+	dst = wire.AppendUint(wire.AppendArray(dst, requestFields), version)
 	dst = wire.AppendMessages(appendStamp(dst, c.stamp), []wire.Message{c.m})
 	dst = wire.AppendArray(dst, len(c.offers))
 	for _, o := range c.offers {
@@ -86,9 +86,9 @@ func appendCall(dst []byte, c *call) []byte {
 	return dst
 }
 
-func parseCall(b []byte) (c call, err error) {
+func parseGreeting(b []byte) (c greetingRequest, err error) {
 	r := wire.NewReader(b)
-	if err := readVersion(r, callFields); err != nil {
+	if err := readVersion(r, requestFields); err != nil {
 		return c, err
 	}
 	c.stamp = readStamp(r)
@@ -122,16 +122,16 @@ func readOffer(r *wire.Reader) offer {
 	return o
 }
 
-func appendReply(dst []byte, p *reply) []byte {
+func appendReply(dst []byte, p *greetingReply) []byte {
 	dst = wire.AppendUint(wire.AppendArray(dst, replyFields), version)
 	dst = wire.AppendUint(appendStamp(dst, p.stamp), uint64(p.index))
-	if p.no == nil {
+	if p.refusal == nil {
 		return wire.AppendNil(dst)
 	}
-	return wire.AppendError(dst, p.no)
+	return wire.AppendError(dst, p.refusal)
 }
 
-func parseReply(b []byte) (p reply, err error) {
+func parseReply(b []byte) (p greetingReply, err error) {
 	r := wire.NewReader(b)
 	if err := readVersion(r, replyFields); err != nil {
 		return p, err
@@ -139,12 +139,12 @@ func parseReply(b []byte) (p reply, err error) {
 	p.stamp = readStamp(r)
 	p.index = wire.Index(r.UintMax(wire.MaxNumber))
 	if !r.Nil() {
-		p.no = wire.ReadError(r)
+		p.refusal = wire.ReadError(r)
 	}
 	if err := frameError(r.Done()); err != nil {
 		return p, err
 	}
-	if (p.index == 0) != (p.no != nil) {
+	if (p.index == 0) != (p.refusal != nil) {
 		return p, fmt.Errorf("neither yes nor no: %w", errFrame)
 	}
 	return p, nil

@@ -14,18 +14,18 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// FuzzAnswer: no bytes make parseAnswer panic, and it accepts only the canonical encoding.
+// FuzzAnswer: no bytes make parseResponse panic, and it accepts only the canonical encoding.
 func FuzzAnswer(f *testing.F) {
-	for _, a := range []answer{
-		{outcome: outcomeContinue, offset: 4096, window: 1024}, {outcome: outcomeHeld}, {outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
+	for _, a := range []response{
+		{outcome: outcomeContinue, offset: 4096, window: 1024}, {outcome: outcomeStored}, {outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
 	} {
-		f.Add(appendAnswer(nil, &a))
+		f.Add(appendResponse(nil, &a))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= 4 {
 			binary.BigEndian.PutUint32(b[len(b)-4:], crc32.Checksum(b[:len(b)-4], crc32.MakeTable(crc32.Castagnoli))) // or nothing would get past the checksum
 		}
-		if a, err := parseAnswer(b); err == nil && !bytes.Equal(appendAnswer(nil, &a), b) {
+		if a, err := parseResponse(b); err == nil && !bytes.Equal(appendResponse(nil, &a), b) {
 			t.Fatalf("%+v does not survive", a)
 		} else if err != nil && !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("untyped: %v", err)
@@ -93,33 +93,33 @@ func FuzzReceive(f *testing.F) {
 	})
 }
 
-// answerBytes returns the bytes of these answers of a receiver.
-func answerBytes(list ...answer) []byte {
+// responseBytes returns the bytes of these responses of a receiver.
+func responseBytes(list ...response) []byte {
 	var b []byte
 	for _, a := range list {
-		payload := appendAnswer(nil, &a)
-		b = append(appendPrefix(b, frameAnswer, len(payload), epoch.Stamp{}), payload...)
+		payload := appendResponse(nil, &a)
+		b = append(appendPrefix(b, frameResponse, len(payload), epoch.Stamp{}), payload...)
 	}
 	return b
 }
 
-// A sender stops if the receiver's answers violate the protocol.
-func TestInvalidAnswers(t *testing.T) {
+// A sender stops if the receiver's responses violate the protocol.
+func TestInvalidResponses(t *testing.T) {
 	x := source(t, 4, 20, 2*chunk+5)
-	proceed := func(offset, window uint64) answer {
-		return answer{outcome: outcomeContinue, offset: offset, window: window}
+	proceed := func(offset, window uint64) response {
+		return response{outcome: outcomeContinue, offset: offset, window: window}
 	}
 	const size = 2*chunk + 5
-	for name, list := range map[string][]answer{
+	for name, list := range map[string][]response{
 		"amid a chunk": {proceed(7, 1)}, "beyond the end": {proceed(size+1, 1)}, "back": {proceed(chunk, 1), proceed(0, 1)},
 		"ahead": {proceed(0, 1), proceed(2*chunk, 1)}, "the same again": {proceed(0, 1), proceed(0, 1)},
-		"held before the end": {proceed(0, 1), {outcome: outcomeHeld}}, "on and on": {proceed(size, 1), proceed(size, 1)},
+		"held before the end": {proceed(0, 1), {outcome: outcomeStored}}, "on and on": {proceed(size, 1), proceed(size, 1)},
 	} {
-		if _, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(answerBytes(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
+		if _, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	sent, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(answerBytes(proceed(chunk, 1), proceed(2*chunk, 99), proceed(size, 1), answer{outcome: outcomeHeld}))}, x, sessionConfig{})
+	sent, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(responseBytes(proceed(chunk, 1), proceed(2*chunk, 99), proceed(size, 1), response{outcome: outcomeStored}))}, x, sessionConfig{})
 	if err != nil || sent != (sentRange{From: chunk, Bytes: chunk + 5}) {
 		t.Errorf("an honest one: %+v, %v", sent, err)
 	}
@@ -127,9 +127,9 @@ func TestInvalidAnswers(t *testing.T) {
 
 // FuzzSend: whatever a peer answers, a sender does not panic and comes to an end.
 func FuzzSend(f *testing.F) {
-	f.Add(answerBytes(answer{outcome: outcomeContinue, window: 1 << 20}, answer{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, answer{outcome: outcomeHeld}))
-	f.Add(answerBytes(answer{outcome: outcomeHeld}))
-	f.Add(answerBytes(answer{outcome: outcomeContinue, offset: chunk, window: 1}))
+	f.Add(responseBytes(response{outcome: outcomeContinue, window: 1 << 20}, response{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, response{outcome: outcomeStored}))
+	f.Add(responseBytes(response{outcome: outcomeStored}))
+	f.Add(responseBytes(response{outcome: outcomeContinue, offset: chunk, window: 1}))
 	x := source(f, 4, 20, 2*chunk+5)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		sent, err := sendSnapshot(context.Background(), scriptedConn{bytes.NewReader(b)}, x, sessionConfig{})

@@ -82,7 +82,7 @@ func (n *node) start(change func(*Config)) {
 		n.w.t.Fatal(err)
 	}
 	cfg := Config{
-		Store: n.store, Open: n.open, Fence: n.fence, Offer: n.takeOffer, Install: n.takeInstall, Rate: 1 << 40,
+		Store: n.store, Open: n.open, Fence: n.fence, Offer: n.handleOffer, Install: n.handleInstall, Rate: 1 << 40,
 		Events: func(e Event) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -132,7 +132,7 @@ func (n *node) open(_ context.Context, to wire.NodeID) (Stream, error) {
 	return a, nil
 }
 
-func (n *node) takeOffer(ctx context.Context, m wire.Message) error {
+func (n *node) handleOffer(ctx context.Context, m wire.Message) error {
 	n.mu.Lock()
 	n.offered = append(n.offered, m)
 	n.mu.Unlock()
@@ -142,7 +142,7 @@ func (n *node) takeOffer(ctx context.Context, m wire.Message) error {
 	return nil
 }
 
-func (n *node) takeInstall(ctx context.Context, _ wire.GroupID, s wire.Snapshot) error {
+func (n *node) handleInstall(ctx context.Context, _ wire.GroupID, s wire.Snapshot) error {
 	n.mu.Lock()
 	n.installed = append(n.installed, s)
 	n.mu.Unlock()

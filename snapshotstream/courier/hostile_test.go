@@ -120,7 +120,7 @@ func TestOneInstallAtATime(t *testing.T) {
 		b.install = func(context.Context, wire.Snapshot) error { return <-release }
 		mine, theirs := newPipe()
 		w.served.Go(func() { b.Serve(context.Background(), 1, theirs) })
-		writeCall(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 30), offers: []offer{{30, h.ID}}})
+		writeGreeting(mine, &greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 30), offers: []offer{{30, h.ID}}})
 		if _, err := readFrame(mine); err != nil { // agreed
 			t.Fatal(err)
 		}
@@ -145,8 +145,8 @@ func TestOneInstallAtATime(t *testing.T) {
 	})
 }
 
-// A complete snapshot is installed although the connection broke before the last answer.
-func TestLastAnswerIsLost(t *testing.T) {
+// A complete snapshot is installed although the connection broke before the last response.
+func TestLastResponseIsLost(t *testing.T) {
 	answered := 0
 	for _, cut := range []bool{false, true} {
 		bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
@@ -201,14 +201,14 @@ func TestFlippedBitsInFlight(t *testing.T) {
 
 // Senders that violate the protocol are refused or ignored. They leave no files behind and cause no events.
 func TestHostileSenders(t *testing.T) {
-	with := func(change func(*call)) []byte {
-		c := call{stamp: epoch.Stamp{Observed: 5, Applied: 5}, m: announce(1, 2, 20), offers: []offer{{index: 20}}}
+	with := func(change func(*greetingRequest)) []byte {
+		c := greetingRequest{stamp: epoch.Stamp{Observed: 5, Applied: 5}, m: announce(1, 2, 20), offers: []offer{{index: 20}}}
 		change(&c)
 		var b bytes.Buffer
-		writeCall(&b, &c)
+		writeGreeting(&b, &c)
 		return b.Bytes()
 	}
-	whole := with(func(*call) {})
+	whole := with(func(*greetingRequest) {})
 	later := bytes.Clone(whole)
 	later[4], later[5] = 0x96, 2 // more fields, and the first is the version
 	for name, c := range map[string]struct {
@@ -221,14 +221,14 @@ func TestHostileSenders(t *testing.T) {
 		"noise":                  {bytes.Repeat([]byte{1}, 4000), wire.CodeBadRequest, "frame of"},
 		"noise in a frame":       {append([]byte{0, 0, 1, 0}, bytes.Repeat([]byte{1}, 256)...), wire.CodeBadRequest, "not a frame"},
 		"a later version":        {append(later, 1), wire.CodeBadRequest, "version 2"},
-		"in another node's name": {with(func(c *call) { c.m.From = 3 }), wire.CodeBadRequest, "for node 3"},
-		"another message":        {with(func(c *call) { c.m.Type = wire.MsgHeartbeat }), wire.CodeBadRequest, "offers"},
-		"no snapshot":            {with(func(c *call) { c.offers = nil }), wire.CodeBadRequest, "0 offers"},
-		"too many snapshots":     {with(func(c *call) { c.offers = slices.Repeat(c.offers, maxOffers+1) }), wire.CodeBadRequest, "array"},
-		"a later snapshot":       {with(func(c *call) { c.offers[0].index = 21 }), wire.CodeBadRequest, "was not announced"},
-		"an epoch that is over":  {with(func(c *call) { c.stamp.Applied = 4 }), wire.CodeStaleEpoch, "epoch"},
-		"an epoch out of reach":  {with(func(c *call) { c.stamp.Observed = 1 << 40 }), wire.CodeStaleEpoch, "epoch"},
-		"a contradictory epoch":  {with(func(c *call) { c.stamp.Applied = 6 }), wire.CodeStaleEpoch, "epoch"},
+		"in another node's name": {with(func(c *greetingRequest) { c.m.From = 3 }), wire.CodeBadRequest, "for node 3"},
+		"another message":        {with(func(c *greetingRequest) { c.m.Type = wire.MsgHeartbeat }), wire.CodeBadRequest, "offers"},
+		"no snapshot":            {with(func(c *greetingRequest) { c.offers = nil }), wire.CodeBadRequest, "0 offers"},
+		"too many snapshots":     {with(func(c *greetingRequest) { c.offers = slices.Repeat(c.offers, maxOffers+1) }), wire.CodeBadRequest, "array"},
+		"a later snapshot":       {with(func(c *greetingRequest) { c.offers[0].index = 21 }), wire.CodeBadRequest, "was not announced"},
+		"an epoch that is over":  {with(func(c *greetingRequest) { c.stamp.Applied = 4 }), wire.CodeStaleEpoch, "epoch"},
+		"an epoch out of reach":  {with(func(c *greetingRequest) { c.stamp.Observed = 1 << 40 }), wire.CodeStaleEpoch, "epoch"},
+		"a contradictory epoch":  {with(func(c *greetingRequest) { c.stamp.Applied = 6 }), wire.CodeStaleEpoch, "epoch"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, _ *testNetwork, _, b *node) {
@@ -244,8 +244,8 @@ func TestHostileSenders(t *testing.T) {
 					}
 				} else if err != nil {
 					t.Errorf("received nothing: %v", err)
-				} else if p, err := parseReply(raw); err != nil || p.no == nil || wire.CodeOf(p.no) != c.code || !strings.Contains(p.no.Error(), c.says) {
-					t.Errorf("received %v, %v", p.no, err)
+				} else if p, err := parseReply(raw); err != nil || p.refusal == nil || wire.CodeOf(p.refusal) != c.code || !strings.Contains(p.refusal.Error(), c.says) {
+					t.Errorf("received %v, %v", p.refusal, err)
 				}
 				if after := b.disk.Paths(); !slices.Equal(before, after) || len(b.installs())+len(b.Transfers())+len(b.failed) != 0 {
 					t.Errorf("left %v behind; reported %v", after, b.failed)
@@ -257,11 +257,11 @@ func TestHostileSenders(t *testing.T) {
 
 // Another snapshot than the one agreed on, or one of another term than announced, is not taken.
 func TestOtherThanAgreed(t *testing.T) {
-	for name, lie := range map[string]func(*call){
-		"id":    func(c *call) { c.offers[0].id[3] ^= 1 },
-		"index": func(c *call) { c.offers[0].index, c.m.Index = 19, 19 },
-		"group": func(c *call) { c.m.Group++ },
-		"term":  func(c *call) { c.m.LogTerm = 2 },
+	for name, lie := range map[string]func(*greetingRequest){
+		"id":    func(c *greetingRequest) { c.offers[0].id[3] ^= 1 },
+		"index": func(c *greetingRequest) { c.offers[0].index, c.m.Index = 19, 19 },
+		"group": func(c *greetingRequest) { c.m.Group++ },
+		"term":  func(c *greetingRequest) { c.m.LogTerm = 2 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
@@ -272,9 +272,9 @@ func TestOtherThanAgreed(t *testing.T) {
 				}
 				defer x.Close()
 				mine, theirs := newPipe()
-				c := call{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
+				c := greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
 				lie(&c)
-				writeCall(mine, &c)
+				writeGreeting(mine, &c)
 				served := make(chan struct{})
 				go func() {
 					defer close(served)
@@ -299,7 +299,7 @@ func TestOtherThanAgreed(t *testing.T) {
 
 // A receiver that violates the protocol causes ErrPeer, and is not mistaken for a damaged local file.
 func TestHostileReceivers(t *testing.T) {
-	encode := func(p reply) []byte {
+	encode := func(p greetingReply) []byte {
 		p.stamp = epoch.Stamp{Observed: 5, Applied: 5}
 		var b bytes.Buffer
 		writeReply(&b, &p)
@@ -307,10 +307,10 @@ func TestHostileReceivers(t *testing.T) {
 	}
 	for name, says := range map[string][]byte{
 		"noise":                {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20},
-		"another snapshot":     encode(reply{index: 19}),
-		"neither yes nor no":   encode(reply{}),
-		"yes and no":           encode(reply{index: 20, no: &wire.Error{Code: wire.CodeOverloaded}}),
-		"noise in the session": append(encode(reply{index: 20}), bytes.Repeat([]byte{1}, 100)...),
+		"another snapshot":     encode(greetingReply{index: 19}),
+		"neither yes nor no":   encode(greetingReply{}),
+		"yes and no":           encode(greetingReply{index: 20, refusal: &wire.Error{Code: wire.CodeOverloaded}}),
+		"noise in the session": append(encode(greetingReply{index: 20}), bytes.Repeat([]byte{1}, 100)...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {

@@ -9,7 +9,7 @@ import (
 	"flotilla/quictransport"
 )
 
-// pipe is a Stream that buffers 64 KiB in each direction, as QUIC's have: an answer leaves though the peer is writing, and what was
+// pipe is a Stream that buffers 64 KiB in each direction, as QUIC's have: a response leaves though the peer is writing, and what was
 // written before a close can be read after it.
 type pipe struct {
 	mu       *sync.Mutex // of both ends

@@ -318,7 +318,7 @@ func TestCloseOverQUIC(t *testing.T) {
 						if b, err := readFrame(s); err != nil || len(b) == 0 {
 							t.Error(err)
 						}
-						writeReply(s, &reply{stamp: receiver.fence.Stamp(), index: 10})
+						writeReply(s, &greetingReply{stamp: receiver.fence.Stamp(), index: 10})
 						once.Do(func() { close(under) })
 						<-ctx.Done()
 						_, err := s.Read(make([]byte, 1))

@@ -17,34 +17,34 @@ import (
 // greetingTimeout bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
 const greetingTimeout = 10 * time.Second
 
-// Send implements multiraft.Courier. Neither moved nor done may wait for Close. done gets an ErrCorrupt if the local file is
+// Send implements multiraft.Courier. Neither onProgress nor done may wait for Close. done gets an ErrCorrupt if the local file is
 // damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
-func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error)) {
+func (c *Courier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func(), done func(error)) {
 	if !c.begin() {
 		done(errClosed)
 		return
 	}
 	c.cfg.Go(func() {
 		defer c.running.Done()
-		ctx, cancel := c.bound(ctx)
-		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, minIndex, moved) })
+		ctx, cancel := c.withCloseCancel(ctx)
+		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, minIndex, onProgress) })
 		cancel(nil)
 		done(err)
 	})
 }
 
-func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func()) error {
+func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index, onProgress func()) error {
 	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
-	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
-	referred, err := c.cfg.Store.OpenReferences(m.Group, minIndex, m.Index, func(bytes int) error {
-		moved()
+	// The greeting names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
+	references, err := c.cfg.Store.OpenReferences(m.Group, minIndex, m.Index, func(bytes int) error {
+		onProgress()
 		duty.Record(ctx, bytes)
 		return cmp.Or(context.Cause(ctx), pacer.Wait(ctx, bytes))
 	})
 	if err != nil {
 		return err
 	}
-	defer closeAllBut(referred, nil)
+	defer closeAllBut(references, nil)
 	opening, cancel := context.WithTimeoutCause(ctx, greetingTimeout, errors.New("no stream in time"))
 	stream, err := c.cfg.Open(opening, m.To)
 	cancel()
@@ -52,12 +52,12 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
 	defer c.finish(stream)
-	x, err := c.negotiate(ctx, stream, m, minIndex, referred)
+	x, err := c.negotiate(ctx, stream, m, minIndex, references)
 	if err != nil {
 		return err
 	}
 	defer x.Close()
-	closeAllBut(referred, x)
+	closeAllBut(references, x)
 	h := x.Header()
 	u := c.track(Transfer{Group: m.Group, Peer: m.To, Direction: Out, Index: h.Index, Total: h.BodyLength})
 	counted := uint64(0)
@@ -71,7 +71,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 		Progress: func(durable uint64) {
 			u.advance(durable)
 			count(durable - u.x.Before)
-			moved()
+			onProgress()
 		},
 	})
 	count(sent.Bytes)                              // includes bytes that were never confirmed
@@ -93,11 +93,11 @@ func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) 
 	}
 }
 
-// negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of referred, or a file
+// negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of references, or a file
 // that it opens.
-func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, minIndex wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
-	greeting := call{m: m}
-	for _, x := range referred {
+func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, minIndex wire.Index, references []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
+	greeting := greetingRequest{m: m}
+	for _, x := range references {
 		greeting.offers = append(greeting.offers, offer{index: x.Header().Index, id: x.Header().ID})
 	}
 	for _, h := range c.cfg.Store.List(m.Group) {
@@ -108,38 +108,38 @@ func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, 
 	if len(greeting.offers) == 0 {
 		return nil, fmt.Errorf("send snapshot %d of group %d: %w", m.Index, m.Group, snapshotstream.ErrNotHeld)
 	}
-	var answer reply
+	var resp greetingReply
 	err := withGreetingTimeout(ctx, stream, func() error {
 		greeting.stamp = c.cfg.Fence.Stamp()
-		if _, err := stream.Write(byteio.AppendFrame(nil, appendCall(nil, &greeting))); err != nil {
+		if _, err := stream.Write(byteio.AppendFrame(nil, appendGreeting(nil, &greeting))); err != nil {
 			return err
 		}
 		b, err := readFrame(stream)
 		if err != nil {
 			return err
 		}
-		answer, err = parseReply(b)
+		resp, err = parseReply(b)
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("offer snapshots of group %d to node %d: %w", m.Group, m.To, err)
 	}
 	// Admit the stamp even of a refusal: it may carry an epoch that this node has missed.
-	if err := c.cfg.Fence.Admit(answer.stamp); err != nil {
+	if err := c.cfg.Fence.Admit(resp.stamp); err != nil {
 		return nil, fmt.Errorf("answer of node %d: %w", m.To, err)
 	}
-	if answer.no != nil {
+	if resp.refusal != nil {
 		c.stats.refused.Add(1)
-		return nil, answer.no
+		return nil, resp.refusal
 	}
 	for i, o := range greeting.offers {
-		if o.index == answer.index && i < len(referred) {
-			return referred[i], nil
-		} else if o.index == answer.index {
+		if o.index == resp.index && i < len(references) {
+			return references[i], nil
+		} else if o.index == resp.index {
 			return c.cfg.Store.Open(m.Group, o.index)
 		}
 	}
-	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, ErrPeer)
+	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, resp.index, m.Group, ErrPeer)
 }
 
 // withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
@@ -194,8 +194,8 @@ func (s *sending) run() error {
 	if err != nil {
 		return s.preferRefusal(err)
 	}
-	a, err := s.answer(0)
-	if err != nil || a.outcome == outcomeHeld {
+	a, err := s.readResponse(0)
+	if err != nil || a.outcome == outcomeStored {
 		return err
 	}
 	s.sent.From, s.offset = a.offset, a.offset
@@ -207,7 +207,7 @@ func (s *sending) run() error {
 		if err := s.window(a.window); err != nil {
 			return s.preferRefusal(err)
 		}
-		if a, err = s.answer(0); err != nil {
+		if a, err = s.readResponse(0); err != nil {
 			return err
 		}
 		if a.outcome != outcomeContinue || a.offset != s.offset {
@@ -248,8 +248,8 @@ func (s *sending) finish() error {
 	if verifying > 0 {
 		defer s.keepReporting()()
 	}
-	a, err := s.answer(verifying)
-	if err == nil && a.outcome != outcomeHeld {
+	a, err := s.readResponse(verifying)
+	if err == nil && a.outcome != outcomeStored {
 		err = fmt.Errorf("%w: answer to the end", ErrPeer)
 	}
 	return err
@@ -271,22 +271,22 @@ func (s *sending) keepReporting() (stop func()) {
 	}
 }
 
-// answer reads the receiver's next answer; a refusal is an error.
-func (s *sending) answer(more time.Duration) (answer, error) {
-	var a answer
-	b, err := s.read(frameAnswer, answerFixed, answerFixed+maxDetail, more)
+// readResponse reads the receiver's next response; a refusal is an error.
+func (s *sending) readResponse(more time.Duration) (response, error) {
+	var a response
+	b, err := s.read(frameResponse, responseFixed, responseFixed+maxDetail, more)
 	if err == nil {
-		a, err = parseAnswer(b)
+		a, err = parseResponse(b)
 	}
 	switch {
 	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the intact local file would be set aside
-		return answer{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
+		return response{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
-		return answer{}, err
+		return response{}, err
 	case a.outcome == outcomeRefused:
 		return a, &snapshotstream.RefusedError{Reason: a.reason, Detail: a.detail}
 	case a.outcome == outcomeContinue && !s.h.Boundary(a.offset):
-		return answer{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, a.offset)
+		return response{}, fmt.Errorf("%w: it wants bytes from %d on", ErrPeer, a.offset)
 	}
 	return a, nil
 }
@@ -296,8 +296,8 @@ func (s *sending) preferRefusal(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}
-	if _, answerErr := s.answer(0); errors.As(answerErr, new(*snapshotstream.RefusedError)) {
-		return answerErr
+	if _, responseErr := s.readResponse(0); errors.As(responseErr, new(*snapshotstream.RefusedError)) {
+		return responseErr
 	}
 	return err
 }

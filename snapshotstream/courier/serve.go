@@ -21,40 +21,40 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 		return
 	}
 	defer c.running.Done()
-	ctx, cancel := c.bound(ctx)
+	ctx, cancel := c.withCloseCancel(ctx)
 	defer cancel(nil)
-	asked, want, err := c.answer(ctx, from, stream)
+	request, want, err := c.respondToGreeting(ctx, from, stream)
 	if err != nil {
 		return
 	}
-	c.receive(ctx, from, stream, &asked, want)
+	c.receive(ctx, from, stream, &request, want)
 }
 
-// answer runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
-func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (asked call, want offer, err error) {
+// respondToGreeting runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
+func (c *Courier) respondToGreeting(ctx context.Context, from wire.NodeID, stream Stream) (request greetingRequest, want offer, err error) {
 	err = withGreetingTimeout(ctx, stream, func() error {
 		b, err := readFrame(stream)
 		if err == nil {
-			asked, err = parseCall(b)
+			request, err = parseGreeting(b)
 		}
-		if err == nil && asked.m.From != from {
-			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame)
+		if err == nil && request.m.From != from {
+			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, request.m.From, errFrame)
 		}
 		if err == nil {
-			want, err = c.acceptOffer(ctx, &asked)
+			want, err = c.acceptOffer(ctx, &request)
 		}
-		answer := reply{index: want.index, no: refusal(asked.m.Group, err)}
+		resp := greetingReply{index: want.index, refusal: refusal(request.m.Group, err)}
 		if err != nil {
 			c.stats.refused.Add(1)
-			if answer.no == nil {
+			if resp.refusal == nil {
 				return err
 			}
 		}
-		answer.stamp = c.cfg.Fence.Stamp()
-		_, unsent := stream.Write(byteio.AppendFrame(nil, appendReply(nil, &answer)))
+		resp.stamp = c.cfg.Fence.Stamp()
+		_, unsent := stream.Write(byteio.AppendFrame(nil, appendReply(nil, &resp)))
 		return errors.Join(err, unsent)
 	})
-	return asked, want, err
+	return request, want, err
 }
 
 // refusal converts err to the refusal for the sender. It returns nil if there is no error or the connection has failed.
@@ -70,18 +70,18 @@ func refusal(g wire.GroupID, err error) *wire.Error {
 }
 
 // acceptOffer picks the snapshot to receive, or returns the refusal.
-func (c *Courier) acceptOffer(ctx context.Context, asked *call) (offer, error) {
-	g := asked.m.Group
-	if err := c.cfg.Fence.AdmitAuthority(asked.stamp); err != nil {
+func (c *Courier) acceptOffer(ctx context.Context, request *greetingRequest) (offer, error) {
+	g := request.m.Group
+	if err := c.cfg.Fence.AdmitAuthority(request.stamp); err != nil {
 		return offer{}, &wire.Error{Code: wire.CodeStaleEpoch, Group: g, Detail: err.Error()}
 	}
 	if c.isInstalling(g) {
 		return offer{}, &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "an earlier snapshot is being installed"}
 	}
-	if err := c.askEngine(ctx, asked.m); err != nil {
+	if err := c.askEngine(ctx, request.m); err != nil {
 		return offer{}, err
 	}
-	return c.choose(ctx, asked), nil
+	return c.choose(ctx, request), nil
 }
 
 // askEngine asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
@@ -96,14 +96,14 @@ func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
 }
 
 // choose prefers the offer that is here in part, if the engine still wants it. Otherwise it picks the newest.
-func (c *Courier) choose(ctx context.Context, asked *call) offer {
-	newest := slices.MaxFunc(asked.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
-	part, _, ok := c.cfg.Store.Staged(asked.m.Group)
+func (c *Courier) choose(ctx context.Context, request *greetingRequest) offer {
+	newest := slices.MaxFunc(request.offers, func(a, b offer) int { return cmp.Compare(a.index, b.index) })
+	part, _, ok := c.cfg.Store.Staged(request.m.Group)
 	if !ok || part.ID == newest.id {
 		return newest
 	}
-	for _, o := range asked.offers {
-		if o.id == part.ID && o.index == part.Index && c.askEngine(ctx, retarget(asked.m, part.State)) == nil {
+	for _, o := range request.offers {
+		if o.id == part.ID && o.index == part.Index && c.askEngine(ctx, retarget(request.m, part.State)) == nil {
 			return o
 		}
 	}
@@ -117,14 +117,14 @@ func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 }
 
 // receive receives the agreed snapshot and starts its install.
-func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, asked *call, want offer) {
-	g := asked.m.Group
+func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, request *greetingRequest, want offer) {
+	g := request.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
 		Pacer: pacer, Duty: duty, Timeout: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
-			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
+			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == request.m.Index && h.Term != request.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
 			}
 			u.size(h.BodyLength)
@@ -140,7 +140,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	case errors.Is(err, snapshotstream.ErrOvertaken): // a newer one came before, and was not installed
 		u.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		if !ok || c.askEngine(ctx, retarget(asked.m, newest.State)) != nil { // a restarted engine has not seen its announcement
+		if !ok || c.askEngine(ctx, retarget(request.m, newest.State)) != nil { // a restarted engine has not seen its announcement
 			return
 		}
 		h = newest
@@ -190,13 +190,13 @@ func receiveSnapshot(ctx context.Context, conn link, store *snapshotstream.Store
 	defer r.release()
 	h, err := r.receive(store)
 	if err == nil || errors.Is(err, snapshotstream.ErrHeld) {
-		if writeErr := r.sendAnswer(answer{outcome: outcomeHeld}); writeErr != nil {
+		if writeErr := r.sendResponse(response{outcome: outcomeStored}); writeErr != nil {
 			err = fmt.Errorf("tell the sender of %s: %w: %w", h.ID, snapshotstream.ErrHeld, writeErr)
 		}
 		return h, err
 	}
 	if reason := reasonOf(err); reason != 0 {
-		_ = r.sendAnswer(answer{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
+		_ = r.sendResponse(response{outcome: outcomeRefused, reason: reason, detail: err.Error()}) // err matters more than a failed write
 	}
 	return h, err
 }
@@ -218,7 +218,7 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	if err != nil {
 		return h, err
 	}
-	if r.Offset() == h.BodyLength { // the last sender has given up during the verification, as one of an older release soon does
+	if r.Offset() == h.BodyLength { // the last sender has timed out during the verification, as one of an older release soon does
 		s.cfg.Duty = nil
 	}
 	if err := s.receiveBody(r); err != nil {
@@ -240,7 +240,7 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if durable := r.Durable(); durable == r.Offset() {
 			windowBegan = time.Now()
 			s.cfg.Progress(durable)
-			if err := s.sendAnswer(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
+			if err := s.sendResponse(response{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
 				return err
 			}
 		}
@@ -268,8 +268,8 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 	}
 }
 
-func (s *session) sendAnswer(a answer) error {
-	return s.write(frameAnswer, func(dst []byte) ([]byte, error) { return appendAnswer(dst, &a), nil })
+func (s *session) sendResponse(a response) error {
+	return s.write(frameResponse, func(dst []byte) ([]byte, error) { return appendResponse(dst, &a), nil })
 }
 
 // reasonOf maps err to the reason for the sender. It returns 0 if the connection has failed.

@@ -16,7 +16,7 @@ const (
 	// defaultTimeout is how long either side waits for the next frame to move: longer than any pause of an honest peer,
 	// short enough that a stalled one does not hold a transfer's slot for long.
 	defaultTimeout = 30 * time.Second
-	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last answer.
+	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last response.
 	verifyBytesPerSecond = 16 << 20
 	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyReportInterval.
 	verifyReportInterval = 100 * time.Millisecond
@@ -35,7 +35,7 @@ type sessionConfig struct {
 	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
-	// Progress is called with how many bytes of the body are durable at the receiver, from the first answer on.
+	// Progress is called with how many bytes of the body are durable at the receiver, from the first response on.
 	Progress func(durable uint64)
 	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of the error.
 	Wants func(snapshotstream.Header) error
@@ -43,7 +43,7 @@ type sessionConfig struct {
 
 // session is the part of a transfer that follows the greeting. It reads and writes frames for either side.
 //
-// The connection must buffer one answer (1 KiB), as QUIC and TCP do, because a refusal may arrive while the sender is writing.
+// The connection must buffer one response (1 KiB), as QUIC and TCP do, because a refusal may arrive while the sender is writing.
 // A stalled peer or the end of ctx interrupts a blocked read or write.
 type session struct {
 	ctx     context.Context // of the call that runs the session

@@ -13,9 +13,9 @@ const (
 	sessionVersion = 1
 	// framePrefix is the size of the fields before a frame's payload.
 	framePrefix = 28
-	// answerFixed is the size of an answer without its detail.
-	answerFixed = 24
-	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
+	// responseFixed is the size of a response without its detail.
+	responseFixed = 24
+	// maxDetail bounds the text of a response in bytes: a sentence with its next step.
 	maxDetail = 512
 )
 
@@ -26,10 +26,10 @@ func corrupt(what string, offset uint64, err error) error {
 type frameKind uint8
 
 const (
-	frameOffer  frameKind = 1 // payload: a header, as in a file
-	frameAnswer frameKind = 2
-	frameChunk  frameKind = 3 // payload: a chunk, as in a file
-	frameDone   frameKind = 4 // payload: a trailer, as in a file
+	frameOffer    frameKind = 1 // payload: a header, as in a file
+	frameResponse frameKind = 2
+	frameChunk    frameKind = 3 // payload: a chunk, as in a file
+	frameDone     frameKind = 4 // payload: a trailer, as in a file
 )
 
 // appendPrefix appends the prefix of a frame of kind with a payload of n bytes.
@@ -61,28 +61,28 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 	return int(binary.BigEndian.Uint32(b[4:])), s, nil
 }
 
-// outcome is what an answer says.
+// outcome is what a response says.
 type outcome uint8
 
 const (
 	// outcomeContinue: the body is durable up to the offset; send from there, a window at most, and wait.
 	outcomeContinue outcome = 1
-	// outcomeHeld: the receiver holds the complete snapshot durably.
-	outcomeHeld outcome = 2
+	// outcomeStored: the receiver holds the complete snapshot durably.
+	outcomeStored outcome = 2
 	// outcomeRefused: the session ends for the given reason.
 	outcomeRefused outcome = 3
 )
 
-// answer is the payload of a frameAnswer.
-type answer struct {
+// response is the payload of a frameResponse.
+type response struct {
 	outcome outcome
 	reason  snapshotstream.Reason // of a refusal
 	offset  uint64                // of outcomeContinue
-	window  uint64                // of outcomeContinue: bytes of the body until the next answer
+	window  uint64                // of outcomeContinue: bytes of the body until the next response
 	detail  string                // of a refusal
 }
 
-func appendAnswer(dst []byte, a *answer) []byte {
+func appendResponse(dst []byte, a *response) []byte {
 	start := len(dst)
 	detail := a.detail[:min(len(a.detail), maxDetail)]
 	dst = append(dst, byte(a.outcome), byte(a.reason))
@@ -93,15 +93,15 @@ func appendAnswer(dst []byte, a *answer) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-func parseAnswer(b []byte) (answer, error) {
-	bad := func(err error) (answer, error) { return answer{}, corrupt("answer", 0, err) }
-	if len(b) < answerFixed || len(b) != answerFixed+int(binary.BigEndian.Uint16(b[2:])) || len(b) > answerFixed+maxDetail {
+func parseResponse(b []byte) (response, error) {
+	bad := func(err error) (response, error) { return response{}, corrupt("answer", 0, err) }
+	if len(b) < responseFixed || len(b) != responseFixed+int(binary.BigEndian.Uint16(b[2:])) || len(b) > responseFixed+maxDetail {
 		return bad(snapshotstream.ErrLength)
 	}
 	if !snapshotstream.Intact(b) {
 		return bad(snapshotstream.ErrChecksum)
 	}
-	a := answer{
+	a := response{
 		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
 		window: binary.BigEndian.Uint64(b[12:]), detail: string(b[20 : len(b)-4]),
 	}

@@ -267,7 +267,7 @@ func survivingBytes(n *node, survives Survival) []byte {
 	return b
 }
 
-// step notes a change that is about to happen, or cuts the power. With the lock held.
+// step records a change that is about to happen, or cuts the power. With the lock held.
 func (d *Disk) step(what, name string) error {
 	if !d.cut {
 		d.steps = append(d.steps, what+" "+name)

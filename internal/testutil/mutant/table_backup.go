@@ -27,8 +27,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestBadObjectsAreRefusedByName",
 		Edits: []Edit{{
 			"server/backup/keyspacehistory.go",
-			`if c.beyond != nil && (m.Time.IsZero()`,
-			`if !FAULT && c.beyond != nil && (m.Time.IsZero()`,
+			`if c.afterGap != nil && (m.Time.IsZero()`,
+			`if !FAULT && c.afterGap != nil && (m.Time.IsZero()`,
 		}},
 	},
 	{

@@ -7,8 +7,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/apply.go",
-			"d.Revision = d.now()",
-			"d.Revision = mutant.If(FAULT && mvccwire.Op(c.Data[0]) == mvccwire.OpTxn, d.Revision+1, d.now())",
+			"d.Revision = d.currentRevision()",
+			"d.Revision = mutant.If(FAULT && mvccwire.Op(c.Data[0]) == mvccwire.OpTxn, d.Revision+1, d.currentRevision())",
 		}},
 	},
 	{
@@ -79,8 +79,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/lease.go",
-			"l.Stamp != stamp {",
-			"l.Stamp != stamp && !FAULT {",
+			"l.Stamp != restampLease {",
+			"l.Stamp != restampLease && !FAULT {",
 		}},
 	},
 	{

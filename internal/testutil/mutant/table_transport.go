@@ -22,7 +22,7 @@ var transportFaults = []Mutant{
 	},
 	{
 		Name: "stamp-when-queued", Breaks: "stamps a frame when it is queued, not when it is written",
-		Killer: "quictransport TestStampIsPutOnWhenWritten",
+		Killer: "quictransport TestEpochIsStampedAtWriteTime",
 		Edits: []Edit{{
 			"quictransport/appends.go",
 			"for f := range out.Frames() {",
@@ -65,8 +65,8 @@ var transportFaults = []Mutant{
 		Killer: "integration/library TestCloneStaysOut",
 		Edits: []Edit{{
 			"quictransport/peers.go",
-			"return t.refuseRival(old, c)",
-			"if !FAULT { return t.refuseRival(old, c) }",
+			"return t.refuseSecondProcess(old, c)",
+			"if !FAULT { return t.refuseSecondProcess(old, c) }",
 		}},
 	},
 	{

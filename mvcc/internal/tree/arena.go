@@ -6,16 +6,16 @@ import (
 	"unsafe"
 )
 
-// address names a word in an arena: the number of its chunk, counted from 1, and its place there. Addresses rise in the order of
+// address names a word in an arena: the number of its chunk, counted from 1, and its offset there. Addresses rise in the order of
 // allocation. 0 stands for none.
 type address uint32
 
 const (
 	wordBytes  = 4
-	placeBits  = 14
+	offsetBits = 14
 	minChunk   = 128
-	maxChunk   = wordBytes << placeBits
-	maxChunks  = 1<<(32-placeBits) - 2 // so an arena holds about 16 GiB besides its blobs
+	maxChunk   = wordBytes << offsetBits
+	maxChunks  = 1<<(32-offsetBits) - 2 // so an arena holds about 16 GiB besides its blobs
 	sliceBytes = int64(unsafe.Sizeof([]byte{}))
 
 	// chunkShare is how many times larger an arena is than its next chunk. It bounds the share that is allocated and not yet used.
@@ -27,7 +27,7 @@ const (
 //
 // A reader must learn of an address through an atomic word or a lock. Then it also finds the chunk, which was listed before.
 type arena struct {
-	pieces atomic.Pointer[pieces]
+	allocations atomic.Pointer[allocations]
 
 	// Only the writer uses these.
 	next      address // above all that is allocated
@@ -35,8 +35,8 @@ type arena struct {
 	bytes     int64   // of memory, used or not
 }
 
-// pieces lists the memory of an arena. The lists only grow.
-type pieces struct {
+// allocations lists the memory of an arena. The lists only grow.
+type allocations struct {
 	chunks [][]byte
 	blobs  [][]byte // values that have an allocation to themselves
 }
@@ -45,7 +45,7 @@ func wordsFor(bytes int) int { return (bytes + wordBytes - 1) / wordBytes }
 
 // from returns the rest of a chunk.
 func (a *arena) from(at address) []byte {
-	return a.pieces.Load().chunks[at>>placeBits-1][at%(1<<placeBits)*wordBytes:]
+	return a.allocations.Load().chunks[at>>offsetBits-1][at%(1<<offsetBits)*wordBytes:]
 }
 
 // word returns a word that can be used atomically. It is aligned because a chunk is, even on 32-bit systems.
@@ -73,8 +73,8 @@ func (a *arena) addChunk(minBytes int) {
 	}
 	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...) // unlike make, this tells what the allocator adds
 	p.chunks = a.list(p.chunks, chunk[:cap(chunk)])
-	a.next, a.freeWords = address(len(p.chunks))<<placeBits, min(cap(chunk), maxChunk)/wordBytes
-	a.pieces.Store(p)
+	a.next, a.freeWords = address(len(p.chunks))<<offsetBits, min(cap(chunk), maxChunk)/wordBytes
+	a.allocations.Store(p)
 }
 
 // wantsBlob reports whether a value is better kept apart, because the chunks would have large ends that nothing fits in.
@@ -84,27 +84,27 @@ func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBy
 func (a *arena) addBlob(value []byte) int {
 	p := a.listed()
 	p.blobs = a.list(p.blobs, bytes.Clone(value))
-	a.pieces.Store(p)
+	a.allocations.Store(p)
 	return len(p.blobs) - 1
 }
 
 func (a *arena) blob(number int) []byte {
-	b := a.pieces.Load().blobs[number]
+	b := a.allocations.Load().blobs[number]
 	return b[:len(b):len(b)]
 }
 
 // listed returns a copy of the lists, to append to.
-func (a *arena) listed() *pieces {
-	if p := a.pieces.Load(); p != nil {
+func (a *arena) listed() *allocations {
+	if p := a.allocations.Load(); p != nil {
 		return new(*p)
 	}
 	a.bytes += 2 * sliceBytes
-	return new(pieces)
+	return new(allocations)
 }
 
-// list appends piece, and counts its memory.
-func (a *arena) list(pieces [][]byte, piece []byte) [][]byte {
-	longer := append(pieces, piece)
-	a.bytes += int64(cap(piece)) + int64(cap(longer)-cap(pieces))*sliceBytes
+// list appends allocation, and counts its memory.
+func (a *arena) list(allocations [][]byte, allocation []byte) [][]byte {
+	longer := append(allocations, allocation)
+	a.bytes += int64(cap(allocation)) + int64(cap(longer)-cap(allocations))*sliceBytes
 	return longer
 }

@@ -15,7 +15,7 @@ const (
 type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
-	place int          // in Pool.caches
+	index int          // in Pool.caches
 }
 
 func (c *cache) get(r ref) node {
@@ -31,15 +31,15 @@ func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
-// remember caches n. If the caches are full, it evicts random nodes from the larger of c and a random cache. So a large keyspace
+// addToCache caches n. If the caches are full, it evicts random nodes from the larger of c and a random cache. So a large keyspace
 // cannot push the small ones out.
-func (p *Pool) remember(c *cache, r ref, n node) {
+func (p *Pool) addToCache(c *cache, r ref, n node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.forgetLocked(c, r)
 	c.mu.Lock()
 	if c.nodes == nil {
-		c.nodes, c.place = map[ref]node{}, len(p.caches)
+		c.nodes, c.index = map[ref]node{}, len(p.caches)
 		p.caches = append(p.caches, c)
 	}
 	c.nodes[r] = n
@@ -83,8 +83,8 @@ func (p *Pool) forgetLocked(c *cache, r ref) {
 	defer c.mu.Unlock()
 	if delete(c.nodes, r); len(c.nodes) == 0 {
 		last := len(p.caches) - 1
-		p.caches[c.place] = p.caches[last]
-		p.caches[c.place].place = c.place
+		p.caches[c.index] = p.caches[last]
+		p.caches[c.index].index = c.index
 		c.nodes, p.caches = nil, p.caches[:last]
 	}
 }

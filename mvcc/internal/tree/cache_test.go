@@ -45,7 +45,7 @@ func TestAMergeLeavesItsNodesInTheCache(t *testing.T) {
 	must(t, readAll(v))
 }
 
-func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
+func TestTheCacheIsBoundedFairAndReleased(t *testing.T) {
 	p := hotPool()
 	small, large := fileWithKeys(t, p, 300), fileWithKeys(t, p, 20_000)
 	before := len(small.File.cache.nodes)

@@ -17,7 +17,7 @@ import (
 )
 
 // A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write leaves the other
-// intact. A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
+// intact. A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's metadata.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
 	magicNewer  = "FLKT\x02" // see CommitNewer
@@ -62,7 +62,7 @@ type File struct {
 	retired bool
 }
 
-// Version is the content of a file at one moment. The zero Version is empty and has no file.
+// Version is the content of a file at one time. The zero Version is empty and has no file.
 type Version struct {
 	File *File
 	Live int64 // bytes of the nodes that belong to it
@@ -87,8 +87,8 @@ func (p *Pool) Create(path string) (Version, error) {
 	return Version{File: &File{pool: p, path: path, fd: fd, holders: 1, end: firstNode, kept: firstNode}}, nil
 }
 
-// Load returns the newest commit of a file whose header is intact, with its note. It leaves the file closed.
-func (p *Pool) Load(path string) (v Version, note []byte, err error) {
+// Load returns the newest commit of a file whose header is intact, with its metadata. It leaves the file closed.
+func (p *Pool) Load(path string) (v Version, metadata []byte, err error) {
 	fd, err := os.Open(path)
 	if err != nil {
 		return v, nil, err
@@ -114,31 +114,31 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		if !ok {
 			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one", path, string(h[4:4+len(magic)]), magicNewer)
 		}
-		if n, found, itsNote := decodeHeader(body); n > f.commits {
+		if n, found, itsMetadata := decodeHeader(body); n > f.commits {
 			found.File = f
-			f.commits, v, note = n, found, itsNote
+			f.commits, v, metadata = n, found, itsMetadata
 		}
 	}
 	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
 		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is cut short"))
 	}
-	return v, note, nil
+	return v, metadata, nil
 }
 
 // decodeHeader reads what follows the magic. The Version has no File.
-func decodeHeader(body []byte) (commit uint64, v Version, note []byte) {
+func decodeHeader(body []byte) (commit uint64, v Version, metadata []byte) {
 	rest := body[34:]
-	note = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
-	return order.Uint64(body), Version{root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}, note
+	metadata = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
+	return order.Uint64(body), Version{root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}, metadata
 }
 
-// Commit makes v the durable content of its file, together with a note of up to 4,000 bytes.
-func (v Version) Commit(note []byte) error { return v.commit(magic, note) }
+// Commit makes v the durable content of its file, together with metadata of up to 4,000 bytes.
+func (v Version) Commit(metadata []byte) error { return v.commit(magic, metadata) }
 
 // CommitNewer is Commit for content that version 0.2 would misread. The file gets format 2, which differs only in that 0.2 refuses it.
-func (v Version) CommitNewer(note []byte) error { return v.commit(magicNewer, note) }
+func (v Version) CommitNewer(metadata []byte) error { return v.commit(magicNewer, metadata) }
 
-func (v Version) commit(magic string, note []byte) error {
+func (v Version) commit(magic string, metadata []byte) error {
 	f := v.File
 	if err := v.SyncAndVerify(); err != nil {
 		return err
@@ -146,8 +146,8 @@ func (v Version) commit(magic string, note []byte) error {
 	f.kept = f.end // even if the rest fails, the header may reach the disk
 	n := f.commits + 1
 	h := order.AppendUint64(append(make([]byte, 4, headerBytes), magic...), n)
-	h = order.AppendUint16(order.AppendUint64(v.root.append(h), uint64(v.Live)), uint16(len(note)))
-	h = append(h, note...)[:headerBytes]
+	h = order.AppendUint16(order.AppendUint64(v.root.append(h), uint64(v.Live)), uint16(len(metadata)))
+	h = append(h, metadata...)[:headerBytes]
 	order.PutUint32(h, checksum(h[4:]))
 	if _, err := f.fd.WriteAt(h, int64(n%2)*headerBytes); err != nil {
 		return err
@@ -198,7 +198,7 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Hold keeps the file open until Release. Like Release, CloseIfIdle and Retire, it does nothing to a nil File.
+// Hold takes a reference, which keeps the file open until Release. Like Release, CloseIfIdle and Retire, it does nothing to a nil File.
 func (f *File) Hold() error {
 	if f == nil {
 		return nil
@@ -270,7 +270,7 @@ func (f *File) read(r ref, buffer *window) (node, error) {
 	}
 	n, err := f.fetch(r, cmp.Or(buffer, new(window)))
 	if err == nil && len(n) <= maxCacheNode && buffer == nil {
-		f.pool.remember(&f.cache, r, n)
+		f.pool.addToCache(&f.cache, r, n)
 	}
 	return n, err
 }
@@ -304,7 +304,7 @@ func (f *File) readError(at ref, err error) error {
 	return err
 }
 
-// damage is an ErrDamaged with its place. The zero ref stands for the headers.
+// damage is an ErrDamaged with its location. The zero ref stands for the headers.
 type damage struct {
 	path  string
 	at    ref

@@ -14,14 +14,14 @@ import (
 const (
 	// maxFlipped is the size of the largest node in which flipped bits are looked for. The search takes some 200 times that memory.
 	maxFlipped = 16 << 10
-	// noteAt is where a header's note begins, after its length.
-	noteAt = 4 + len(magic) + 34
-	// maxCorrectedNote is above the length of a note with all alarms raised.
-	maxCorrectedNote = 600
+	// metadataAt is where a header's metadata begins, after its length.
+	metadataAt = 4 + len(magic) + 34
+	// maxCorrectedMetadata is above the length of metadata with all alarms raised.
+	maxCorrectedMetadata = 600
 )
 
-// effects maps each change of the checksum of size bytes that one flip in the first of them can cause to the number of that bit.
-func effects(size, first int) map[uint32]int {
+// bitSyndromes maps each change of the checksum of size bytes that one flip in the first of them can cause to the number of that bit.
+func bitSyndromes(size, first int) map[uint32]int {
 	bits, effect := make(map[uint32]int, 8*first), uint32(1)
 	for bit := 8*size - 1; bit >= 0; bit-- {
 		if effect = effect>>1 ^ crc32.Castagnoli&-(effect&1); bit < 8*first {
@@ -31,8 +31,8 @@ func effects(size, first int) map[uint32]int {
 	return bits
 }
 
-// explanations yields the sets of at most two bits whose flips change a checksum by difference.
-func explanations(bits map[uint32]int, difference uint32) iter.Seq[[]int] {
+// matchingFlips yields the sets of at most two bits whose flips change a checksum by difference.
+func matchingFlips(bits map[uint32]int, difference uint32) iter.Seq[[]int] {
 	return func(yield func([]int) bool) {
 		if difference == 0 {
 			yield(nil)
@@ -64,7 +64,7 @@ func (n node) corrections(sum uint32) iter.Seq2[node, []int] {
 		if len(n) > maxFlipped {
 			return
 		}
-		for bits := range explanations(effects(len(n), len(n)), checksum(n)^sum) {
+		for bits := range matchingFlips(bitSyndromes(len(n), len(n)), checksum(n)^sum) {
 			if c := node(flipped(n, bits)); c.wellFormed() && !yield(c, bits) {
 				return
 			}
@@ -78,21 +78,21 @@ func hasMagic(h []byte) bool {
 	return bytes.HasPrefix(h[4:], []byte(magic)) || bytes.HasPrefix(h[4:], []byte(magicNewer))
 }
 
-// correctHeader returns the header that h was, or nil. It undoes any damage after the note, where a header has zeros, and two
+// correctHeader returns the header that h was, or nil. It undoes any damage after the metadata, where a header has zeros, and two
 // flipped bits in the rest. That rest lies in one sector, so garbage has no magic.
 func correctHeader(h []byte) []byte {
 	if order.Uint64(h[4:]) == 0 { // a file's first commit leaves one header unwritten
 		return nil
 	}
-	for i := range 17 { // the note's length as it is, and then with each of its bits flipped
-		length := int(order.Uint16(h[noteAt-2:])) ^ 1<<i>>1
-		if length > maxCorrectedNote {
+	for i := range 17 { // the metadata's length as it is, and then with each of its bits flipped
+		length := int(order.Uint16(h[metadataAt-2:])) ^ 1<<i>>1
+		if length > maxCorrectedMetadata {
 			continue
 		}
 		c := make([]byte, headerBytes)
-		copy(c, h[:noteAt+length])
-		order.PutUint16(c[noteAt-2:], uint16(length))
-		bits := effects(headerBytes, noteAt+length)
+		copy(c, h[:metadataAt+length])
+		order.PutUint16(c[metadataAt-2:], uint16(length))
+		bits := bitSyndromes(headerBytes, metadataAt+length)
 		for effect, bit := range bits {
 			if bit < 32 {
 				delete(bits, effect)
@@ -101,7 +101,7 @@ func correctHeader(h []byte) []byte {
 		for bit := range 32 { // those of the checksum itself
 			bits[1<<bit] = 8*(3-bit/8) + bit%8
 		}
-		for found := range explanations(bits, order.Uint32(c)^checksum(c[4:])) {
+		for found := range matchingFlips(bits, order.Uint32(c)^checksum(c[4:])) {
 			if c := flipped(c, found); len(found)+min(i, 1) <= 2 && hasMagic(c) && intactHeader(c) {
 				return c
 			}

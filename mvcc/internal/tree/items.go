@@ -29,12 +29,12 @@ const (
 )
 
 // memory has every change that was made to some keys. One goroutine writes it while any number read it, without a lock. A reader
-// names a moment by the arena's next address at that time, and ignores all that lies at or above it.
+// has a watermark, which is the arena's next address at the time of its snapshot, and ignores all that lies at or above it.
 //
 // The invariants:
 //
 //   - An item or update is complete before an atomic store makes it reachable. After that, only itemNewest changes.
-//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off, and only if no reader's moment
+//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off, and only if no reader's watermark
 //     includes it.
 //   - Jumps have the spans of skew binary numbers. So a reader passes n changes that are too new in about log n steps.
 //   - Each key has one item, which is in the table of the key's first byte and never leaves it.
@@ -51,15 +51,15 @@ func (m *memory) key(item address) []byte {
 	return b[itemWords*wordBytes : end : end]
 }
 
-// valueAt returns the value that item had at a moment, and whether it had been set by then.
-func (m *memory) valueAt(item, moment address) (value []byte, found bool) {
-	if item == 0 || item >= moment {
+// valueAt returns the value that item had at a watermark, and whether it had been set by then.
+func (m *memory) valueAt(item, watermark address) (value []byte, found bool) {
+	if item == 0 || item >= watermark {
 		return nil, false
 	}
 	change := address(atomic.LoadUint32(m.word(item + itemNewest)))
-	for change >= moment {
+	for change >= watermark {
 		update := m.from(change)
-		if change = address(wordOf(update, updateJump)); change < moment {
+		if change = address(wordOf(update, updateJump)); change < watermark {
 			change = address(wordOf(update, updatePrevious))
 		}
 	}

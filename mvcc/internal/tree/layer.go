@@ -8,17 +8,17 @@ import (
 // Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
 //
 // Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
-// more than the batch. So a Layer is only a moment in a memory that all its copies share, and that keeps every change. Set adds to
-// the memory and moves this copy's moment on. The other copies stay as they are, and may be read meanwhile without a lock.
+// more than the batch. So a Layer is only a watermark in a memory that all its copies share, and that keeps every change. Set adds to
+// the memory and moves this copy's watermark on. The other copies stay as they are, and may be read meanwhile without a lock.
 //
 // One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
-	memory *memory
-	moment address
-	Bytes  int64 // the memory that it took up to its moment, with what is overwritten, undone or not used yet
+	memory    *memory
+	watermark address
+	Bytes     int64 // the memory that it took up to its watermark, with what is overwritten, undone or not used yet
 }
 
-// Undo is what takes one change back.
+// Undo is what rolls one change back.
 type Undo struct{ item address }
 
 // Set stores a copy of key and value. A nil value hides the key in the layers below.
@@ -27,17 +27,17 @@ func (l *Layer) Set(key, value []byte) Undo {
 		l.memory = newMemory()
 	}
 	item := l.memory.set(key, value)
-	l.moment, l.Bytes = l.memory.next, l.memory.bytes
+	l.watermark, l.Bytes = l.memory.next, l.memory.bytes
 	return Undo{item}
 }
 
-// Undo takes back the latest change that stands. No other copy that has this change may be used afterwards.
+// Undo rolls back the latest change that is not undone yet. No other copy that has this change may be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
 // Trim detaches l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those
 // changes no longer take memory once the other copies are gone.
 func (l *Layer) Trim() {
-	if l.memory != nil && l.moment != l.memory.next {
+	if l.memory != nil && l.watermark != l.memory.next {
 		*l = l.rebuilt()
 	}
 }
@@ -58,10 +58,10 @@ func (l Layer) Since(earlier Layer) (later Layer) {
 	m := l.memory
 	for _, t := range m.tablesFrom(nil) {
 		for _, item := range t.items[:t.count.Load()] {
-			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.moment {
+			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.watermark {
 				continue
 			}
-			value, set := m.valueAt(item, l.moment)
+			value, set := m.valueAt(item, l.watermark)
 			if old, found := earlier.get(m.key(item)); set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {
 				later.Set(m.key(item), value)
 			}
@@ -97,5 +97,5 @@ func (l Layer) get(key []byte) (value []byte, found bool) {
 		return nil, false
 	}
 	_, item := l.memory.find(key)
-	return l.memory.valueAt(item, l.moment)
+	return l.memory.valueAt(item, l.watermark)
 }

@@ -85,7 +85,7 @@ func (m model) differs(l Layer, rng *rand.Rand) error {
 	return nil
 }
 
-// change makes the changes of one command to l. It takes some commands back, and makes the others to m as well.
+// change makes the changes of one command to l. It rolls some commands back, and makes the others to m as well.
 func (m model) change(l *Layer, rng *rand.Rand) {
 	var undo []Undo
 	refused := rng.IntN(4) == 0
@@ -187,10 +187,10 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 	}
 }
 
-// Each key is the beginning of all that came before it, so a piece of them tells only one from the rest. Sorting by pieces alone takes
+// Each key is the beginning of all that came before it, so a prefix of them tells only one from the rest. Sorting by prefixes alone takes
 // hundreds of times as long as storing them, and the flushes of all keyspaces would wait for that.
 func TestNestedKeysAreSortedQuickly(t *testing.T) {
-	const keys, step = 3000, pieceBytes + 1
+	const keys, step = 3000, prefixBytes + 1
 	spent := func() time.Duration {
 		var u syscall.Rusage
 		must(t, syscall.Getrusage(syscall.RUSAGE_SELF, &u))

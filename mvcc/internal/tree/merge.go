@@ -219,7 +219,7 @@ func (b *builder) add(level int, e Entry) {
 		b.emit(0, pending.count())
 		start := len(b.out)
 		b.out = appendLeaf(b.out, e)
-		b.adopt(start)
+		b.addToParent(start)
 	default:
 		pending.add(e)
 		b.cut(level)
@@ -249,12 +249,12 @@ func (b *builder) emit(level, n int) {
 	if n > 0 {
 		start := len(b.out)
 		b.out = b.levels[level].pending.moveToNode(b.out, level, n)
-		b.adopt(start)
+		b.addToParent(start)
 	}
 }
 
-// adopt adds the node at b.out[start:] to the level above it.
-func (b *builder) adopt(start int) {
+// addToParent adds the node at b.out[start:] to the level above it.
+func (b *builder) addToParent(start int) {
 	n := node(b.out[start:])
 	r := ref{b.at + int64(start), uint32(len(n)), checksum(n)}
 	b.live += int64(r.size)
@@ -277,7 +277,7 @@ func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
 	if hot && len(n) <= maxCacheNode && (b.live <= p.MaxCached/4 || b.levels[n.level()].cached) && b.file.CacheHasSpace() {
-		p.remember(&b.file.cache, r, slices.Clone(n))
+		p.addToCache(&b.file.cache, r, slices.Clone(n))
 	}
 }
 

@@ -12,7 +12,7 @@
 //
 // A layer:
 //
-//	layer.go   Layer: a moment in a memory that its copies share
+//	layer.go   Layer: a watermark in a memory that its copies share
 //	items.go   that memory: keys with all their changes, and its invariants
 //	table.go   finding and adding a key
 //	order.go   sorting keys once somebody scans them; cursors
@@ -33,7 +33,7 @@
 //
 //	salvage.go  reading what is intact, and reporting which keys are hidden
 //	flips.go    finding flipped bits by the checksum; repairing headers
-//	solve.go    putting a leaf together from what other files have
+//	reconstruct.go  putting a leaf together from what other files have
 //	patch.go    repairing all nodes, in the file or in memory
 package tree
 

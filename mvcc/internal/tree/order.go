@@ -13,8 +13,8 @@ import (
 // and then one result is kept. New items go to the short run, so that a scan after each write does not copy the long one each time.
 type runs struct{ long, short []address }
 
-// ordered returns runs with at least those items of t that a moment includes.
-func (m *memory) ordered(t *table, moment address) (r runs) {
+// ordered returns runs with at least those items of t that a watermark includes.
+func (m *memory) ordered(t *table, watermark address) (r runs) {
 	if t.index == nil {
 		return runs{long: t.items[:t.count.Load()]}
 	}
@@ -23,7 +23,7 @@ func (m *memory) ordered(t *table, moment address) (r runs) {
 		r = *known
 	}
 	missing := t.items[len(r.long)+len(r.short) : t.count.Load()]
-	if len(missing) == 0 || missing[0] >= moment {
+	if len(missing) == 0 || missing[0] >= watermark {
 		return r
 	}
 	r.short = m.join(r.short, m.sorted(missing))
@@ -47,17 +47,17 @@ func (m *memory) join(a, b []address) []address {
 	return append(both, a...)
 }
 
-// sortable is an item with a piece of its key, so that a comparison need not fetch the key.
+// sortable is an item with a prefix of the rest of its key, so that a comparison need not fetch the key.
 type sortable struct {
-	piece uint64 // pieceBytes of the key, and in the last byte how many it has from there on, up to one more than that
-	item  address
+	prefix uint64 // prefixBytes of the key, and in the last byte how many it has from there on, up to one more than that
+	item   address
 }
 
 const (
-	pieceBytes = 7
-	// maxPieces bounds the passes that sort by the next pieceBytes of the keys; after those, whole keys are compared. Without it, keys
+	prefixBytes = 7
+	// maxPrefixPasses bounds the passes that sort by the next prefixBytes of the keys; after those, whole keys are compared. Without it, keys
 	// of which each is a prefix of the next would take one pass per key, and a client can choose such keys.
-	maxPieces = 8
+	maxPrefixPasses = 8
 )
 
 func (m *memory) sorted(items []address) []address {
@@ -65,7 +65,7 @@ func (m *memory) sorted(items []address) []address {
 	for i, item := range items {
 		list[i].item = item
 	}
-	m.sort(list, 0, maxPieces)
+	m.sort(list, 0, maxPrefixPasses)
 	items = make([]address, len(list))
 	for i, s := range list {
 		items[i] = s.item
@@ -74,10 +74,10 @@ func (m *memory) sorted(items []address) []address {
 }
 
 // sort orders items whose keys all differ, but not in their first skip bytes.
-func (m *memory) sort(list []sortable, skip, pieces int) {
+func (m *memory) sort(list []sortable, skip, passes int) {
 	if len(list) < 2 {
 		return
-	} else if pieces == 0 {
+	} else if passes == 0 {
 		slices.SortFunc(list, func(a, b sortable) int { return bytes.Compare(m.key(a.item)[skip:], m.key(b.item)[skip:]) })
 		return
 	}
@@ -89,17 +89,17 @@ func (m *memory) sort(list []sortable, skip, pieces int) {
 	}
 	skip += len(common)
 	for i, s := range list {
-		var piece [pieceBytes + 1]byte
-		piece[pieceBytes] = byte(copy(piece[:], m.key(s.item)[skip:]))
-		list[i].piece = binary.BigEndian.Uint64(piece[:])
+		var prefix [prefixBytes + 1]byte
+		prefix[prefixBytes] = byte(copy(prefix[:], m.key(s.item)[skip:]))
+		list[i].prefix = binary.BigEndian.Uint64(prefix[:])
 	}
-	slices.SortFunc(list, func(a, b sortable) int { return cmp.Compare(a.piece, b.piece) })
+	slices.SortFunc(list, func(a, b sortable) int { return cmp.Compare(a.prefix, b.prefix) })
 	for len(list) > 0 {
 		n := 1
-		for n < len(list) && list[n].piece == list[0].piece {
+		for n < len(list) && list[n].prefix == list[0].prefix {
 			n++
 		}
-		m.sort(list[:n], skip+pieceBytes, pieces-1)
+		m.sort(list[:n], skip+prefixBytes, passes-1)
 		list = list[n:]
 	}
 }
@@ -117,7 +117,7 @@ func sharedBytes(a, b []byte) (n int) {
 	return n
 }
 
-// cursor is a place in a layer.
+// cursor is a position in a layer.
 type cursor struct {
 	Entry
 	valid  bool // false after the end
@@ -151,7 +151,7 @@ func (c *cursor) nextTable() bool {
 	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
 		return false
 	}
-	c.rest, c.tables = c.layer.memory.ordered(t, c.layer.moment), c.tables[1:]
+	c.rest, c.tables = c.layer.memory.ordered(t, c.layer.watermark), c.tables[1:]
 	return true
 }
 
@@ -172,7 +172,7 @@ func (c *cursor) next() {
 		if c.Key = m.key(item); c.to != nil && bytes.Compare(c.Key, c.to) >= 0 {
 			return
 		}
-		c.Value, c.valid = m.valueAt(item, c.layer.moment)
+		c.Value, c.valid = m.valueAt(item, c.layer.watermark)
 	}
 }
 

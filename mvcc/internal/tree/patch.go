@@ -19,8 +19,8 @@ const (
 
 // Donors are other files with much the same entries. Their data is never trusted without a checksum.
 type Donors struct {
-	// Ask yields, for one donor after the other, what it has from from on and below to. About size bytes are expected.
-	Ask func(from, to []byte, size int) iter.Seq[[]Entry]
+	// Fetch yields, for one donor after the other, what it has from from on and below to. About size bytes are expected.
+	Fetch func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the key. They are never guessed.
 	Payload func(Entry) int
 	// Wait is called with the size of each node. Its error ends the work.
@@ -33,7 +33,7 @@ type Donors struct {
 func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left int, err error) {
 	p := patcher{Salvager: r, donors: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
 	if r.root.size > 0 {
-		err = p.visit(place{ref: r.root, level: unknownLevel, end: []byte{0xff}})
+		err = p.visit(nodeRange{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
 	err = errors.Join(err, p.store())
 	return p.repaired, p.left, err
@@ -47,14 +47,14 @@ type patcher struct {
 	repaired, left, bytes int
 }
 
-func (p *patcher) visit(at place) error {
+func (p *patcher) visit(at nodeRange) error {
 	if err := p.donors.Wait(int(at.size)); err != nil {
 		return err
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact)
 	if !intact && children == nil && at.size > 0 && at.level <= 0 && p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes {
-		if leaf := solve(at, bytes.Clone(n), p.donors); leaf != nil {
+		if leaf := reconstructLeaf(at, bytes.Clone(n), p.donors); leaf != nil {
 			p.patches[at.ref] = leaf
 		}
 	}

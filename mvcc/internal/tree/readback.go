@@ -35,7 +35,7 @@ func (c *check) readBack(at ref, buffer *window) error {
 		return nil
 	}
 	if buffer != &c.leaves && c.leaves.has(at) { // a branch lies among the leaves, and has come from the disk with them
-		buffer.piece = piece{at.offset, append(buffer.data[:0], c.leaves.data[at.offset-c.leaves.offset:][:at.size]...)}
+		buffer.segment = segment{at.offset, append(buffer.data[:0], c.leaves.data[at.offset-c.leaves.offset:][:at.size]...)}
 	}
 	n, err := c.fetch(at, buffer)
 	if err != nil || n.level() == 0 {

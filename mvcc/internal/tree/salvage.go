@@ -22,24 +22,24 @@ const (
 // Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
 // reports which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
 type Salvager struct {
-	// Note and Live are those of the commit.
-	Note []byte
-	Live int64
-	// Unread is the last error of the disk. What it has hidden is not damaged, and may be read another time.
-	Unread error
+	// Metadata and Live are those of the commit.
+	Metadata []byte
+	Live     int64
+	// ReadErr is the last error of the disk. What it has hidden is not damaged, and may be read another time.
+	ReadErr error
 
 	file        *File
 	root        ref
 	commit      uint64
 	leaves      window
-	branches    map[ref][]place
+	branches    map[ref][]nodeRange
 	branchBytes int
 	patches     map[ref]node // nodes that are repaired in memory
 }
 
-// place is a node with the keys from first on and below end. A nil bound is not known. A place with a zero ref stands for children
+// nodeRange is a node with the keys from first on and below end. A nil bound is not known. A nodeRange with a zero ref stands for children
 // of a damaged branch that cannot be found.
-type place struct {
+type nodeRange struct {
 	ref
 	level      int
 	first, end []byte
@@ -58,16 +58,16 @@ func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 		} else if !hasMagic(h) {
 			return nil, errors.New(f.path + " has a format that this program does not read")
 		}
-		commit, v, note := decodeHeader(h[4+len(magic):])
+		commit, v, metadata := decodeHeader(h[4+len(magic):])
 		all = append(all, &Salvager{
-			Note: note, Live: v.Live, file: f, root: v.root, commit: commit, branches: map[ref][]place{}, patches: map[ref]node{},
+			Metadata: metadata, Live: v.Live, file: f, root: v.root, commit: commit, branches: map[ref][]nodeRange{}, patches: map[ref]node{},
 		})
 	}
 	if len(all) == 0 {
 		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))
 	}
 	if err != io.EOF {
-		all[0].Unread = err // the other header may be the newer one
+		all[0].ReadErr = err // the other header may be the newer one
 	}
 	slices.SortFunc(all, func(a, b *Salvager) int { return cmp.Compare(b.commit, a.commit) })
 	return all, nil
@@ -82,7 +82,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 	defer func() { r.leaves = buffer }()
 	reached, resume = bytes.Clone(from), to
 	hidden := false
-	r.eachLeaf(from, to, &buffer, func(p place, n node, intact bool) bool {
+	r.eachLeaf(from, to, &buffer, func(p nodeRange, n node, intact bool) bool {
 		if hidden && p.first != nil {
 			resume = p.first
 			return false
@@ -115,7 +115,7 @@ func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (re
 // ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
 // is verified. It is good for Patch, which has a checksum to check it by.
 func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
-	r.eachLeaf(from, to, &r.leaves, func(p place, n node, _ bool) bool {
+	r.eachLeaf(from, to, &r.leaves, func(p nodeRange, n node, _ bool) bool {
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)
 		}
@@ -128,9 +128,9 @@ func (e Entry) within(from, to []byte) bool {
 }
 
 // eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below which nothing can be found.
-func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p place, n node, intact bool) bool) {
-	var descend func(place) bool
-	descend = func(p place) bool {
+func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p nodeRange, n node, intact bool) bool) {
+	var descend func(nodeRange) bool
+	descend = func(p nodeRange) bool {
 		children := r.branches[p.ref]
 		if children == nil {
 			n, intact := r.read(p.ref, buffer)
@@ -152,7 +152,7 @@ func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p place,
 		return true
 	}
 	if r.root.size > 0 {
-		descend(place{ref: r.root, level: unknownLevel})
+		descend(nodeRange{ref: r.root, level: unknownLevel})
 	}
 }
 
@@ -169,13 +169,13 @@ func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 		buffer.empty()
 	}
 	if err != nil && err != io.EOF {
-		r.Unread = err
+		r.ReadErr = err
 	}
 	return n, false
 }
 
 // children returns those of the node at p. It returns nil for a leaf, and if none can be found.
-func (r *Salvager) children(p place, n node, intact bool) (all []place) {
+func (r *Salvager) children(p nodeRange, n node, intact bool) (all []nodeRange) {
 	if p.level == 0 || n == nil || intact && n.level() == 0 {
 		return nil
 	}
@@ -192,7 +192,7 @@ func (r *Salvager) children(p place, n node, intact bool) (all []place) {
 		}
 	}
 	for i := 0; n != nil && i < n.count(); i++ {
-		all = append(all, place{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
+		all = append(all, nodeRange{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
 	}
 	end := p.end
 	for i, c := range slices.Backward(all) {
@@ -209,12 +209,12 @@ func (r *Salvager) children(p place, n node, intact bool) (all []place) {
 }
 
 // provenChildren returns the children of a damaged branch, and how many it has found. An entry is right if the node that it points
-// to has its checksum and its key. Each other entry gives a place without a ref.
-func (r *Salvager) provenChildren(p place, n node) (all []place, found int) {
+// to has its checksum and its key. Each other entry gives a nodeRange without a ref.
+func (r *Salvager) provenChildren(p nodeRange, n node) (all []nodeRange, found int) {
 	var buffer window
 	var last []byte
 	for _, e := range n.guessEntries() {
-		all = append(all, place{})
+		all = append(all, nodeRange{})
 		if len(e.Value) != refBytes || bytes.Compare(e.Key, last) <= 0 {
 			continue
 		}
@@ -224,24 +224,24 @@ func (r *Salvager) provenChildren(p place, n node) (all []place, found int) {
 		}
 		all[len(all)-1].hint = at
 		if child, intact := r.read(at, &buffer); intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
-			all[len(all)-1], last = place{ref: at, level: child.level(), first: e.Key}, e.Key
+			all[len(all)-1], last = nodeRange{ref: at, level: child.level(), first: e.Key}, e.Key
 			found++
 		}
 	}
 	if found > 0 && n.offset(len(all)) != len(n) { // the count may be too low
-		all = append(all, place{})
+		all = append(all, nodeRange{})
 	}
 	return all, found
 }
 
 // mayHave relies on a child being written before its parent.
-func (p place) mayHave(child ref) bool {
+func (p nodeRange) mayHave(child ref) bool {
 	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
 }
 
 // correctEntries repairs those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the
 // ref flipped. That leaves fewer flips for the branch's checksum to locate.
-func (r *Salvager) correctEntries(p place, n node) {
+func (r *Salvager) correctEntries(p nodeRange, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
 		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
@@ -264,7 +264,7 @@ func (r *Salvager) correctEntries(p place, n node) {
 // correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how many intact children n points to
 // as it is. A wrong correction can match the checksum by chance, but then it breaks a pointer. So a correction of one bit must not
 // lose a child, and each further bit must gain one.
-func (r *Salvager) correctBranch(p place, n node, found int) node {
+func (r *Salvager) correctBranch(p nodeRange, n node, found int) node {
 	for c, bits := range n.corrections(p.sum) {
 		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {
 			return c

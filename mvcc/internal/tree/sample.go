@@ -8,13 +8,13 @@ import (
 const (
 	// sampleReadBytes bounds the leaves that a sample is expected to read. A leaf with a large value must be read whole for its checksum.
 	sampleReadBytes = 256 << 20
-	// sampleReach is the size of a map up to which a sample reads all lowest branches, which are about 1 % of it.
-	sampleReach = 8 << 30
+	// maxFullBranchScan is the size of a map up to which a sample reads all lowest branches, which are about 1 % of it.
+	maxFullBranchScan = 8 << 30
 )
 
 // Sample yields at most about count random entries of a table, which is the keys with that first byte. An entry's chance grows with
 // its size, and weight is the number of entries that it stands for. So a weighted sum is an unbiased estimate of the sum over the
-// table. Key and value are valid only during the call. Sample calls pause  between its steps, and ends once r.Err is set.
+// table. Key and value are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
 //
 // The table's entries must never be changed by a layer, only added.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
@@ -22,7 +22,7 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
 	s := sampler{
 		Reader: r, from: []byte{table}, to: []byte{table + 1}, pause: pause, yield: yield, rng: rng,
-		perByte: float64(count) / size, maxChance: sampleReadBytes / size, branchChance: sampleReach / size,
+		perByte: float64(count) / size, maxChance: sampleReadBytes / size, branchChance: maxFullBranchScan / size,
 		leaves: stratifier{rng: rng, next: rng.Float64()}, branches: stratifier{rng: rng, next: rng.Float64()},
 	}
 	s.descend(r.node(r.Stored.root, nil), 1)

@@ -15,7 +15,7 @@ import (
 // than the last, the list is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash index for
 // lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
-// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its moment includes.
+// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its watermark includes.
 type table struct {
 	name  byte
 	count atomic.Int32

@@ -81,10 +81,10 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 			must(t, err)
 			must(t, m.Stored.Commit([]byte{byte(round)}))
 			m.Sealed, m.Recent = m.Recent, Layer{}
-			loaded, note, err := pool.Load(path)
+			loaded, metadata, err := pool.Load(path)
 			must(t, err)
-			if loaded.root != m.Stored.root || note[0] != byte(round) || loaded.Live != liveBytes(&Reader{Map: m}, loaded.root) {
-				t.Fatalf("round %d: loaded %+v with note %v, stored %+v", round, loaded, note, m.Stored)
+			if loaded.root != m.Stored.root || metadata[0] != byte(round) || loaded.Live != liveBytes(&Reader{Map: m}, loaded.root) {
+				t.Fatalf("round %d: loaded %+v with note %v, stored %+v", round, loaded, metadata, m.Stored)
 			}
 		}
 		agree(t, old, oldWant, "")

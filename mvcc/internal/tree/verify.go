@@ -10,11 +10,11 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Inspect returns the newest commit of a file that nobody writes, with its note. It needs no permission to write. The caller holds the
+// Inspect returns the newest commit of a file that nobody writes, with its metadata. It needs no permission to write. The caller holds the
 // file, and must Retire and Release it.
 func Inspect(path string) (Version, []byte, error) {
 	pool := new(Pool)
-	v, note, err := pool.Load(path)
+	v, metadata, err := pool.Load(path)
 	if err != nil {
 		return v, nil, err
 	}
@@ -23,7 +23,7 @@ func Inspect(path string) (Version, []byte, error) {
 	}
 	pool.open.Add(1)
 	v.File.holders, v.File.readOnly = 1, true
-	return v, note, nil
+	return v, metadata, nil
 }
 
 // CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
@@ -105,11 +105,11 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return nil, err
 	}
 	defer c.file.beginRead()()
-	// A place that the disk cannot read even after it was written again is damage, whatever the cache has.
-	return n, c.file.readError(at, c.file.noteRefresh(c.disk.Refresh(at.offset, len(n))))
+	// A sector that the disk cannot read even after it was written again is damage, whatever the cache has.
+	return n, c.file.readError(at, c.file.recordRefresh(c.disk.Refresh(at.offset, len(n))))
 }
 
-func (f *File) noteRefresh(rewritten bool, err error) error {
+func (f *File) recordRefresh(rewritten bool, err error) error {
 	if rewritten {
 		f.refreshed.Store(true)
 	}
@@ -138,7 +138,7 @@ func (v Version) CheckHeader() error {
 // RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing them again does not help, the
 // file is damaged. Nobody may commit meanwhile.
 func (f *File) RefreshHeaders() error {
-	return f.readError(ref{}, f.noteRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
+	return f.readError(ref{}, f.recordRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
 }
 
 // Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.

@@ -8,46 +8,46 @@ import (
 const (
 	maxReadAhead = 64 << 10
 	maxSkip      = nodeBytes // copying more than this costs more than another read
-	// maxParked is how many more pieces a window keeps. The small leaves of a table come from several merges, each of which has written
-	// its own in order. So a scan goes back and forth between a few places in the file, and moves forward in each.
+	// maxParked is how many more segments a window keeps. The small leaves of a table come from several merges, each of which has written
+	// its own in order. So a scan goes back and forth between a few regions of the file, and moves forward in each.
 	maxParked = 7
-	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several pieces then.
+	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several segments then.
 	smallReadAhead = 12 << 10
 )
 
-// window is a piece of a file in memory, for one Version. While reads follow each other in the file, it grows.
+// window is a segment of a file in memory, for one Version. While reads follow each other in the file, it grows.
 type window struct {
-	piece
-	parked []piece // earlier ones, the latest first
+	segment
+	parked []segment // earlier ones, the latest first
 }
 
-type piece struct {
+type segment struct {
 	offset int64
 	data   []byte
 }
 
-func (p *piece) end() int64 { return p.offset + int64(len(p.data)) }
+func (p *segment) end() int64 { return p.offset + int64(len(p.data)) }
 
-func (p *piece) has(r ref) bool { return r.offset >= p.offset && r.offset+int64(r.size) <= p.end() }
+func (p *segment) has(r ref) bool { return r.offset >= p.offset && r.offset+int64(r.size) <= p.end() }
 
 // leadsTo reports whether r begins in p or soon after it.
-func (p *piece) leadsTo(r ref) bool { return r.offset >= p.offset && r.offset <= p.end()+maxSkip }
+func (p *segment) leadsTo(r ref) bool { return r.offset >= p.offset && r.offset <= p.end()+maxSkip }
 
 // empty makes the next read go to the file.
 func (w *window) empty() { w.data, w.parked = w.data[:0], nil }
 
-// turnTo parks the current piece, and takes one that leads to r, or else the one that has waited longest.
-func (w *window) turnTo(r ref) {
-	i := slices.IndexFunc(w.parked, func(p piece) bool { return p.leadsTo(r) })
+// switchTo parks the current segment, and takes one that leads to r, or else the one that has waited longest.
+func (w *window) switchTo(r ref) {
+	i := slices.IndexFunc(w.parked, func(p segment) bool { return p.leadsTo(r) })
 	if i < 0 {
 		if len(w.parked) < maxParked {
-			w.parked = append(w.parked, piece{})
+			w.parked = append(w.parked, segment{})
 		}
 		i = len(w.parked) - 1
 	}
 	next := w.parked[i]
 	copy(w.parked[1:], w.parked[:i])
-	w.piece, w.parked[0] = next, w.piece
+	w.segment, w.parked[0] = next, w.segment
 }
 
 // read returns an unverified node, which is valid until the next read.
@@ -55,7 +55,7 @@ func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 	size, ahead := int(r.size), maxReadAhead
 	if size <= 2*smallLeafBytes {
 		if ahead = smallReadAhead; len(w.data) > 0 && cap(w.data) <= 2*maxReadAhead && !w.leadsTo(r) {
-			w.turnTo(r)
+			w.switchTo(r)
 		}
 	}
 	if !w.has(r) {

@@ -10,8 +10,8 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// styleName is the variable that says where a request names the bucket. Its values are those of addressing_style in Amazon's tools.
-const styleName = "AWS_S3_ADDRESSING_STYLE"
+// addressingStyleEnv is the variable that says where a request names the bucket. Its values are those of addressing_style in Amazon's tools.
+const addressingStyleEnv = "AWS_S3_ADDRESSING_STYLE"
 
 // demandsHost matches the code or message with which a server refuses a bucket's name in the path. S3 has no standard code for that.
 var demandsHost = regexp.MustCompile(`(?i)path.?style|virtual.?host|SecondLevelDomain|InvalidPathAccess`)
@@ -24,7 +24,7 @@ type addressing struct {
 }
 
 func newAddressing() (*addressing, error) {
-	switch style := variable(styleName); strings.ToLower(style) {
+	switch style := getenv(addressingStyleEnv); strings.ToLower(style) {
 	case "", "auto":
 		return &addressing{style: minio.BucketLookupAuto}, nil
 	case "virtual":
@@ -32,7 +32,7 @@ func newAddressing() (*addressing, error) {
 	case "path":
 		return &addressing{style: minio.BucketLookupPath}, nil
 	default:
-		return nil, fmt.Errorf("%s is %.40q, and must be auto, virtual or path", styleName, style)
+		return nil, fmt.Errorf("%s is %.40q, and must be auto, virtual or path", addressingStyleEnv, style)
 	}
 }
 

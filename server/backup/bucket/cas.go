@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// bundleName is the variable that names a file of further CAs, as it does for Amazon's tools.
-	bundleName = "AWS_CA_BUNDLE"
+	// caBundleEnv is the variable that names a file of further CAs, as it does for Amazon's tools.
+	caBundleEnv = "AWS_CA_BUNDLE"
 	// maxBundle bounds the size of that file. All public CAs together have some 250 KiB.
 	maxBundle = 4 << 20
 )
 
-// trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the file that bundleName names. It adds to
+// trustedCAs returns the CAs that may sign a server's certificate: the system's, and those in the file that caBundleEnv names. It adds to
 // system. If the system has none, as in an image with nothing but the program, the public ones take their place.
 func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	if pool = system; pool == nil || pool.Equal(x509.NewCertPool()) {
@@ -24,16 +24,16 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 			return nil, err
 		}
 	}
-	path := variable(bundleName)
+	path := getenv(caBundleEnv)
 	if path == "" {
 		return pool, nil
 	}
 	text, err := textutil.ReadFile(path, maxBundle)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", bundleName, err)
+		return nil, fmt.Errorf("read %s: %w", caBundleEnv, err)
 	}
 	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) { // a mount that is optional leaves an empty file
-		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", bundleName, path)
+		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", caBundleEnv, path)
 	}
 	return pool, nil
 }

@@ -29,7 +29,7 @@ var assignment = regexp.MustCompile(`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idN
 	`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`)
 
 func credentialsOf(source string) (*credentials.Credentials, error) {
-	switch id, secret := variable(idName), variable(secretName); {
+	switch id, secret := getenv(idName), getenv(secretName); {
 	case source == Metadata:
 		return credentials.NewIAM(""), nil
 	case source != "":
@@ -41,12 +41,12 @@ func credentialsOf(source string) (*credentials.Credentials, error) {
 	case id == "" || secret == "":
 		return nil, errors.New("no key for S3: name a file of credentials, or set " + idName + " and " + secretName)
 	default:
-		return credentials.NewStaticV4(id, secret, variable(tokenName)), nil
+		return credentials.NewStaticV4(id, secret, getenv(tokenName)), nil
 	}
 }
 
-// variable drops the end of the line, which a variable often has if it was filled from a file.
-func variable(name string) string { return strings.TrimSpace(os.Getenv(name)) }
+// getenv drops the end of the line, which a variable often has if it was filled from a file.
+func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 
 // keyFile supplies the key in a file.
 type keyFile struct {

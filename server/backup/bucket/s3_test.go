@@ -235,7 +235,7 @@ func TestFailedUploadIsAborted(t *testing.T) {
 	}
 }
 
-func TestHangingAbortIsGivenUp(t *testing.T) {
+func TestHangingAbortTimesOut(t *testing.T) {
 	s, b := start(t)
 	bucket.SetPartBytes(b, 100)
 	bucket.SetAbortTimeout(b, time.Millisecond)

@@ -60,11 +60,11 @@ func (t *transport) renew() error {
 
 // RoundTrip implements http.RoundTripper.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := t.current.Load().RoundTrip(r)
+	resp, err := t.current.Load().RoundTrip(r)
 	if untrusted(err) {
 		err = cmp.Or(t.renew(), err)
 	}
-	return answer, err
+	return resp, err
 }
 
 func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
@@ -88,18 +88,18 @@ type checkingTransport struct {
 // RoundTrip implements http.RoundTripper.
 func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.requests.Add(1)
-	answer, err := c.RoundTripper.RoundTrip(r)
-	if err != nil || answer.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
-		return answer, err
+	resp, err := c.RoundTripper.RoundTrip(r)
+	if err != nil || resp.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
+		return resp, err
 	}
-	defer answer.Body.Close()
-	page, err := io.ReadAll(io.LimitReader(answer.Body, maxPageBytes))
+	defer resp.Body.Close()
+	page, err := io.ReadAll(io.LimitReader(resp.Body, maxPageBytes))
 	if err != nil {
 		return nil, err
 	}
 	if !bytes.Contains(page, []byte("IsTruncated>")) {
 		return nil, errors.New("the endpoint's answer is no listing of S3")
 	}
-	answer.Body = io.NopCloser(bytes.NewReader(page))
-	return answer, nil
+	resp.Body = io.NopCloser(bytes.NewReader(page))
+	return resp, nil
 }

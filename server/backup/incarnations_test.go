@@ -29,19 +29,19 @@ func (c *cluster) replaceDisks(image string) {
 	}
 }
 
-func (c *cluster) lives(want int) []Life {
+func (c *cluster) incarnations(want int) []Life {
 	c.t.Helper()
-	lives, err := Lives(c.t.Context(), c.source.Location)
-	if err != nil || len(lives) != want {
-		c.t.Fatalf("want %d lives: %+v, %v", want, lives, err)
+	incarnations, err := Lives(c.t.Context(), c.source.Location)
+	if err != nil || len(incarnations) != want {
+		c.t.Fatalf("want %d lives: %+v, %v", want, incarnations, err)
 	}
-	return lives
+	return incarnations
 }
 
-func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
+func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		var past []moment
-		for life := range 2 {
+		var past []recordedState
+		for incarnation := range 2 {
 			c.replaceDisks("")
 			c.startAll()
 			g := c.create("a")
@@ -49,38 +49,38 @@ func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)
-			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a temporary change of location begins a life
-			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
+			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a temporary change of location begins an incarnation
+			past = append(past, c.apply(g, put("k", fmt.Sprint(incarnation), 0)))
 			c.wait(shipInterval)
 			c.source.Life = LatestLife
-			if c.expect("a", Moment{}, past[life]); life == 1 {
+			if c.expect("a", Moment{}, past[incarnation]); incarnation == 1 {
 				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 				c.wait(2 * time.Minute)
 			}
 			c.killAll()
 		}
-		lives := c.lives(2)
-		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: lives[0].Cluster})
-		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), lives[1].ID+` ("test", 20`) {
+		incarnations := c.incarnations(2)
+		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: incarnations[0].Cluster})
+		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), incarnations[1].ID+` ("test", 20`) {
 			t.Errorf("without a choice: %v", err)
 		}
-		for _, lost := range []string{clustersFolder, livesFolder} {
+		for _, lost := range []string{clustersFolder, incarnationsFolder} {
 			check(t, os.RemoveAll(filepath.Join(c.source.URL, lost)))
-			c.source.Life = lives[0].ID
+			c.source.Life = incarnations[0].ID
 			c.expect("a", Moment{}, past[0])
 		}
 	})
 }
 
 // When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have an election in the place of its end.
-func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
+func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 	cases := []struct{ nodes, lost, written int }{{1, 6, 1}, {1, 3, 6}, {1, 1, 2}, {3, 6, 1}, {3, 3, 6}}
 	for _, x := range cases[:3+testenv.Rounds(2)] {
 		simulate(t, x.nodes, func(t *testing.T, c *cluster) {
 			c.startAll()
 			g, image := c.create("a"), t.TempDir()
 			c.configure(catalog.Backup{})
-			write := func(value string, n int) (m moment) {
+			write := func(value string, n int) (m recordedState) {
 				for range n {
 					m = c.apply(g, put("k", value, 0))
 				}
@@ -102,8 +102,8 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 			written := write("new", x.written)
 			c.setBucketUp(true)
 			c.wait(6 * shipInterval)
-			for i, want := range []moment{lost, written} {
-				c.source.Life = c.lives(2)[i].ID
+			for i, want := range []recordedState{lost, written} {
+				c.source.Life = c.incarnations(2)[i].ID
 				c.expect("a", Moment{}, want)
 			}
 			if c.findings() != nil || len(c.files("forks/*")) != 1 {
@@ -113,14 +113,14 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 	}
 }
 
-// The objects of a reverted cluster are put into the folder of its first life, as version 0.3 would have shipped them.
+// The objects of a reverted cluster are put into the folder of its first incarnation, as version 0.3 would have shipped them.
 func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		lives, err := r.histories(t.Context(), "a")
+		incarnations, err := r.histories(t.Context(), "a")
 		check(t, err)
-		to, end := &target{bucket: r.bucket, cluster: r.cluster}, lives[0].chains()[0].end
+		to, end := &target{bucket: r.bucket, cluster: r.cluster}, incarnations[0].chains()[0].end
 		for name, x := range map[string]struct {
 			from, to flotilla.Index
 			revision int64
@@ -150,7 +150,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			c.expect("a", Moment{Time: past[2].time}, past[2])
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
 		}
-		check(t, r.readPieces(t.Context(), lives[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
+		check(t, r.readPieces(t.Context(), incarnations[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
 			if parentHashIn(content) == (parentHash{}) {
 				t.Errorf("the node has shipped %+v without a parent hash", e)
 			}

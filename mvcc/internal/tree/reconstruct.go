@@ -19,15 +19,15 @@ const (
 	maxSteps = 1 << 16
 )
 
-// solve returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
-func solve(p place, damaged node, w Donors) node {
+// reconstructLeaf returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
+func reconstructLeaf(p nodeRange, damaged node, w Donors) node {
 	own, donated := map[string][]byte{}, map[string][][]byte{}
 	for _, e := range damaged.guessEntries() {
 		if e.within(p.first, p.end) {
 			own[string(e.Key)] = e.Value
 		}
 	}
-	for entries := range w.Ask(p.first, p.end, int(p.size)) {
+	for entries := range w.Fetch(p.first, p.end, int(p.size)) {
 		for _, e := range entries {
 			if e.within(p.first, p.end) {
 				donated[string(e.Key)] = append(donated[string(e.Key)], append([]byte{}, e.Value...))

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// pairFraming bounds the tag and length before a pair in an answer, and answerTail the fields that follow the pairs.
-	// Both count towards the limit of a command's answer, so they are part of the format.
-	pairFraming = 5
-	answerTail  = 32
-	// maxRegrown is the size up to which the answer to a query is copied to make it longer. A larger one is measured first.
+	// pairFraming bounds the tag and length before a pair in a response, and responseTail the fields that follow the pairs.
+	// Both count towards the limit of a command's response, so they are part of the format.
+	pairFraming  = 5
+	responseTail = 32
+	// maxRegrown is the size up to which the response to a query is copied to make it longer. A larger one is measured first.
 	maxRegrown = 1 << 20
 	// maxLeaf is about the size of the largest leaf of the file. Copying a pair needs its leaf in memory.
 	maxLeaf = 2 << 20
@@ -23,39 +23,39 @@ const (
 	minGaps = 4096
 )
 
-// answers is the part of a draft that builds answers.
+// responseBuilder is the part of a draft that builds responses.
 //
-// The length of an answer decides whether a command is refused, so it must be known on every replica, however little memory that
-// has. Its content is optional. So an operation first measures what it would append, and calls reserveAnswer. If there is no
-// memory, it leaves its pairs out and only their length is counted. A command then takes effect without an answer. A query runs a
+// The length of a response decides whether a command is refused, so it must be known on every replica, however little memory that
+// has. Its content is optional. So an operation first measures what it would append, and calls reserveResponse. If there is no
+// memory, it leaves its pairs out and only their length is counted. A command then takes effect without a response. A query runs a
 // second time, with a buffer of the length that the first has found.
-type answers struct {
-	out      []byte // the current answer, at the start of a buffer that later answers go on using
+type responseBuilder struct {
+	out      []byte // the current response, at the start of a buffer that later responses go on using
 	outLimit int    // the length at which it is too large
 	skipped  int    // bytes that belong to it, but were left out
 }
 
-// length returns the length of the current answer, had nothing been left out.
+// length returns the length of the current response, had nothing been left out.
 func (d *draft) length() int { return len(d.out) + d.skipped }
 
-func (d *draft) beginAnswer(limit int) {
+func (d *draft) beginResponse(limit int) {
 	d.out, d.outLimit, d.skipped = append(d.out, make([]byte, mvccwire.AnswerHead)...), limit, 0
 }
 
-// endAnswer returns the answer, and leaves the rest of its buffer to the next.
-func (d *draft) endAnswer(err error) []byte {
-	answer := slices.Clip(d.out)
+// endResponse returns the response, and leaves the rest of its buffer to the next.
+func (d *draft) endResponse(err error) []byte {
+	response := slices.Clip(d.out)
 	if refusal, refused := err.(mvccwire.Refusal); refused {
-		answer, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
-		answer[0] = byte(refusal)
+		response, d.out = make([]byte, mvccwire.AnswerHead), d.out[:0] // the buffer may be large, and must not be kept for this
+		response[0] = byte(refusal)
 	}
-	binary.BigEndian.PutUint64(answer[1:], uint64(d.Revision))
+	binary.BigEndian.PutUint64(response[1:], uint64(d.Revision))
 	d.out = d.out[len(d.out):]
-	return answer
+	return response
 }
 
-// extent is the size of the items of a repeated field.
-type extent struct {
+// encodedSize is the size of the items of a repeated field.
+type encodedSize struct {
 	bytes   int64 // as they are encoded
 	counted int64 // as they count towards the limit
 }
@@ -64,31 +64,31 @@ type extent struct {
 func fieldBytes(size int64) int64 { return 1 + int64(bits.Len64(uint64(size)|1)+6)/7 + size }
 
 // addPair adds a stored pair, and addField anything else.
-func (e *extent) addPair(size int64) {
+func (e *encodedSize) addPair(size int64) {
 	e.bytes, e.counted = e.bytes+fieldBytes(size), e.counted+size+pairFraming
 }
 
-func (e *extent) addField(size int) {
+func (e *encodedSize) addField(size int) {
 	e.bytes += fieldBytes(int64(size))
 	e.counted = e.bytes
 }
 
 // noPairs is the extent of an empty list of stored pairs.
-var noPairs = extent{counted: answerTail}
+var noPairs = encodedSize{counted: responseTail}
 
-func (d *draft) checkLimit(e extent) error {
+func (d *draft) checkLimit(e encodedSize) error {
 	if e.counted > 0 && e.counted > int64(d.outLimit-d.length()) {
 		return mvccwire.ErrAnswerTooLarge
 	}
 	return nil
 }
 
-// reserveAnswer reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
-func (d *draft) reserveAnswer(e extent) (build bool, err error) {
+// reserveResponse reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
+func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
 	}
-	needed := len(d.out) + int(e.bytes) + answerTail
+	needed := len(d.out) + int(e.bytes) + responseTail
 	switch {
 	case d.skipped > 0:
 	case e.bytes == 0 || needed <= cap(d.out):
@@ -101,7 +101,7 @@ func (d *draft) reserveAnswer(e extent) (build bool, err error) {
 	return false, nil
 }
 
-// grow moves the answer to a buffer of that size, if the meter allows it.
+// grow moves the response to a buffer of that size, if the meter allows it.
 func (d *draft) grow(size int) bool {
 	if !d.reserve(int64(size + min(size, maxLeaf))) {
 		return false
@@ -110,13 +110,13 @@ func (d *draft) grow(size int) bool {
 	return true
 }
 
-// answerList appends items as a repeated field. It walks over them twice.
-func (d *draft) answerList(field int, items func(yield func([]byte) bool)) error {
-	var e extent
+// appendList appends items as a repeated field. It walks over them twice.
+func (d *draft) appendList(field int, items func(yield func([]byte) bool)) error {
+	var e encodedSize
 	for item := range items {
 		e.addField(len(item))
 	}
-	build, err := d.reserveAnswer(e)
+	build, err := d.reserveResponse(e)
 	if build {
 		for item := range items {
 			d.out = mvccwire.AppendBytes(d.out, field, item)
@@ -125,13 +125,13 @@ func (d *draft) answerList(field int, items func(yield func([]byte) bool)) error
 	return err
 }
 
-// answerPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
-func (d *draft) answerPairs(field int, hits []hit) error {
+// appendPairs appends the stored pairs of hits as a repeated field. If they are too large, it reads none.
+func (d *draft) appendPairs(field int, hits []hit) error {
 	e := noPairs
 	for i := range hits {
 		e.addPair(hits[i].size)
 	}
-	build, err := d.reserveAnswer(e)
+	build, err := d.reserveResponse(e)
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
@@ -144,7 +144,7 @@ func (d *draft) answerPairs(field int, hits []hit) error {
 	return err
 }
 
-// gap is the place in an answer where a stored pair belongs.
+// gap is the position in a response where a stored pair belongs.
 type gap struct {
 	position
 	at int
@@ -153,7 +153,7 @@ type gap struct {
 const gapBytes = 24
 
 // appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and fills the gaps in the order
-// of the file. So it reads no part of that twice, if there is memory to note all gaps.
+// of the file. So it reads no part of that twice, if there is memory to record all gaps.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool)) {
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4

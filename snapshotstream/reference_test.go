@@ -14,15 +14,15 @@ import (
 // memorySource is a Source in memory.
 type memorySource struct {
 	all          [][]byte
-	lapsed       bool
+	discarded    bool
 	holds, reads int
 }
 
 func (p *memorySource) Size() int64  { return int64(len(slices.Concat(p.all...))) }
-func (p *memorySource) Lapsed() bool { return p.lapsed }
+func (p *memorySource) Lapsed() bool { return p.discarded }
 
 func (p *memorySource) Hold() (func(), error) {
-	if p.lapsed {
+	if p.discarded {
 		return nil, ErrNotHeld
 	}
 	p.holds++
@@ -124,7 +124,7 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 	expect(1, 4, 2) // a peer may have a part of the one that was sent
 	refer(5)
 	expect(1, 5, 2) // also after a second break
-	sources[5].lapsed = true
+	sources[5].discarded = true
 	expect(1, 2)
 	expect(3)
 
@@ -159,7 +159,7 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 	source := &memorySource{all: [][]byte{{1}}}
 	s.Refer(7, at(9), source)
 	expect(0)
-	source.lapsed = true // the machine has lost its state, and gets an older one from a peer
+	source.discarded = true // the machine has lost its state, and gets an older one from a peer
 	save(5)
 	expect(1)
 }
@@ -167,7 +167,7 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 func TestFileIsPreferredToAReferenceAtItsIndex(t *testing.T) {
 	for file, referred := range map[wire.Index]bool{8: true, 9: false, 10: false} {
 		s, _ := openShelf(t, 1<<40)
-		s.Refer(7, at(9), &memorySource{lapsed: true}) // so that it removes no file
+		s.Refer(7, at(9), &memorySource{discarded: true}) // so that it removes no file
 		if err := s.Save(7, at(file), writes([]byte("state"))); err != nil {
 			t.Fatal(err)
 		}

@@ -136,10 +136,10 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			}
 			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
 			c.recoverWithout(gone)
-			lives := c.incarnations(2)
-			c.source.Life = lives[1].ID
+			incarnations := c.incarnations(2)
+			c.source.Life = incarnations[1].ID
 			c.writeAndExpect(g, "in the new life")
-			c.source.Life = lives[0].ID
+			c.source.Life = incarnations[0].ID
 			c.expect("b", Moment{}, unknown)
 		})
 	}
@@ -185,11 +185,11 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		}
 		check(t, recovery.RunGroup(ctx, left.host, plan, command))
 		c.wait(4 * shipInterval)
-		lives := c.incarnations(2)
-		if c.source.Life = lives[0].ID; saved() != lost {
+		incarnations := c.incarnations(2)
+		if c.source.Life = incarnations[0].ID; saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
 		}
-		if c.source.Life = lives[1].ID; saved() <= plan.KeptUpTo || saved() >= lost {
+		if c.source.Life = incarnations[1].ID; saved() <= plan.KeptUpTo || saved() >= lost {
 			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
 		}
 	})

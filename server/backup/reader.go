@@ -49,7 +49,7 @@ type Source struct {
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster. It is not safe for concurrent use.
 type Reader struct {
 	bucket bucket.Bucket
-	// incarnation is the incarnation that is read, and cluster the id in its keys and objects.
+	// incarnation is the one that is read, and cluster the id in its keys and objects.
 	incarnation foundIncarnation
 	cluster     wire.ClusterID
 	marker      bucket.Object

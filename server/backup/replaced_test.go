@@ -121,8 +121,8 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 	simulate(t, 5, func(t *testing.T, c *cluster) {
 		c.startAll()
 		old := c.create("a")
-		placed, _ := c.leader(old).host.View().FindGroup(old)
-		near, far := placed.Voters[0], placed.Voters[1:]
+		entry, _ := c.leader(old).host.View().FindGroup(old)
+		near, far := entry.Voters[0], entry.Voters[1:]
 		c.lead(0, near)
 		c.lead(old, far[0])
 		for id, addr := range c.addrs {

@@ -299,7 +299,7 @@ func TestCloseOverQUIC(t *testing.T) {
 				sender.make(10, 8<<20)
 				var once sync.Once
 				under := make(chan struct{})
-				heard := make(chan error, 1)
+				received := make(chan error, 1)
 				stopping := sender
 				if receives { // from a sender that stalls
 					stopping = receiver
@@ -310,7 +310,7 @@ func TestCloseOverQUIC(t *testing.T) {
 							for err == nil {
 								_, err = s.Read(make([]byte, 1<<20))
 							}
-							heard <- err
+							received <- err
 						}}
 					}
 				} else { // to a receiver that reads no more
@@ -325,7 +325,7 @@ func TestCloseOverQUIC(t *testing.T) {
 						for err == nil {
 							_, err = s.Read(make([]byte, 1<<20))
 						}
-						heard <- err
+						received <- err
 					}
 					receiver.serve.Store(&serve)
 				}
@@ -341,7 +341,7 @@ func TestCloseOverQUIC(t *testing.T) {
 				}
 				var reset *quictransport.ResetError
 				var closed *quictransport.CloseError
-				switch err := <-heard; {
+				switch err := <-received; {
 				case errors.As(err, &reset) && reset.Reason == quictransport.ReasonShutdown:
 				case errors.As(err, &closed) && closed.Reason == quictransport.ReasonShutdown:
 				default:

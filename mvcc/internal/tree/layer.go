@@ -8,7 +8,7 @@ import (
 // Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
 //
 // Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
-// more than the batch. So a Layer is only a watermark in a memory that all its copies share, and that keeps every change. Set adds to
+// more than the batch. So a Layer is only an address watermark in a memory that all its copies share, and that keeps every change. Set adds to
 // the memory and moves this copy's watermark on. The other copies stay as they are, and may be read meanwhile without a lock.
 //
 // One goroutine at a time may call Set, Undo or Trim on any of the copies.

@@ -12,7 +12,7 @@
 //
 // A layer:
 //
-//	layer.go   Layer: a watermark in a memory that its copies share
+//	layer.go   Layer: a snapshot of a memory that its copies share
 //	items.go   that memory: keys with all their changes, and its invariants
 //	table.go   finding and adding a key
 //	order.go   sorting keys once somebody scans them; cursors

@@ -170,7 +170,7 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	x := source(t, 4, 12, 20*chunk)
-	for sendCorrupt := range 2 {
+	for attempt := range 2 {
 		r, err := s.Accept(x.Header())
 		if err != nil {
 			t.Fatal(err)
@@ -180,10 +180,10 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 		}
 		err = r.Chunk(flipped(t, x, r.Offset()))
 		var out *snapshotstream.QuarantinedError
-		if !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) != (sendCorrupt == 1) {
-			t.Errorf("strike %d: %v", sendCorrupt, err)
+		if !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) != (attempt == 1) {
+			t.Errorf("strike %d: %v", attempt, err)
 		}
-		if err := r.Close(); err != nil && sendCorrupt == 0 {
+		if err := r.Close(); err != nil && attempt == 0 {
 			t.Error(err)
 		}
 	}
@@ -238,7 +238,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
-	sendCorrupt := func() {
+	attempt := func() {
 		t.Helper()
 		r, err := s.Accept(x.Header())
 		if err != nil {
@@ -252,7 +252,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	sendCorrupt()
+	attempt()
 	h, err := receive(s, x)
 	if err != nil {
 		t.Fatal(err)
@@ -260,7 +260,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	if err := s.SetAside(h); err != nil { // so that it can come again
 		t.Fatal(err)
 	}
-	sendCorrupt()
+	attempt()
 	if _, err := receive(s, x); err != nil {
 		t.Error(err)
 	}

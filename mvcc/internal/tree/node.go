@@ -31,10 +31,10 @@
 //
 // A damaged file:
 //
-//	salvage.go  reading what is intact, and reporting which keys are hidden
-//	flips.go    finding flipped bits by the checksum; repairing headers
+//	salvage.go      reading what is intact, and reporting which keys are hidden
+//	flips.go        finding flipped bits by the checksum; repairing headers
 //	reconstruct.go  putting a leaf together from what other files have
-//	patch.go    repairing all nodes, in the file or in memory
+//	patch.go        repairing all nodes, in the file or in memory
 package tree
 
 import (

@@ -238,7 +238,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
-	attempt := func() {
+	sendCorrupt := func() {
 		t.Helper()
 		r, err := s.Accept(x.Header())
 		if err != nil {
@@ -252,7 +252,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	attempt()
+	sendCorrupt()
 	h, err := receive(s, x)
 	if err != nil {
 		t.Fatal(err)
@@ -260,7 +260,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	if err := s.SetAside(h); err != nil { // so that it can come again
 		t.Fatal(err)
 	}
-	attempt()
+	sendCorrupt()
 	if _, err := receive(s, x); err != nil {
 		t.Error(err)
 	}

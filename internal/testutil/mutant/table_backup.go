@@ -78,4 +78,22 @@ var backupFaults = []Mutant{
 			`if len(b.Recipients) > 0 && !FAULT {`,
 		}},
 	},
+	{
+		Name: "restore-below-backup", Breaks: "a restored keyspace repeats revisions that the backup has",
+		Killer: "internal/admin/restore TestRestoredRevisionRisesAboveTheBackup",
+		Edits: []Edit{{
+			"internal/admin/restore/restore.go",
+			`q.Source.bump != nil {`,
+			`q.Source.bump != nil && !FAULT {`,
+		}},
+	},
+	{
+		Name: "denied-trust-returns", Breaks: "a restore lets clients in again although that was denied",
+		Killer: "internal/admin/restore TestWhichSavedTermsReturn",
+		Edits: []Edit{{
+			"internal/admin/restore/terms.go",
+			`if a.denied != nil {`,
+			`if a.denied != nil && !FAULT {`,
+		}},
+	},
 }

@@ -64,7 +64,6 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()
-	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxFoundingWait)
 	renewed := watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...)
 	n, err := startUnlessStopped(ctx, o, log)
 	if err != nil {

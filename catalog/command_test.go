@@ -424,9 +424,7 @@ func TestBrokenReplica(t *testing.T) {
 	if g := group(t, c, 1); len(g.Left) != 0 || !cmp.Equal(g.Lost, nodes(3)) {
 		t.Errorf("another disk: %+v", g)
 	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Close())
 	if c, err := Open(path, Options{}); err != nil {
 		t.Error(err)
 	} else {

@@ -12,14 +12,10 @@ import (
 // A damaged catalog would otherwise be reported as in use, by a process that has nothing to do with it.
 func TestLockOnAnotherVolumeIsNotOurs(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "catalog.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer f.Close()
 	file, err := f.Stat()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	// This process has the file open, and its parent has not.
 	for holder, want := range map[int]int{os.Getppid(): 0, os.Getpid(): os.Getpid()} {
 		locks := fmt.Sprintf("1: FLOCK  ADVISORY  WRITE %d fff:fff:%d 0 EOF\n", holder, file.Sys().(*syscall.Stat_t).Ino)

@@ -22,15 +22,11 @@ func TestRecover(t *testing.T) {
 	do := func(c Change) Result { // the state goes through its encoding each time
 		t.Helper()
 		next, results, err := v.After(v.Applied+1, []Command{{Index: v.Applied + 1, Term: 9, Data: c.Append(nil)}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		var state bytes.Buffer
 		_, _ = next.WriteState(&state)
 		read, err := ReadState(next.Applied, &state)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		v = *read
 		r, _ := ParseResult(results[0])
 		return r

@@ -28,9 +28,8 @@ func TestSyncs(t *testing.T) {
 		c := open(t, path, Options{})
 		must(t, c.Bootstrap(testBootstrap()))
 		for range n {
-			if _, err := c.NextIncarnation(); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.NextIncarnation()
+			must(t, err)
 		}
 		return
 	}

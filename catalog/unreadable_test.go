@@ -12,13 +12,9 @@ import (
 func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
 	c, err := Open(path, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	whole, err := os.ReadFile(path)
-	if err := errors.Join(err, os.Truncate(path, 0)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(err, os.Truncate(path, 0)))
 	if err := c.write(update{}); !errors.Is(err, ErrFenced) {
 		t.Fatalf("got %v, want ErrFenced", err)
 	}
@@ -29,9 +25,7 @@ func TestCloseAfterAFaultInTheMetaPages(t *testing.T) {
 	case <-time.After(30 * time.Second):
 		t.Fatal("Close hangs")
 	}
-	if err := errors.Join(err, os.WriteFile(path, whole, 0o600)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(err, os.WriteFile(path, whole, 0o600)))
 	if c, err = Open(path, Options{}); err != nil {
 		t.Fatalf("with a disk that works again: %v", err)
 	}

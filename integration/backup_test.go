@@ -44,9 +44,7 @@ func (c *testCluster) save(t *testing.T, name string) (s savedSnapshot) {
 func (c *testCluster) contents(t *testing.T) string {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return out
 }
 
@@ -68,9 +66,7 @@ func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 	lowest := ^uint64(0)
 	for id := 1; id <= c.Size(); id++ {
 		st, err := c.Status(id)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		lowest = min(lowest, st.Epoch)
 	}
 	return lowest
@@ -126,9 +122,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 		}
 		return err
 	})
-	if err := old.Start(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, old.Start(3))
 	old.eventually(t, "the old node logs why it is refused", func() error {
 		if logged := old.readLog(t, 3); !strings.Contains(logged, "wrong cluster") {
 			return errors.New(logged)
@@ -154,9 +148,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 func (c *testCluster) readLog(t *testing.T, id int) string {
 	t.Helper()
 	raw, err := os.ReadFile(c.logPath(id))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return string(raw)
 }
 
@@ -164,17 +156,13 @@ func (c *testCluster) readLog(t *testing.T, id int) string {
 func (c *testCluster) checkConcurrentWrites(t *testing.T, l *WriteLoad) (n int) {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "during")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for line := range strings.Lines(out) {
 		var it struct {
 			Key, Value string
 			Revision   uint64
 		}
-		if err := json.Unmarshal([]byte(line), &it); err != nil {
-			t.Fatal(err)
-		}
+		must(t, json.Unmarshal([]byte(line), &it))
 		if err := l.CheckRead(time.Now(), it.Key, history.Item{Value: it.Value, Revision: int64(it.Revision)}); err != nil {
 			t.Error(err)
 		}
@@ -189,9 +177,8 @@ func TestRestoreToOtherNumbers(t *testing.T) {
 	c := startCluster(t)
 	writes := new(WriteLoad)
 	writes.Fill(t.Context(), c.stores(t), *workers, "key", 500)
-	if _, err := c.Command("kv", "put", "empty", ""); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Command("kv", "put", "empty", "")
+	must(t, err)
 	want, s := c.contents(t), c.save(t, "three")
 	c.Kill()
 	epoch := s.Epoch

@@ -43,9 +43,8 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	t.Logf("snapshots settled after another %v", time.Since(began).Round(time.Second))
 
 	// A chosen leader stays. Otherwise placement may hand the group to the node that returns, which raises the term.
-	if _, err := c.Command("group", "transfer", "1", strconv.Itoa(leader)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Command("group", "transfer", "1", strconv.Itoa(leader))
+	must(t, err)
 	c.leaderNow(t, 0) // the victim may have led group 0
 	before := c.status(t, leader)
 	load := newSteadyLoad(t.Context(), stores)
@@ -53,9 +52,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	quiet := load.take()
 	leaderRSS := c.rss(t, leader)
 
-	if err := c.Start(victim); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Start(victim))
 	var sender, receiver peak
 	part := filepath.Join(c.DataDir(victim), "recv", "*.part")
 	began = time.Now()
@@ -120,9 +117,7 @@ func (c *testCluster) write(t *testing.T, stores []Store, n int) {
 	}
 	wg.Wait()
 	close(failed)
-	if err := <-failed; err != nil {
-		t.Fatal(err)
-	}
+	must(t, <-failed)
 }
 
 // settleSnapshots waits until no node other than except makes snapshots any more.
@@ -136,9 +131,7 @@ func (c *testCluster) settleSnapshots(t *testing.T, except int) {
 				continue
 			}
 			n, err := c.Metric(id, "flotilla_snapshot_made_total")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			made += n
 			if staged, _ := filepath.Glob(filepath.Join(c.DataDir(id), "snap", "*", "*.tmp")); len(staged) > 0 {
 				unchangedSince = time.Now() // one is being written
@@ -157,9 +150,7 @@ func (c *testCluster) settleSnapshots(t *testing.T, except int) {
 func (c *testCluster) status(t *testing.T, id int) Status {
 	t.Helper()
 	st, err := c.Status(id)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return st
 }
 

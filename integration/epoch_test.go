@@ -56,9 +56,7 @@ func (c *testCluster) pauseMetadataLeader(t *testing.T) {
 	old := c.leaderOf(t, 0)
 	witness := old%c.Size() + 1
 	before := c.termsAndEpoch(t).epoch
-	if err := c.Signal(old, syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Signal(old, syscall.SIGSTOP))
 	defer func() { _ = c.Signal(old, syscall.SIGCONT) }() // whatever fails, it can be killed then
 	c.eventually(t, "another metadata leader, its epoch applied", func() error {
 		leader, _, err := c.Leader(witness, 0)
@@ -70,9 +68,7 @@ func (c *testCluster) pauseMetadataLeader(t *testing.T) {
 		}
 		return c.allAtEpochOf(leader, old)
 	})
-	if err := c.Signal(old, syscall.SIGCONT); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Signal(old, syscall.SIGCONT))
 	c.eventually(t, "the paused node is at the cluster's epoch and follows", func() error {
 		if err := c.allAtEpochOf(witness, 0); err != nil {
 			return err

@@ -19,9 +19,7 @@ func TestFirstWrites(t *testing.T) {
 	c := startCluster(t)
 	c.Kill()
 	for id := range c.Size() {
-		if err := c.Start(id + 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, c.Start(id+1))
 	}
 	web := c.nodes[1].HTTP
 	c.eventually(t, "node 2 is ready", func() error {
@@ -37,14 +35,10 @@ func TestFirstWrites(t *testing.T) {
 	})
 	for i := range 6 {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, fmt.Sprintf("http://%s/v1/kv/first-%d", web, i), strings.NewReader("x"))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		began := time.Now()
 		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		_ = resp.Body.Close()
 		switch took := time.Since(began); {
 		case resp.StatusCode == http.StatusOK:

@@ -75,9 +75,7 @@ func TestLeaderKilled(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := writes.Verify(ctx, c.stores(t)[0]); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, c.stores(t)[0]))
 	slices.Sort(gaps)
 	total, unknown, refused := writes.Counts()
 	t.Logf("%d leaders killed; next acknowledged write after p50 %v, max %v; %d acknowledged writes there, %d unknown, %d refused",

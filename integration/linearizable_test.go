@@ -57,9 +57,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 	if unsure*50 > recorded {
 		t.Errorf("%d of %d outcomes unknown: more than two in a hundred", unsure, recorded)
 	}
-	if err := h.Check(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, h.Check())
 }
 
 // TestStaleReadsAreFound shows that the check can fail: if reads are served from whatever a node happens to have in

@@ -79,9 +79,7 @@ func guidePages(t *testing.T) []string {
 
 func readSource(t *testing.T, path string) string {
 	text, err := os.ReadFile(filepath.Join("..", path))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return string(text)
 }
 

@@ -37,9 +37,7 @@ const readerTools = "cat cp curl date etcd etcdctl grep head jq ls mkdir mv open
 
 func newReader(t *testing.T) *reader {
 	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-manual-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	r := &reader{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
 	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine

@@ -107,14 +107,10 @@ func TestMembersUnderKills(t *testing.T) {
 	all := killPoints()
 	for i := range min(*places, len(all)) {
 		p := all[i*len(all)/min(*places, len(all))]
-		if err := c.Prepare(testbed.Join); err != nil {
-			t.Fatal(err)
-		}
+		must(t, c.Prepare(testbed.Join))
 		id := c.Size()
 		began := time.Now()
-		if err := c.Start(id); err != nil {
-			t.Fatal(err)
-		}
+		must(t, c.Start(id))
 		if !p.leaves {
 			c.killAt(t, p, id)
 		}
@@ -129,9 +125,8 @@ func TestMembersUnderKills(t *testing.T) {
 			c.killAt(t, p, id)
 		}
 		if err := <-removal; err != nil { // the metadata leader may have been killed during the command, so repeat it
-			if _, err := c.Command("member", "remove", strconv.Itoa(id)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Command("member", "remove", strconv.Itoa(id))
+			must(t, err)
 		}
 		c.awaitSettled(t, 3, 1, 2, 3)
 		c.expectExit(t, id, 10)
@@ -143,9 +138,7 @@ func TestMembersUnderKills(t *testing.T) {
 	t.Logf("%d writes acknowledged, %d unknown, %d refused", acked, unsure, refused)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := writes.Verify(ctx, c.dialAll(t)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, c.dialAll(t)))
 }
 
 // killAt kills p's victim when p is reached, and starts it again.
@@ -154,7 +147,5 @@ func (c *testCluster) killAt(t *testing.T, p killPoint, id int) {
 	c.eventually(t, p.name, func() error { return p.reached(c, id) })
 	victim := p.victim(t, c, id)
 	c.Kill(victim)
-	if err := c.Start(victim); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Start(victim))
 }

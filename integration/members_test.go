@@ -97,9 +97,8 @@ func TestMembersUnderLoad(t *testing.T) {
 	})
 	step("5 to 3", func() {
 		for _, id := range []int{1, 4} { // node 1 has bootstrapped the cluster
-			if _, err := c.Command("member", "remove", strconv.Itoa(id), "--wait"); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Command("member", "remove", strconv.Itoa(id), "--wait")
+			must(t, err)
 			c.expectExit(t, id, 10)
 		}
 		c.awaitSettled(t, 3, 2, 3, 5)
@@ -122,12 +121,8 @@ func TestMembersUnderLoad(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := writes.Verify(ctx, c.dial(t, c.Endpoints()[4])); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.Check(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, c.dial(t, c.Endpoints()[4])))
+	must(t, h.Check())
 }
 
 // expectExit waits until node id has ended by itself with a code. With -timing, that may take five seconds.
@@ -150,9 +145,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	writes := new(WriteLoad)
 	writes.Fill(t.Context(), c.stores(t), *workers, "before", 500)
 	c.Kill(3)
-	if err := os.RemoveAll(c.DataDir(3)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.RemoveAll(c.DataDir(3)))
 	began := time.Now()
 	c.startNode(t, 3)
 	c.awaitSettled(t, 3, 1, 2, 3)
@@ -173,9 +166,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	c.Kill(1) // now a quorum needs the node that came back
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := writes.Verify(ctx, c.dial(t, c.Endpoints()[2])); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, c.dial(t, c.Endpoints()[2])))
 }
 
 // TestRemovedWhileDown: a node that was removed while it was down starts, learns of its removal, and exits with the documented code.
@@ -183,24 +174,19 @@ func TestWipedNodeRejoins(t *testing.T) {
 func TestRemovedWhileDown(t *testing.T) {
 	c := startCluster(t)
 	c.Kill(3)
-	if _, err := c.Command("member", "remove", "3", "--wait"); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.Command("member", "remove", "3", "--wait")
+	must(t, err)
 	c.eventually(t, "two nodes have settled", func() error { return c.settled(2, 1, 2) })
 	terms := func() (all []uint64) {
 		st, err := c.Status(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for _, g := range st.Groups {
 			all = append(all, g.Term)
 		}
 		return all
 	}
 	before := terms()
-	if err := c.Start(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Start(3))
 	c.expectExit(t, 3, 10)
 	if after := terms(); !slices.Equal(before, after) {
 		missedTiming(t, "terms were %v, are %v", before, after)
@@ -218,15 +204,11 @@ func TestCopiedDirectory(t *testing.T) {
 	c.startNode(t, 3)
 	c.awaitSettled(t, 3, 1, 2, 3)
 	peer, err := c.ReservePort("udp")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	log := filepath.Join(c.Dir, "copied.log")
 	second, err := testbed.StartProcess(c.bin, log,
 		"serve", "--data", copied, "--tls-dir", c.nodes[2].TLSDir, "--listen", peer, "--http", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer func() { _ = second.Kill() }()
 	c.eventually(t, "the copy logs why it is refused", func() error {
 		raw, err := os.ReadFile(log)

@@ -56,9 +56,8 @@ func (c *testCluster) writeUntilCompacted(t *testing.T, s Store, down int) {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		for i := range 20 {
-			if _, err := s.Put(ctx, fmt.Sprintf("ballast-%d", i), value, nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := s.Put(ctx, fmt.Sprintf("ballast-%d", i), value, nil)
+			must(t, err)
 		}
 	}
 	write()
@@ -109,9 +108,7 @@ func (c *testCluster) caughtUp(t *testing.T, id int) {
 	t.Helper()
 	leader := c.leaderOf(t, 1)
 	st, err := c.Status(leader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var want uint64
 	for _, g := range st.Groups {
 		if g.ID == 1 {
@@ -173,14 +170,10 @@ func (c *testCluster) sameState(t *testing.T, group wire.GroupID) {
 func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byte) {
 	t.Helper()
 	f, err := os.Open(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer f.Close()
 	r, err := archive.NewReader(f)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for {
 		g, err := r.Next()
 		if err != nil { // io.EOF too: it has to be there
@@ -190,13 +183,10 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 			continue
 		}
 		h := sha256.New()
-		if _, err := io.Copy(h, g); err != nil {
-			t.Fatal(err)
-		}
+		_, err = io.Copy(h, g)
+		must(t, err)
 		h.Sum(sum[:0])
-		if err := os.Remove(file); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.Remove(file))
 		return sum
 	}
 }
@@ -210,9 +200,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 		for _, point := range crashpoint.Install() {
 			victim := c.leaderOf(t, 1)%c.Size() + 1
 			c.fillBehind(t, writes, victim, 100, fmt.Sprintf("%d-%s", round, point))
-			if err := c.Start(victim, crashpoint.Variable+"="+string(point)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, c.Start(victim, crashpoint.Variable+"="+string(point)))
 			if exit, err := c.nodes[victim-1].Wait(bounded(t)); err != nil || exit.Code != testbed.Killed {
 				t.Fatalf("%s: node %d did not pass the point: %d, %v", point, victim, exit.Code, err)
 			}
@@ -229,18 +217,14 @@ func TestKilledWhileInstalling(t *testing.T) {
 		}
 		for id := 1; id <= c.Size(); id++ {
 			c.caughtUp(t, id)
-			if err := writes.verifyAt(c, id); err != nil {
-				t.Fatal(err)
-			}
+			must(t, writes.verifyAt(c, id))
 		}
 		c.sameState(t, 1)
 		t.Logf("round %d of %d: killed at all steps, the same state on all nodes", round+1, *installs)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := writes.Verify(ctx, stores[0]); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, stores[0]))
 	acked, _, _ := writes.Counts()
 	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.Install()), acked)
 }
@@ -277,9 +261,7 @@ func TestDiskStaysBounded(t *testing.T) {
 		oldest = math.MaxInt
 		for id := 1; id <= c.Size(); id++ {
 			used, err := diskUse(c.DataDir(id))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			maxUsed = max(maxUsed, used)
 			oldest = min(oldest, oldestLogFile(t, c.DataDir(id)))
 		}
@@ -303,9 +285,8 @@ func oldestLogFile(t *testing.T, dir string) (n int) {
 	if err != nil || len(names) == 0 {
 		t.Fatalf("files of the log in %s: %v, %v", dir, names, err)
 	}
-	if _, err := fmt.Sscanf(filepath.Base(names[0]), "g-%d.db", &n); err != nil {
-		t.Fatal(err)
-	}
+	_, err = fmt.Sscanf(filepath.Base(names[0]), "g-%d.db", &n)
+	must(t, err)
 	return n
 }
 

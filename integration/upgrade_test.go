@@ -74,9 +74,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 	defer cancel()
-	if err := writes.Verify(ctx, c.dialAll(t)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writes.Verify(ctx, c.dialAll(t)))
 	c.sameState(t, 1)
 	for id, was := range identities {
 		if now := c.stopAndIdentify(t, id); now.Generation != was.Generation {
@@ -104,9 +102,7 @@ func (c *testCluster) stopAndIdentify(t *testing.T, id int) catalog.Identity {
 	t.Helper()
 	must(t, c.nodes[id-1].Stop(bounded(t)))
 	state, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), waitTimeout)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return state.Identity
 }
 
@@ -115,9 +111,8 @@ func (c *testCluster) leadInTurn(t *testing.T, writes *WriteLoad) {
 	t.Helper()
 	for _, id := range c.Running() {
 		for _, group := range []string{"0", "1"} {
-			if _, err := c.Command("group", "transfer", group, strconv.Itoa(id)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := c.Command("group", "transfer", group, strconv.Itoa(id))
+			must(t, err)
 		}
 		c.awaitWrites(t, writes, 20)
 	}
@@ -133,9 +128,7 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 			defer cancel()
 			for range 20 {
 				group, err := admin.CreateGroup(ctx, "", nil)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				// A node of the first release that has not applied the creation yet refuses.
 				c.eventually(t, "delete the group", func() error { return admin.DeleteGroup(ctx, group) })
 			}

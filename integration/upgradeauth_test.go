@@ -35,9 +35,7 @@ func TestAuthBesideOlderNodes(t *testing.T) {
 		{"maintenance/snapshot", `{}`, `"blob"`},
 	} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.nodes[0].etcd+"/v3/"+x[0], strings.NewReader(x[1]))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		r.Host, r.Close = k.name+".localhost", true
 		response, err := (&http.Client{Timeout: waitTimeout, Transport: &http.Transport{}}).Do(r)
 		if err != nil {

@@ -40,9 +40,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 	verify := func(tenant *loggedInTenant) {
 		t.Helper()
 		tenant.verify(t, keys)
-		if err := plain.Verify(t.Context(), kv); err != nil {
-			t.Fatal(err)
-		}
+		must(t, plain.Verify(t.Context(), kv))
 	}
 	for round, bin := range []string{newBinary, *oldBinary, newBinary} {
 		for id := 1; id <= c.Size(); id++ {
@@ -103,9 +101,7 @@ func (c *testCluster) changeProgram(t *testing.T, id int, bin string) {
 func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	t.Helper()
 	c.stopAndIdentify(t, id)
-	if err := os.RemoveAll(c.DataDir(id)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.RemoveAll(c.DataDir(id)))
 	c.nodes[id-1].SetOrigin(testbed.Join)
 	c.startNode(t, id)
 	c.nodes[id-1].SetOrigin(testbed.Found)
@@ -183,9 +179,7 @@ func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 		t.Fatalf("the markers are %v, %v", markers, err)
 	}
 	if !oldKnowsLevel4(t) {
-		if err := os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}))
 		if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
 			t.Fatalf("the place of an ancestor: %s, %v", out, err)
 		}

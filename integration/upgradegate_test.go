@@ -50,9 +50,7 @@ func TestUpgradeGate(t *testing.T) {
 	c.startNode(t, 3)
 	c.stopAndIdentify(t, 3)
 	c.turnedAway(t, 3, "has format 5")
-	if err := os.RemoveAll(c.DataDir(3)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.RemoveAll(c.DataDir(3)))
 	c.nodes[2].SetOrigin(testbed.Join)
 	c.turnedAway(t, 3, "upgrade this node's program, then join")
 	c.startNode(t, 3)
@@ -63,9 +61,7 @@ func (c *testCluster) turnedAway(t *testing.T, id int, reason string) {
 	t.Helper()
 	n := c.nodes[id-1]
 	n.bin = *oldBinary
-	if err := c.Start(id); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Start(id))
 	c.eventually(t, "the older program logs: "+reason, func() error {
 		log, err := os.ReadFile(c.logPath(id))
 		if !strings.Contains(string(log), reason) {

@@ -109,9 +109,7 @@ func (c *testCluster) keyspaceWithout(t *testing.T, id int) keyspace {
 func (c *testCluster) mustCommand(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := c.Command(args...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return out
 }
 
@@ -175,9 +173,8 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 				t.Logf("%d upgraded: node %d is asked to %v, led by node %d", upgraded, asked, args, leader)
 				c.lead(t, group, leader)
 				deleted = append(deleted, group)
-				if _, err := run(c.bin, append(args, "--endpoints", c.nodes[asked-1].Peer, "--tls-dir", c.AdminCertificate())...); err != nil {
-					t.Fatal(err)
-				}
+				_, err := run(c.bin, append(args, "--endpoints", c.nodes[asked-1].Peer, "--tls-dir", c.AdminCertificate())...)
+				must(t, err)
 			}
 			k := c.newKeyspace(t, "doomed") // the name is free again each time
 			c.etcd(t, k.voters[0], k, "kv/put", fields{"key": []byte("k")})

@@ -94,9 +94,7 @@ func (r *replica) try(commands ...[]byte) ([][]byte, error) {
 
 func (r *replica) apply(commands ...[]byte) [][]byte {
 	results, err := r.try(commands...)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, err)
 	return results
 }
 

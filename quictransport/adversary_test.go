@@ -20,9 +20,7 @@ func (r *rawPeer) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, err
 	conf := quicConfig()
 	change(conf)
 	addr, err := net.ResolveUDPAddr("udp4", to.addr)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, err)
 	addr.IP = addr.IP.To4()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Second)
 	defer cancel()
@@ -93,9 +91,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 		qc, err := r.dialWith(a, func(c *quic.Config) {
 			c.InitialStreamReceiveWindow, c.MaxStreamReceiveWindow = 16<<10, 16<<10
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		p := r.preface(framing.LaneControl)
 		stamp := epoch.Stamp{Observed: 1} // has observed the epoch but not applied it, so each request is refused
 		r.write(qc, append(p.Append(nil), frameOf(stamp, 0, nil)...))

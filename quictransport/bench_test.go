@@ -33,9 +33,7 @@ func benchPair(b *testing.B) (x, y *Transport, at *counter) {
 	at = &counter{hit: make(chan struct{}, 1)}
 	x = boot(b, w.config(1, w.listen(1, "")), &counter{hit: make(chan struct{}, 1)})
 	y = boot(b, w.config(2, w.listen(2, "")), at)
-	if err := x.SetPeer(2, y.Addr().String()); err != nil {
-		b.Fatal(err)
-	}
+	must(b, x.SetPeer(2, y.Addr().String()))
 	for x.Stats().Peers == 0 || y.Stats().Peers == 0 {
 	}
 	return x, y, at

@@ -31,18 +31,12 @@ func TestStartStopLeavesNothing(t *testing.T) {
 			cfg := w.config(id, w.listen(id, ""))
 			cfg.TLS = certs[id]
 			tr, err := New(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			rec := newRecorder()
-			if err := tr.Start(rec); err != nil {
-				t.Fatal(err)
-			}
+			must(t, tr.Start(rec))
 			trs, recs = append(trs, tr), append(recs, rec)
 		}
-		if err := errors.Join(trs[0].SetPeer(2, trs[1].Addr().String()), trs[1].SetPeer(1, trs[0].Addr().String())); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(trs[0].SetPeer(2, trs[1].Addr().String()), trs[1].SetPeer(1, trs[0].Addr().String())))
 		if i%2 == 0 { // else: stopped in the middle of connecting
 			recs[0].waitPeer(t, 2, wire.PeerUp)
 			recs[1].waitPeer(t, 1, wire.PeerUp)
@@ -114,18 +108,14 @@ func TestCloseDoesNotWaitForDeadPeers(t *testing.T) {
 		connectAll(t, a, b)
 		w.sim.Cut(a.addr, b.addr)
 		start := time.Now()
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(t.Context()))
 		if took := time.Since(start); took > goodbyeTimeout+100*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		start = time.Now()
-		if err := b.Close(over); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.Close(over))
 		if took := time.Since(start); took > 50*time.Millisecond {
 			t.Errorf("without courtesy it took %v", took)
 		}
@@ -137,12 +127,8 @@ func TestCloseBeforeStart(t *testing.T) {
 	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	tr, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tr.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, tr.Close(t.Context()))
 	w.listen(1, cfg.Conn.LocalAddr().String()).Close()
 }
 
@@ -158,13 +144,9 @@ func TestCloseEndsClients(t *testing.T) {
 			}
 		})
 		qc, err := w.rawPeer(9).dial(a, w.credentials(9).DialNode(pki.ClientProtocol, 1))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		waitFor(t, "the client", func() bool { return a.Stats().Clients == 1 })
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(t.Context()))
 		select {
 		case <-left:
 		default:

@@ -41,9 +41,7 @@ type node struct {
 func newCA(t testing.TB) *pki.Authority {
 	t.Helper()
 	ca, err := pki.CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return ca
 }
 
@@ -68,13 +66,9 @@ func simAddr(id wire.NodeID) string { return "127.0.0." + id.String() + ":7400" 
 func (w *testNetwork) credentials(id wire.NodeID) *pki.Source {
 	w.t.Helper()
 	b, err := w.ca.IssueNode("alpha", id, nil, pki.NodeValidity)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	must(w.t, err)
 	c, err := b.Credentials()
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	must(w.t, err)
 	return pki.NewSource(c)
 }
 
@@ -87,13 +81,9 @@ func (w *testNetwork) listen(id wire.NodeID, addr string) net.PacketConn {
 		return quictest.Loopback(w.t)
 	}
 	udp, err := net.ResolveUDPAddr("udp4", addr)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	must(w.t, err)
 	c, err := net.ListenUDP("udp4", udp)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	must(w.t, err)
 	return c
 }
 
@@ -126,12 +116,8 @@ func (w *testNetwork) node(id wire.NodeID, change func(*Config)) *node {
 func boot(t testing.TB, cfg Config, h Handler) *Transport {
 	t.Helper()
 	tr, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := tr.Start(h); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, tr.Start(h))
 	t.Cleanup(func() {
 		if err := tr.Close(context.Background()); err != nil {
 			t.Errorf("close node %d: %v", cfg.Self, err)
@@ -159,9 +145,7 @@ func connectAll(t testing.TB, nodes ...*node) {
 	for _, a := range nodes {
 		for _, b := range nodes {
 			if a != b {
-				if err := a.SetPeer(b.id, b.addr); err != nil {
-					t.Fatal(err)
-				}
+				must(t, a.SetPeer(b.id, b.addr))
 			}
 		}
 	}

@@ -13,6 +13,14 @@ import (
 	"flotilla/raft/wire"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // waitFor polls cond every few milliseconds of the bubble's time.
 func waitFor(t testing.TB, what string, cond func() bool) time.Duration {
 	t.Helper()
@@ -61,9 +69,7 @@ func TestHigherIDDialsAsFallback(t *testing.T) {
 		}
 		a.rec.waitPeer(t, 2, wire.PeerUp)
 		b.rec.waitPeer(t, 1, wire.PeerUp)
-		if err := a.SetPeer(2, b.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.SetPeer(2, b.addr))
 		after(5 * time.Second)
 		if s := b.Stats(); s.Connected != 1 || s.Peers != 1 {
 			t.Fatalf("%+v", s)
@@ -78,9 +84,7 @@ func TestGoodbye(t *testing.T) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		connectAll(t, a, b)
 		w.sim.Lose(0.3, 7)
-		if err := b.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.Close(t.Context()))
 		a.rec.waitPeer(t, 2, wire.PeerDown)
 		if n := a.rec.count(2, wire.PeerGoodbye); n != 1 {
 			t.Fatalf("goodbye reported %d times, want 1", n)
@@ -101,9 +105,7 @@ func TestRestartAfterKill(t *testing.T) {
 			other := nodes[3-killed]
 			nodes[killed].Kill()
 			restarted := nodes[killed].restart(nil)
-			if err := restarted.SetPeer(other.id, other.addr); err != nil {
-				t.Fatal(err)
-			}
+			must(t, restarted.SetPeer(other.id, other.addr))
 			took := waitFor(t, "messages after the restart", reaches(other, restarted, 5))
 			if took > 400*time.Millisecond { // far below the election timeout and QUIC's 3 s
 				t.Errorf("node %d killed: reachable again after %v", killed, took)
@@ -259,22 +261,16 @@ func TestGenerationRegisteredLater(t *testing.T) {
 			c.Generations = func(wire.NodeID) wire.Generation { return wire.Generation(registered.Load()) }
 		})
 		b := w.node(2, nil)
-		if err := errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
 		waitFor(t, "a connection", func() bool { return a.Stats().Connected == 1 })
 		registered.Store(102) // its own generation: nothing happens
-		if err := a.SetPeer(2, b.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.SetPeer(2, b.addr))
 		after(5 * time.Second)
 		if s := a.Stats(); s.Connected != 1 || s.Closed[ReasonGeneration] != 0 {
 			t.Fatalf("connection with the registered generation: %+v", s)
 		}
 		registered.Store(999)
-		if err := a.SetPeer(2, b.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.SetPeer(2, b.addr))
 		waitFor(t, "a refusal", func() bool { return a.Stats().Closed[ReasonGeneration] > 0 && !a.Peers()[0].Connected })
 	})
 }
@@ -286,9 +282,7 @@ func TestGenerationIsChecked(t *testing.T) {
 			c.Generations = func(id wire.NodeID) wire.Generation { return 999 }
 		})
 		b := w.node(2, nil)
-		if err := errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
 		waitFor(t, "a refusal", func() bool { return a.Stats().Closed[ReasonGeneration] > 3 })
 		if s := a.Stats(); s.Connected != 0 {
 			t.Fatalf("%+v", s)
@@ -317,9 +311,7 @@ func TestRemovedPeer(t *testing.T) {
 		if len(a.Peers()) != 0 {
 			t.Fatalf("removed peer still known: %+v", a.Peers())
 		}
-		if err := a.SetPeer(2, b.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.SetPeer(2, b.addr))
 		waitFor(t, "a message", reaches(b, a, 9))
 	})
 }
@@ -349,9 +341,7 @@ func TestVersionRanges(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, func(c *Config) { c.versions = framing.Versions{Min: 2, Max: 3} })
-		if err := errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
 		waitFor(t, "a refusal", func() bool { return a.Stats().Closed[ReasonVersion] > 0 && b.Stats().Closed[ReasonVersion] > 0 })
 		if a.Stats().Connected+b.Stats().Connected != 0 {
 			t.Fatal("disjoint versions were connected")
@@ -363,9 +353,7 @@ func TestVersionRanges(t *testing.T) {
 func TestSwappedAddresses(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b, c := w.node(1, nil), w.node(2, nil), w.node(3, nil)
-		if err := errors.Join(a.SetPeer(2, c.addr), a.SetPeer(3, b.addr)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(a.SetPeer(2, c.addr), a.SetPeer(3, b.addr)))
 		waitFor(t, "failures", func() bool { return a.Stats().DialsFailed > 6 })
 		for _, n := range []*node{a, b, c} {
 			if s := n.Stats(); s.Connected != 0 {
@@ -389,9 +377,7 @@ func TestTwoClustersInOneProcess(t *testing.T) {
 		c.fence.Apply(1000)
 		connectAll(t, a, b)
 		connectAll(t, c, d)
-		if err := errors.Join(a.SetPeer(3, c.addr), c.SetPeer(1, a.addr)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(a.SetPeer(3, c.addr), c.SetPeer(1, a.addr)))
 		waitFor(t, "refusals", func() bool { return a.Stats().Closed[ReasonWrongCluster] > 3 })
 		if a.fence.Observed() != 0 || b.fence.Observed() != 0 || d.fence.Observed() != 1000 {
 			t.Fatalf("epochs leaked: %d %d %d", a.fence.Observed(), b.fence.Observed(), d.fence.Observed())
@@ -453,9 +439,7 @@ func TestSetPeerRefusesInvalidArguments(t *testing.T) {
 				t.Errorf("set peer %d at %q: accepted", id, addr)
 			}
 		}
-		if err := a.Close(context.Background()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(context.Background()))
 		if err := a.SetPeer(2, simAddr(2)); err == nil {
 			t.Error("a closed transport took a peer")
 		}

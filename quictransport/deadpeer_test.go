@@ -68,9 +68,7 @@ func TestNewProcessRevealsPeerDeath(t *testing.T) {
 			_ = syncutil.Sleep(t.Context(), time.Second) // until no packet is left to acknowledge
 			dies.Kill()
 			next := dies.restart(nil)
-			if err := next.SetPeer(stays.id, stays.addr); err != nil {
-				t.Fatal(err)
-			}
+			must(t, next.SetPeer(stays.id, stays.addr))
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer cancel()
 			if stays.id < dies.id {

@@ -89,9 +89,8 @@ func TestCancelStorm(t *testing.T) {
 			t.Errorf("%d handlers were cancelled, want %d", cancelled.Load(), unknown.Load())
 		}
 		b.rec.setServe(nil)
-		if _, err := a.Forward(t.Context(), 2, nil); err != nil {
-			t.Fatal(err)
-		}
+		_, err := a.Forward(t.Context(), 2, nil)
+		must(t, err)
 		if s := b.Stats(); s.ForwardsIn != 0 {
 			t.Errorf("still serving %d", s.ForwardsIn)
 		}

@@ -26,9 +26,7 @@ func TestNewerCatalogOverrulesGeneration(t *testing.T) {
 					c.Registration = func(wire.NodeID) wire.Registration { return wire.Registration{Applied: 40, Peer: 999} }
 				})
 				b := w.node(2, func(c *Config) { c.Registration = func(wire.NodeID) wire.Registration { return tc.says } })
-				if err := errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)); err != nil {
-					t.Fatal(err)
-				}
+				must(t, errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)))
 				after(2 * time.Second)
 				if s := a.Stats(); (s.Connected == 1) != tc.accepted {
 					t.Fatalf("accepted should be %t: %+v", tc.accepted, s)
@@ -45,9 +43,7 @@ func TestShutOutNodeLearnsItFromAReplacedDisk(t *testing.T) {
 		survivor := w.node(2, nil)
 		survivor.ShutOut([]wire.NodeID{1})
 		survivor.ShutOut(nil) // as from a catalog that lacks the recovery
-		if err := lost.SetPeer(2, survivor.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, lost.SetPeer(2, survivor.addr))
 		waitFor(t, "the reason", func() bool { return Event{Err: lost.Peers()[0].LastError}.Said() == ReasonShutOut })
 	})
 }

@@ -92,9 +92,8 @@ func TestHostilePeer(t *testing.T) {
 		{"a stream too many is not even opened, and silence", func(r *rawPeer, qc *quic.Conn, to *node) {
 			r.join(qc, to)
 			for range maxUniStreams - 1 {
-				if _, err := qc.OpenUniStream(); err != nil {
-					r.t.Fatal(err)
-				}
+				_, err := qc.OpenUniStream()
+				must(r.t, err)
 			}
 			if _, err := qc.OpenUniStream(); err == nil {
 				r.t.Fatal("no limit on streams")
@@ -171,28 +170,18 @@ func TestUntrustedCallers(t *testing.T) {
 			return c
 		}
 		expired, err := w.ca.IssueNode("alpha", 9, nil, -time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if _, err := expired.Credentials(); !errors.Is(err, &pki.Error{Fault: pki.FaultExpired}) {
 			t.Fatalf("expired credentials loaded: %v", err)
 		}
 		beta, err := w.ca.IssueNode("beta", 9, nil, pki.NodeValidity)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		betaCred, err := beta.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		client, err := w.ca.IssueClient("alpha", pki.NodeValidity)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		clientCred, err := client.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for _, protocol := range []string{pki.PeerProtocol, pki.ClientProtocol} {
 			rows := map[string]*tls.Config{
 				"no certificate": with(protocol, func(c *tls.Config) { c.Certificates = nil }),
@@ -256,19 +245,14 @@ func TestConnectionCaps(t *testing.T) {
 			none := w.node(2, nil)
 			r := w.rawPeer(9)
 			conf := w.credentials(9).DialNode(pki.ClientProtocol, wire.NoNode)
-			if _, err := r.dial(a, conf); err != nil {
-				t.Fatal(err)
-			}
+			_, err := r.dial(a, conf)
+			must(t, err)
 			waitFor(t, "the first client", func() bool { return a.Stats().Clients == 1 })
 			second, err := r.dial(a, conf)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			wantEnd(t, second, ReasonOverload)
 			refused, err := r.dial(none, conf)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			wantEnd(t, refused, ReasonRefused)
 		})
 	})
@@ -297,9 +281,7 @@ func TestConnectionCaps(t *testing.T) {
 			a.Transport.mu.Lock()
 			a.Transport.peers[2].stop() // node 2 must dial by itself
 			a.Transport.mu.Unlock()
-			if err := b.SetPeer(1, a.addr); err != nil {
-				t.Fatal(err)
-			}
+			must(t, b.SetPeer(1, a.addr))
 			start := time.Now()
 			b.rec.waitPeer(t, 1, wire.PeerUp)
 			if took := time.Since(start); took > 2*time.Second { // its timeout, not the end of the stuck handshakes

@@ -46,9 +46,7 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 			needs := func(err error) {
 				t.Helper()
 				testenv.Require(t, err == nil || name == "IPv4", "IPv6: %v", err)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 			}
 			conn, err := listen("udp", addrs[0])
 			needs(err)
@@ -62,9 +60,7 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 			defer other.Close()
 			// A connected socket refuses everybody else as a closed port does, and keeps other tests from taking the port.
 			closed, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(other)))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			defer closed.Close()
 			var reported []netip.AddrPort
 			s := withICMPErrors(conn, func(addr netip.AddrPort) { reported = append(reported, addr) }).(*icmpSocket)
@@ -73,12 +69,9 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 				return err
 			}
 			for len(reported) < 2 { // the first report meets a write, the second a read
-				if err := errors.Join(send(at(closed), 1), send(at(conn), 1), send(at(closed), 1)); err != nil {
-					t.Fatal(err)
-				}
-				if _, err := s.ReadBatch([]ipv4.Message{{Buffers: [][]byte{make([]byte, 8)}}}, 0); err != nil {
-					t.Fatal(err)
-				}
+				must(t, errors.Join(send(at(closed), 1), send(at(conn), 1), send(at(closed), 1)))
+				_, err := s.ReadBatch([]ipv4.Message{{Buffers: [][]byte{make([]byte, 8)}}}, 0)
+				must(t, err)
 			}
 			if reported[0] != at(closed) {
 				t.Errorf("reported %v, want %v", reported, at(closed))

@@ -32,9 +32,7 @@ func echoJoiner(c *Config) {
 func token(t *testing.T, w *testNetwork) *pki.JoinToken {
 	t.Helper()
 	tok, err := pki.NewJoinToken(w.credentials(1).Current())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return tok
 }
 
@@ -76,9 +74,7 @@ func TestJoinersAreAnswered(t *testing.T) {
 		}
 		b := &node{w: w, id: 7, rec: newRecorder()}
 		b.Transport = boot(t, w.config(7, conn), b.rec) // the same socket
-		if err := b.SetPeer(1, a.addr); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.SetPeer(1, a.addr))
 		waitFor(t, "the connection", func() bool { return b.Stats().Peers == 1 })
 	})
 }
@@ -92,13 +88,9 @@ func TestCertificateDecidesProtocol(t *testing.T) {
 		defer func() { _ = qt.Close(); _ = conn.Close() }()
 		other := newCA(t)
 		with := func(b *pki.Bundle, err error) []tls.Certificate {
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			c, err := b.Credentials()
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			return []tls.Certificate{c.Certificate}
 		}
 		for _, who := range []struct {
@@ -167,9 +159,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		anonymous := token(t, w).TLS("alpha")
 		dial := func() *quic.Conn {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), anonymous, quicConfig())
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			return qc
 		}
 		var occupying []*quic.Conn
@@ -189,9 +179,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		var twice []*quic.Conn // one node takes no more slots than it needs
 		for i := range maxConnsPerNode + 1 {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), w.credentials(7).DialNode(pki.JoinProtocol, 1), quicConfig())
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			if twice = append(twice, qc); i == maxConnsPerNode {
 				wantEnd(t, qc, ReasonOverload)
 			}
@@ -214,9 +202,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			if err == nil {
 				_, err = s.Write(say)
 			}
-			if err := errors.Join(err, s.Close()); err != nil {
-				t.Fatal(err)
-			}
+			must(t, errors.Join(err, s.Close()))
 			<-qc.Context().Done()
 			if end := endOf(qc); end.Reason != ReasonBadFrame {
 				t.Errorf("%s: %v", name, end)
@@ -244,9 +230,7 @@ func TestCloseEndsJoiners(t *testing.T) {
 			ended <- err
 		}()
 		<-asked
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(t.Context()))
 		var end *CloseError
 		if err := <-ended; !errors.As(err, &end) || end.Reason != ReasonShutdown {
 			t.Errorf("asked a node that closes: %v", err)
@@ -257,8 +241,6 @@ func TestCloseEndsJoiners(t *testing.T) {
 func mustResolve(t *testing.T, addr string) net.Addr {
 	t.Helper()
 	to, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return net.UDPAddrFromAddrPort(to)
 }

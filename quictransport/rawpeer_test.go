@@ -78,9 +78,7 @@ func (r *rawPeer) preface(lane framing.Lane) framing.Preface {
 func (r *rawPeer) write(qc *quic.Conn, b []byte) *quic.SendStream {
 	r.t.Helper()
 	s, err := qc.OpenUniStream()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, err)
 	if _, err := s.Write(b); err != nil {
 		r.t.Logf("write: %v", err) // the other side may have closed already
 	}

@@ -114,9 +114,8 @@ func TestLanesHavePriorities(t *testing.T) {
 		}
 		forward := func() time.Duration {
 			start := time.Now()
-			if _, err := a.Forward(t.Context(), 2, make([]byte, 200<<10)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := a.Forward(t.Context(), 2, make([]byte, 200<<10))
+			must(t, err)
 			return time.Since(start)
 		}
 		bulk := func() (wait func()) {
@@ -205,9 +204,7 @@ func TestUnreachable(t *testing.T) {
 		if s := a.Stats(); s.Unreachable != 2 {
 			t.Errorf("counted %d", s.Unreachable)
 		}
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(t.Context()))
 		if err := a.Send(2, wire.LaneControl, heartbeat(1, 2, 1)); wire.CodeOf(err) != wire.CodeStopped {
 			t.Errorf("after Close: %v", err)
 		}
@@ -272,9 +269,7 @@ func TestSendDoesNotAllocate(t *testing.T) {
 	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	tr, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer tr.Kill()
 	c := &conn{t: tr, peer: 2}
 	for i := range c.appends.lanes {

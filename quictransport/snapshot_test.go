@@ -73,15 +73,12 @@ func TestSnapshotStream(t *testing.T) {
 		}))
 		connectAll(t, a, b)
 		s := mustOpen(t, a, 2)
-		if _, err := s.Write(bytes.Repeat([]byte("snap"), 5<<18)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := s.Write(bytes.Repeat([]byte("snap"), 5<<18))
+		must(t, err)
 		if got, err := io.ReadAll(s); err != nil || string(got) != "from node 1: snap" {
 			t.Fatalf("answer %q, %v", got, err)
 		}
-		if err := errors.Join(s.Close(), s.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(s.Close(), s.Close()))
 		waitFor(t, "the counters", func() bool { return a.Stats().SnapshotsOut+b.Stats().SnapshotsIn == 0 })
 		if out, in := a.Stats().Snapshot, b.Stats().Snapshot; out != (LaneStats{SentFrames: 1, SentBytes: 5 << 20, ReceivedBytes: 17}) ||
 			in != (LaneStats{ReceivedFrames: 1, ReceivedBytes: 5 << 20, SentBytes: 17}) {
@@ -160,9 +157,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 		}
 		after(time.Second)
 		start := time.Now()
-		if err := a.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close(t.Context()))
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("closing took %v", took)
 		}
@@ -210,17 +205,12 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 		if err == nil {
 			_, err = in.Write(p.Append(nil))
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		mustOpen(t, a, 9)
 		out, err := qc.AcceptStream(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := framing.ReadPreface(out); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		_, err = framing.ReadPreface(out)
+		must(t, err)
 		waitFor(t, "the stream", func() bool { return a.Stats().SnapshotsIn == 1 })
 		closed := make(chan error, 1)
 		go func() { closed <- a.Close(t.Context()) }()
@@ -235,9 +225,7 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 			t.Errorf("opened by a node that stops: %v", err)
 		}
 		s, err := qc.OpenStream()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if _, err = s.Write(p.Append(nil)); err == nil {
 			_, err = s.Read(make([]byte, 1))
 		}
@@ -407,12 +395,9 @@ func TestSnapshotsComeLast(t *testing.T) {
 func TestHostileSnapshots(t *testing.T) {
 	open := func(r *rawPeer, qc *quic.Conn, b []byte) *quic.Stream {
 		s, err := qc.OpenStream()
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		if _, err := s.Write(b); err != nil {
-			r.t.Fatal(err)
-		}
+		must(r.t, err)
+		_, err = s.Write(b)
+		must(r.t, err)
 		return s
 	}
 	preface := func(change func(*framing.Preface)) func(*rawPeer, *quic.Conn) {
@@ -493,13 +478,10 @@ func TestSnapshotBeforeLanes(t *testing.T) {
 		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s, err := qc.OpenStream()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		p := r.preface(framing.LaneSnapshot)
-		if _, err := s.Write(p.Append(nil)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = s.Write(p.Append(nil))
+		must(t, err)
 		after(time.Second)
 		if n := a.Stats().SnapshotsIn; n != 0 {
 			t.Fatal("served before the peer was accepted")

@@ -101,9 +101,7 @@ func (discardLog) Entries([]wire.Entry, wire.Index, wire.Index, int) ([]wire.Ent
 
 func benchCore(b *testing.B, log LogReader) *Core {
 	c, err := New(Config{Group: testGroup, Self: 1, Seed: 1, Log: log, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	return c
 }
 

@@ -29,18 +29,14 @@ func TestOneChangeAtATime(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 4), wire.CodeOverloaded)
 	b.ackAll()
-	if err := b.proposeChange(wire.ChangeAddLearner, 4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 4))
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.sync()
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 2}) // committed, and not applied yet
 	b.wantCommit(2)
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.sync()
-	if err := b.proposeChange(wire.ChangeAddLearner, 5); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 5))
 	err := b.proposeChange(wire.ChangeRemove, 9)
 	wantCode(t, err, wire.CodeBadRequest)
 	if !errors.Is(err, membership.ErrNotMember) {
@@ -57,17 +53,13 @@ func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 3}) // commits both
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.sync()
-	if err := b.proposeChange(wire.ChangeAddLearner, 5); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 5))
 }
 
 // After a change the new quorum applies at once, and may commit an entry that was waiting.
 func TestQuorumIsReevaluated(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
-	if err := b.proposeChange(wire.ChangeRemove, 4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeRemove, 4))
 	i := b.propose("x")
 	b.sync().ack(2, i).wantCommit(i - 2) // two of four
 	b.ack(3, i-1).wantCommit(i)          // the change by three of four; then x by two of three
@@ -84,9 +76,7 @@ func TestQuorumIsReevaluated(t *testing.T) {
 // A removed leader tells the others that it is committed and steps down.
 func TestRemovedLeaderStepsDown(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3, 4).leadAndCommit()
-	if err := b.proposeChange(wire.ChangeRemove, 1); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeRemove, 1))
 	// 2 and 3 make a majority with us; 2 cannot be sent appends at the moment, it gets heartbeats only.
 	b.sync().ack(2, 2).core.Unreachable(2)
 	b.clear().ack(3, 2)
@@ -144,20 +134,14 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 	b.core.Tick()
 	b.sync()
 	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeBadRequest)
-	if err := b.proposeChange(wire.ChangeAddLearner, 2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 2))
 	b.sync()
 	wantCode(t, b.proposeChange(wire.ChangePromote, 2), wire.CodeOverloaded) // The leader has never heard from it
 	b.ack(2, b.core.log.last())
-	if err := b.proposeChange(wire.ChangePromote, 2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangePromote, 2))
 	b.sync().ackAll()
 	wantCode(t, b.proposeChange(wire.ChangeRemove, 1), wire.CodeBadRequest)
-	if err := b.proposeChange(wire.ChangeRemove, 2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeRemove, 2))
 }
 
 // A learner is named for promotion when it holds nearly everything of this term and was heard
@@ -178,9 +162,7 @@ func TestPromotable(t *testing.T) {
 	if b.ack(4, 201-promotableDistance); len(b.promotable) != 1 || b.promotable[0] != 4 {
 		t.Fatalf("named %v", b.promotable)
 	}
-	if err := b.proposeChange(wire.ChangePromote, 4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangePromote, 4))
 	if b.ack(5, 201); len(b.promotable) != 0 {
 		t.Fatalf("named %v while a promotion is pending", b.promotable)
 	}
@@ -218,9 +200,8 @@ func TestNoCampaignBeforeACommittedChangeTookEffect(t *testing.T) {
 	b.core.Ready(&b.rd)
 	b.core.Campaign() // handed out, not applied
 	b.wantRole(Follower, 1, wire.NoNode)
-	if _, err := b.core.ApplyChange(b.rd.Committed[1]); err != nil {
-		t.Fatal(err)
-	}
+	_, err := b.core.ApplyChange(b.rd.Committed[1])
+	must(t, err)
 	b.core.Campaign()
 	b.wantRole(PreCandidate, 1, wire.NoNode)
 
@@ -252,9 +233,7 @@ func TestTruncatedChangeIsForgotten(t *testing.T) {
 // A changed membership is written with the next update, once.
 func TestMembershipIsStoredWithTheNextUpdate(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
-	if err := b.proposeChange(wire.ChangeAddLearner, 4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 4))
 	b.sync().ackAll()
 	for _, u := range b.updates {
 		if u.SetMembership {
@@ -281,9 +260,7 @@ func TestLateReplyOfAnEarlierIncarnation(t *testing.T) {
 	b.sync().ack(2, 2)
 	late := wire.Message{Type: wire.MsgAppendReply, From: 3, Term: b.core.Status().Term, Index: 2} // it is delayed
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeAddLearner} {
-		if err := b.proposeChange(kind, 3); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.proposeChange(kind, 3))
 		b.sync().ack(2, b.core.Status().Last).sync()
 	}
 	b.clear().step(late).sync()

@@ -91,9 +91,7 @@ func TestRestoreFindsChangesTheStateMachineHolds(t *testing.T) {
 func TestDeterminism(t *testing.T) {
 	campaigns := func(seed uint64) (at []int) {
 		c, err := New(Config{Self: 1, Seed: seed, Log: newMemoryLog(), Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		var rd Ready
 		for i := range 400 {
 			c.Tick()

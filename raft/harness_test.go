@@ -10,6 +10,14 @@ import (
 
 const testGroup wire.GroupID = 7
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // testCore is one core that a test drives. It has a disk that writes on request, a machine that applies at
 // once, and lists of the core's output. Scenarios with several nodes are in testdata/*.txt.
 type testCore struct {
@@ -42,9 +50,7 @@ func openTestCore(t testing.TB, cfg Config, disk *memoryLog) *testCore {
 		cfg.Self = 1
 	}
 	core, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return &testCore{t: t, cfg: cfg, disk: disk, core: core, hard: cfg.HardState}
 }
 
@@ -68,9 +74,8 @@ func (b *testCore) drain() *testCore {
 		}
 		for _, e := range b.rd.Committed {
 			if e.Kind == wire.EntryChange {
-				if _, err := b.core.ApplyChange(e); err != nil {
-					b.t.Fatal(err)
-				}
+				_, err := b.core.ApplyChange(e)
+				must(b.t, err)
 			}
 			b.applied = append(b.applied, e)
 			b.core.Applied(e.Index)

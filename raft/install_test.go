@@ -28,9 +28,7 @@ func snapshotAt(i wire.Index, term wire.Term) wire.Snapshot {
 
 func (b *testCore) beginInstall(s wire.Snapshot) *testCore {
 	b.t.Helper()
-	if err := b.core.BeginInstall(s); err != nil {
-		b.t.Fatal(err)
-	}
+	must(b.t, b.core.BeginInstall(s))
 	return b
 }
 
@@ -317,9 +315,7 @@ func TestContradictingSnapshot(t *testing.T) {
 func TestAnnounceCommitted(t *testing.T) {
 	from3 := func(b *testCore, i wire.Index, term wire.Term) *testCore {
 		m := wire.Message{Type: wire.MsgSnapshot, Group: b.core.group, From: 3, To: 2, Term: 5, Index: i, LogTerm: term}
-		if err := b.core.AnnounceCommitted(m); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.core.AnnounceCommitted(m))
 		return b.drain().sync()
 	}
 	b := from3(laggingFollower(t), 6, 3)

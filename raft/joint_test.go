@@ -53,9 +53,7 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 	b := openTestCore(t, Config{Membership: start}, newMemoryLog()).leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, wire.Change{Kind: wire.ChangeDemote, Node: 3}, wire.Change{Kind: wire.ChangePromote, Node: 5})
-	if err := b.proposeSet(set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2) // by the old membership: 1 and 2 of 1, 2, 3
 	joint := wire.Membership{Index: 2, Voters: nodes{1, 4, 5}, Outgoing: nodes{1, 2, 3}, Demoted: nodes{3}}
 	b.wantMembership(joint)
@@ -71,18 +69,14 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 			t.Errorf("%+v", f)
 		}
 	}
-	if err := b.proposeChange(wire.ChangeAddLearner, 6); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangeAddLearner, 6))
 }
 
 // A set that moves one voter takes effect at once, whatever it does to learners.
 func TestOneVoterAndLearnersAtOnce(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
 	set := wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangePromote, Node: 4}, {Kind: wire.ChangeAddLearner, Node: 6}, {Kind: wire.ChangeAddLearner, Node: 5}}}
-	if err := b.proposeSet(set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2)
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}, Learners: nodes{5, 6}})
 	if b.core.log.last() != 2 {
@@ -169,9 +163,7 @@ func TestNewLeaderLeaves(t *testing.T) {
 	if b.core.log.last() != 2 {
 		t.Fatalf("log ends at %d before anything is committed", b.core.log.last())
 	}
-	if err := b.ack(3, 1).core.TransferTo(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.ack(3, 1).core.TransferTo(3))
 	b.ackFrom(2, 4).wantCommit(2)
 	if b.core.log.last() != 2 {
 		t.Fatalf("log ends at %d while leadership is handed over", b.core.log.last())
@@ -192,9 +184,7 @@ func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
 		b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}}, newMemoryLog()).leadAndCommit()
 		set := wire.ChangeSet{Changes: []wire.Change{{Kind: kind, Node: 1}, {Kind: wire.ChangePromote, Node: 4}}}
-		if err := b.proposeSet(set); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.proposeSet(set))
 		b.sync().ackFrom(2).wantRole(Leader, 1, 1)
 		b.clear().ackFrom(2).wantRole(Leader, 1, 1) // 1 and 2 are a majority of the old voters, but only one of 2, 3, 4
 		b.ackFrom(4).wantRole(Follower, 1, wire.NoNode)
@@ -220,9 +210,7 @@ func TestChangeForAnotherMembership(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
 	set := wire.OneChange(wire.ChangeAddLearner, 4)
 	set.SetBase = true // the index of the initial membership: 0
-	if err := b.proposeSet(set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeSet(set))
 	b.sync().ackFrom(2)
 	for _, n := range []wire.NodeID{4, 5} { // the same again, and another one computed from the same
 		set.Changes[0].Node = n
@@ -233,9 +221,7 @@ func TestChangeForAnotherMembership(t *testing.T) {
 		}
 	}
 	set.Base = b.core.Status().Membership.Index
-	if err := b.proposeSet(set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeSet(set))
 }
 
 // A set that no correct leader proposes changes only the membership's index when it is applied, on every replica alike: a set
@@ -325,9 +311,7 @@ func TestSetsThatWouldStopTheGroup(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).lead()
 	b.ackFrom(2, 3, 4)
 	wantCode(t, b.proposeSet(promote(4, 5)), wire.CodeOverloaded) // 5 has never answered
-	if err := b.ackFrom(5).proposeSet(promote(4, 5)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.ackFrom(5).proposeSet(promote(4, 5)))
 }
 
 // One voter that is down does not keep members from being added, as long as the others are a majority.
@@ -336,9 +320,7 @@ func TestAddWithOneDown(t *testing.T) {
 	for range 3 * b.core.cfg.ElectionTicks {
 		b.tick(1).step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2})
 	}
-	if err := b.proposeChange(wire.ChangePromote, 4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeChange(wire.ChangePromote, 4))
 	b.sync().ackFrom(2)
 	b.wantMembership(wire.Membership{Index: 2, Voters: nodes{1, 2, 3, 4}})
 }
@@ -348,9 +330,7 @@ func TestNoChangeWithoutAMajority(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}}, newMemoryLog()).leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, replace(3, 5).Changes...)
-	if err := b.proposeSet(set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.proposeSet(set))
 	b.sync().ackFrom(4, 5).wantCommit(1)
 	if m := b.core.Status().Membership; m.Index != 0 {
 		t.Errorf("%+v in effect", m)

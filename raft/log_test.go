@@ -101,9 +101,7 @@ func (l *memoryLog) compact(to wire.Index) {
 func openTestLog(t testing.TB, m *memoryLog) *raftLog {
 	t.Helper()
 	l, err := openLog(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return &l
 }
 
@@ -125,14 +123,10 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 	}
 	l.append([]wire.Entry{entry(3, 2), entry(4, 2)})
 	issue(1)
-	if err := l.truncate(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, l.truncate(3))
 	l.append([]wire.Entry{entry(3, 3)})
 	issue(2)
-	if err := l.truncate(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, l.truncate(3))
 	l.append([]wire.Entry{entry(3, 4), entry(4, 4)}) // the ABA: 3 and 4 again, other entries
 	issue(3)
 	if got := l.tokenFor(4, 9); got != 3 {
@@ -147,9 +141,7 @@ func TestPersistedAfterOverwrite(t *testing.T) {
 func TestTruncateIntoDurablePart(t *testing.T) {
 	disk := newMemoryLog(1, 1, 2, 2)
 	l := openTestLog(t, disk)
-	if err := l.truncate(2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, l.truncate(2))
 	if l.last() != 1 || l.lastTerm() != 1 || l.durable != 1 || l.submitted != 1 {
 		t.Fatalf("last %d@%d durable %d given %d", l.last(), l.lastTerm(), l.durable, l.submitted)
 	}
@@ -177,9 +169,7 @@ func TestHandedOutEntriesNeverChange(t *testing.T) {
 		case 3:
 			if l.last() > l.tailOffset {
 				part, err := l.slice(nil, l.tailOffset+1, l.last()+1, 1<<20)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				all = append(all, handed{part, slices.Clone(part)})
 			}
 		case 4:
@@ -195,9 +185,7 @@ func TestHandedOutEntriesNeverChange(t *testing.T) {
 		case 5:
 			if r.UintN(8) == 0 && l.last() > 0 {
 				term++
-				if err := l.truncate(l.last() - wire.Index(r.Uint64N(min(uint64(l.last()), 4)))); err != nil {
-					t.Fatal(err)
-				}
+				must(t, l.truncate(l.last()-wire.Index(r.Uint64N(min(uint64(l.last()), 4)))))
 			}
 		}
 	}
@@ -227,9 +215,7 @@ func TestLogAgainstSlice(t *testing.T) {
 			model = append(model, e)
 		case 3:
 			if cut := l.last() - wire.Index(r.Uint64N(3)); cut > 0 && cut+4 > l.last() && r.UintN(4) == 0 {
-				if err := l.truncate(cut); err != nil {
-					t.Fatal(err)
-				}
+				must(t, l.truncate(cut))
 				model = model[:cut-1]
 				term++
 			}
@@ -279,9 +265,7 @@ func TestLogAgainstSlice(t *testing.T) {
 // entries that were handed out long ago, or 10,000 idle groups keep their last entries, and the frames they came in.
 func TestIdleLogKeepsNoData(t *testing.T) {
 	l, err := openLog(newMemoryLog())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	fill := func() weak.Pointer[byte] {
 		data := make([]byte, 1<<20)
 		l.append([]wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryData, Data: data}})

@@ -175,9 +175,7 @@ func TestLostReadExpires(t *testing.T) {
 func TestReadNumbersOfTwoIncarnationsDiffer(t *testing.T) {
 	nonce := func(seed uint64) uint64 {
 		c, err := New(Config{Self: 1, Seed: seed, Log: newMemoryLog()})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		return c.reads.nonce
 	}
 	if a, b := nonce(1), nonce(2); a-b < 1<<32 || b-a < 1<<32 {

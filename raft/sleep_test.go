@@ -43,9 +43,8 @@ func TestCanSleep(t *testing.T) {
 
 func (b *testCore) changeMembership(set wire.ChangeSet) {
 	b.t.Helper()
-	if _, _, err := b.core.ProposeChange(set); err != nil {
-		b.t.Fatal(err)
-	}
+	_, _, err := b.core.ProposeChange(set)
+	must(b.t, err)
 	b.sync().ackAll()
 }
 

@@ -18,9 +18,7 @@ func leaderWithLaggingFollower(t *testing.T) (*testCore, wire.Snapshot) {
 	}
 	b.sync().ack(2, b.core.log.last()).sync()
 	s, err := b.core.SnapshotAt(15)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	b.core.Unreachable(3)
 	b.core.lead.follower(3).Tick()
 	for range b.core.cfg.ElectionTicks { // a follower that answers holds back Compact
@@ -44,9 +42,7 @@ func (b *testCore) ackHeartbeatAt1(nodes ...wire.NodeID) *testCore {
 func (b *testCore) mustSend(n wire.NodeID, s wire.Snapshot) wire.Message {
 	b.t.Helper()
 	m, err := b.core.SendSnapshot(n, s)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	must(b.t, err)
 	return m
 }
 
@@ -226,9 +222,8 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 // the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
 	b := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog()).leadAndCommit()
-	if _, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4)); err != nil {
-		t.Fatal(err)
-	}
+	_, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))
+	must(t, err)
 	b.sync().ackAll()
 	for range 20 {
 		b.propose("x")
@@ -251,9 +246,7 @@ func TestCompactionCarriesTheMembership(t *testing.T) {
 func TestSnapshotAtHasTheMembershipOfItsIndex(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	before, err := b.core.SnapshotAt(1)
 	if err != nil || len(before.Membership.Learners) != 0 || before.Term != 1 {
 		t.Fatalf("%+v, %v", before, err)

@@ -11,9 +11,7 @@ func TestTransfer(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
 	i := b.propose("x")
 	b.sync()
-	if err := b.core.TransferTo(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.core.TransferTo(3))
 	if b.drain(); len(b.sent(wire.MsgTimeoutNow)) != 0 {
 		t.Fatal("ordered to campaign without the whole log")
 	}
@@ -28,9 +26,7 @@ func TestTransfer(t *testing.T) {
 // A transfer that does not succeed ends after an election timeout, or when the transferee says no.
 func TestTransferEnds(t *testing.T) {
 	b := newTestCore(t, 1, 2, 3).leadAndCommit()
-	if err := b.core.TransferTo(2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.core.TransferTo(2))
 	wantCode(t, b.core.TransferTo(3), wire.CodeNoLeader)
 	for range b.core.cfg.ElectionTicks {
 		if _, _, err := b.core.Propose(nil); err == nil {
@@ -40,9 +36,7 @@ func TestTransferEnds(t *testing.T) {
 	}
 	b.propose("x")
 	b.sync().ackAll()
-	if err := b.core.TransferTo(3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.core.TransferTo(3))
 	b.step(wire.Message{Type: wire.MsgHeartbeatReply, From: 2, Reject: true})
 	if b.core.Status().Transferee != 3 {
 		t.Fatal("somebody else's refusal ended it")
@@ -93,9 +87,7 @@ func TestTransferIsAborted(t *testing.T) {
 		},
 	} {
 		b := newTestCore(t, 1, 2, 3).leadAndCommit()
-		if err := b.core.TransferTo(2); err != nil {
-			t.Fatal(err)
-		}
+		must(t, b.core.TransferTo(2))
 		_, _, err := b.core.Propose([]byte("x"))
 		wantCode(t, err, wire.CodeNoLeader)
 		b.core.Unreachable(3)

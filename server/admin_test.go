@@ -77,9 +77,7 @@ func TestAdministrationRefused(t *testing.T) {
 // An operation of a newer client is a bad request, not a bad frame that ends the connection.
 func TestUnknownOperationIsRefused(t *testing.T) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: 200}}
-	if err := protocol.DecodeRequest(protocol.AppendRequest(nil, &q), &q); err != nil {
-		t.Fatal(err)
-	}
+	check(t, protocol.DecodeRequest(protocol.AppendRequest(nil, &q), &q))
 	if _, _, err := (node{host: &flotilla.Host{}}).Administer(t.Context(), q.Admin); wire.CodeOf(err) != wire.CodeBadRequest {
 		t.Errorf("got %v, want a bad request", err)
 	}

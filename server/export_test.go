@@ -39,12 +39,9 @@ func encodedOf(t testing.TB, g wire.GroupID, state []byte) []byte {
 	h := must[snapshotstream.Header](t)(snapshotstream.HeaderOf(at, bytes.NewReader(state), 64<<10))
 	var b bytes.Buffer
 	enc := must[*snapshotstream.Encoder](t)(snapshotstream.NewEncoder(&b, h))
-	if _, err := enc.Write(state); err != nil {
-		t.Fatal(err)
-	}
-	if err := enc.Close(); err != nil {
-		t.Fatal(err)
-	}
+	_, err := enc.Write(state)
+	check(t, err)
+	check(t, enc.Close())
 	return b.Bytes()
 }
 
@@ -244,9 +241,8 @@ func catalogOf(t testing.TB, n int) []byte {
 		c.Routing.Shards[i] = 1
 	}
 	var b bytes.Buffer
-	if _, err := c.WriteState(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.WriteState(&b)
+	check(t, err)
 	return b.Bytes()
 }
 
@@ -291,17 +287,13 @@ func TestSave(t *testing.T) {
 	}
 	r := must[*archive.Reader](t)(archive.NewReader(must[*os.File](t)(os.Open(path))))
 	for g, err := r.Next(); err != io.EOF; g, err = r.Next() {
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if state, err := io.ReadAll(g); err != nil || !bytes.Equal(state, states[g.Group]) || tries[g.Group] != 2 {
 			t.Errorf("group %d: %d bytes of %d after %d tries, %v", g.Group, len(state), len(states[g.Group]), tries[g.Group], err)
 		}
 	}
 	f = must[*archive.File](t)(archive.Create(path, m, archive.Replace))
-	if err := f.Abort(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, f.Abort())
 	if _, err := c.dial(t).Save(t.Context(), f, nil); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("a file that is closed: %v", err)
 	}

@@ -47,9 +47,8 @@ func failOver(t *testing.T, silent bool) time.Duration {
 	const callers = 8
 	for range 3 {
 		for i := range callers { // the leader is known and connected
-			if _, err := cl.Put(t.Context(), key(i), nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := cl.Put(t.Context(), key(i), nil)
+			check(t, err)
 			writes.Add(1)
 		}
 	}

@@ -103,13 +103,9 @@ func (b *backend) stats(t testing.TB, g wire.GroupID) kv.Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	raw, err := b.mu.machines[g].Query(kv.AppendStats(nil))
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	s, err := kv.DecodeStats(raw)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return s
 }
 
@@ -362,9 +358,7 @@ func (n *fakeNode) answered(t testing.TB) (sum float64) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(n.server.metrics.requests)
 	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	for _, m := range families[0].GetMetric() {
 		sum += m.GetCounter().GetValue()
 	}

@@ -56,9 +56,7 @@ func TestClientCertificates(t *testing.T) {
 	own := must[*pki.Bundle](t)(ca.IssueNode("test", 1, []string{"127.0.0.1"}, time.Hour))
 	show := func(b *pki.Bundle, err error) []tls.Certificate {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		return []tls.Certificate{must[*pki.Credentials](t)(b.Credentials()).Certificate}
 	}
 	w := newHTTPNode(t, Config{ClientCerts: true})

@@ -66,9 +66,7 @@ func (r *rawConn) hello(t *testing.T, h protocol.Hello) protocol.Welcome {
 	t.Helper()
 	r.send(t, protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendHello(dst, h) }))
 	body, err := r.frames.Next()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return must[protocol.Welcome](t)(protocol.DecodeWelcome(body))
 }
 
@@ -177,9 +175,8 @@ func TestSlowReaderIsCutOff(t *testing.T) {
 	l.replyBytes, l.hardReply = 4<<20, 8<<20
 	c := newCluster(t, newBackend(1), 1, l)
 	cl := c.dial(t)
-	if _, err := cl.Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := cl.Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes))
+	check(t, err)
 	r := c.raw(t, c.nodes[0])
 	r.hello(t, anyVersion)
 	var burst []byte
@@ -203,9 +200,8 @@ func TestSlowReaderCostsNoReads(t *testing.T) {
 	l := defaultLimits()
 	l.replyBytes = 4 << 20
 	c := newCluster(t, newBackend(1), 1, l)
-	if _, err := c.dial(t).Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes)); err != nil {
-		t.Fatal(err)
-	}
+	_, err := c.dial(t).Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes))
+	check(t, err)
 	r := c.raw(t, c.nodes[0])
 	r.hello(t, anyVersion)
 	get := func(n int) {
@@ -251,9 +247,7 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 		t.Helper()
 		for range n {
 			var p protocol.Reply
-			if err := protocol.DecodeReply(must[[]byte](t)(r.frames.Next()), &p); err != nil {
-				t.Fatal(err)
-			}
+			check(t, protocol.DecodeReply(must[[]byte](t)(r.frames.Next()), &p))
 			if p.Kind == protocol.ReplyWrite {
 				served++
 			} else if p.Err == nil || p.Err.Code != wire.CodeOverloaded {

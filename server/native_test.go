@@ -37,9 +37,7 @@ func TestPutGetDeleteOverQUIC(t *testing.T) {
 		}
 	}
 	r, err := cl.Put(ctx, key(0), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	var e *client.Error
 	if _, err := cl.PutIf(ctx, key(0), []byte("x"), r.Revision+1); !errors.Is(err, client.ErrPrecondition) || !errors.As(err, &e) || e.Revision != r.Revision || e.ExitCode() != 4 {
 		t.Errorf("precondition: %v", err)
@@ -109,14 +107,11 @@ func TestScanMergesGroupsInOrder(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if _, err := cl.Put(ctx, []byte("other"), nil); err != nil {
-		t.Fatal(err)
-	}
+	_, err := cl.Put(ctx, []byte("other"), nil)
+	check(t, err)
 	scan := func(prefix string, o client.ScanOptions) (keys []string) {
 		for it, err := range cl.Scan(ctx, []byte(prefix), o) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			check(t, err)
 			keys = append(keys, string(it.Key))
 		}
 		return keys
@@ -157,9 +152,8 @@ func TestRequestsGoToLeaders(t *testing.T) {
 	cl := c.dial(t, c.nodes[0])
 	put := func() {
 		for i := range 30 {
-			if _, err := cl.Put(t.Context(), key(i), nil); err != nil {
-				t.Fatal(err)
-			}
+			_, err := cl.Put(t.Context(), key(i), nil)
+			check(t, err)
 		}
 	}
 	put()
@@ -306,9 +300,7 @@ func TestExpiredSession(t *testing.T) {
 		_, err := cl.Put(t.Context(), key(1), nil)
 		return err
 	}
-	if err := put(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, put())
 	evict()
 	if err := put(); err != nil {
 		t.Errorf("evicted when certainly not applied: %v", err)
@@ -464,9 +456,8 @@ func TestClosedClient(t *testing.T) {
 		return faultHang
 	}
 	cl := newCluster(t, b, 1, defaultLimits()).dial(t)
-	if _, err := cl.Put(t.Context(), key(1), nil); err != nil {
-		t.Fatal(err)
-	}
+	_, err := cl.Put(t.Context(), key(1), nil)
+	check(t, err)
 	hang.Store(true)
 	ended := make(chan error)
 	go func() {
@@ -526,13 +517,9 @@ func TestGroupsWithoutKeys(t *testing.T) {
 			before := b.proposals.Load() + b.queries.Load()
 			r.send(t, request(protocol.Request{Kind: kind, ID: 1, Group: g, Session: 1, Limit: 1, Timeout: time.Second}))
 			body, err := r.frames.Next()
-			if err != nil {
-				t.Fatal(err)
-			}
+			check(t, err)
 			var reply protocol.Reply
-			if err := protocol.DecodeReply(body, &reply); err != nil {
-				t.Fatal(err)
-			}
+			check(t, protocol.DecodeReply(body, &reply))
 			var code wire.Code
 			if reply.Err != nil {
 				code = reply.Err.Code

@@ -60,9 +60,7 @@ func (b breakableMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
 
 func orFatal(t *testing.T, err error) {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 }
 
 // newRealCluster lists the initial nodes and starts none.

@@ -74,9 +74,7 @@ func TestExportMemory(t *testing.T) {
 			}
 		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if grown := int64(peak.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
 		t.Errorf("%d bytes of heap for a snapshot of %d", grown, len(file))
 	}
@@ -96,9 +94,7 @@ func TestForeignNodeAmongEndpoints(t *testing.T) {
 	}
 	c.start(t, 1, addr, defaultLimits())
 	cl, err := client.Dial(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if err := cl.Close(); err != nil {
 		t.Error(err)
 	}

@@ -28,9 +28,7 @@ func TestStatusOfTransfers(t *testing.T) {
 		}
 		r.send(t, request(protocol.Request{Kind: protocol.KindStatus, ID: 1, Timeout: time.Second}))
 		body, err := r.frames.Next()
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		var reply protocol.Reply
 		if err := protocol.DecodeReply(body, &reply); err != nil || reply.Status == nil {
 			t.Fatalf("version %d: %v", version, err)

@@ -238,12 +238,9 @@ func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 func TestPowerCutWhileReceivingAgain(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
 	cutAtEachStep(t, func(s *snapshotstream.Store) {
-		if _, err := receive(s, x); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Drop(4); err != nil {
-			t.Fatal(err)
-		}
+		_, err := receive(s, x)
+		must(t, err)
+		must(t, s.Drop(4))
 	}, func(s *snapshotstream.Store) error {
 		_, err := receive(s, x)
 		return err
@@ -283,15 +280,11 @@ func TestKillLosesNothingWritten(t *testing.T) {
 	s := open(t, disk)
 	for n := range 200 {
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if got := r.Offset(); got != uint64(n)*chunk {
 			t.Fatalf("after %d chunks it resumes at %d", n, got)
 		}
-		if err := feedChunks(r, x, 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, feedChunks(r, x, 1))
 		disk = disk.Restart(snapshottest.All)
 		s = open(t, disk)
 	}
@@ -307,21 +300,14 @@ func TestCheckpointMovesBack(t *testing.T) {
 		disk := snapshottest.NewDisk()
 		s := open(t, disk)
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(feedChunks(r, x, 20), r.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, errors.Join(feedChunks(r, x, 20), r.Close()))
 		part := fmt.Sprintf("/recv/4-%s.part", x.Header().ID)
 		start := disk.Size(part) - 20*(chunk+16)
-		if err := disk.Flip(part, 8*(start+int(first)*(chunk+16)+100)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Flip(part, 8*(start+int(first)*(chunk+16)+100)))
 		s = open(t, disk)
-		if r, err = s.Accept(x.Header()); err != nil {
-			t.Fatal(err)
-		}
+		r, err = s.Accept(x.Header())
+		must(t, err)
 		if r.Offset() != first*chunk || r.Durable() != first*chunk {
 			t.Errorf("chunk %d is corrupt, it resumes at %d, reported %d", first, r.Offset(), r.Durable())
 		}
@@ -337,12 +323,8 @@ func TestFailedSync(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, x, 5); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, x, 5))
 	broken := errors.New("broken disk")
 	disk.FailSync(fmt.Sprintf("/recv/4-%s.part", x.Header().ID), broken)
 	if err := feedChunks(r, x, 1); !errors.Is(err, broken) {
@@ -369,12 +351,9 @@ func TestLeftovers(t *testing.T) {
 	foreign := []string{"/snap/4/readme", "/recv/readme", "/recv/4-" + strings.ToUpper(id) + ".part"}
 	for _, path := range slices.Concat(ours, foreign) {
 		f, err := disk.Create(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := f.WriteAt([]byte("rubbish"), 0); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		_, err = f.WriteAt([]byte("rubbish"), 0)
+		must(t, err)
 	}
 	s = open(t, disk)
 	if len(s.Recovered()) != len(ours) {
@@ -399,13 +378,10 @@ func TestLaterVersionStopsTheStart(t *testing.T) {
 	h := mustMake(t, s, 4, 10, crashSize)
 	path := disk.Paths()[0]
 	f, err := disk.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	later := snapshotstream.EncodeHeaderOfVersion(h, 2)
-	if _, err := f.WriteAt(later, 0); err != nil {
-		t.Fatal(err)
-	}
+	_, err = f.WriteAt(later, 0)
+	must(t, err)
 	var version *snapshotstream.VersionError
 	if _, err := snapshotstream.Open(config(disk)); !errors.As(err, &version) || version.Version != 2 {
 		t.Errorf("opened with %v", err)

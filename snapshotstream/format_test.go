@@ -38,24 +38,17 @@ func bytesOf(seed uint64, n int) []byte {
 func encoded(t testing.TB, s State, chunk uint32, body []byte) ([]byte, Header) {
 	t.Helper()
 	h, err := HeaderOf(s, bytes.NewReader(body), chunk)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var file bytes.Buffer
 	e, err := NewEncoder(&file, h)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for rest := body; len(rest) > 0; {
 		n := min(len(rest), 700)
-		if _, err := e.Write(rest[:n]); err != nil {
-			t.Fatal(err)
-		}
+		_, err := e.Write(rest[:n])
+		must(t, err)
 		rest = rest[n:]
 	}
-	if err := e.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, e.Close())
 	if int64(file.Len()) != h.FileSize() {
 		t.Fatalf("%d bytes, FileSize says %d", file.Len(), h.FileSize())
 	}
@@ -315,9 +308,7 @@ func TestEncoderMismatch(t *testing.T) {
 	} {
 		var file bytes.Buffer
 		e, err := NewEncoder(&file, h)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		_, werr := e.Write(body)
 		cerr := e.Close()
 		if !errors.Is(cerr, ErrMismatch) || name == "longer" && !errors.Is(werr, ErrMismatch) || e.Close() != cerr {

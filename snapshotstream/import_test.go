@@ -16,9 +16,7 @@ import (
 func TestStage(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(Config{Dir: dir, ChunkSize: MinChunk})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	body := bytes.Repeat([]byte("state"), 999)
 	state := State{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1 << 40}}, Epoch: 4}
 	stage := func() *Staged {
@@ -29,9 +27,7 @@ func TestStage(t *testing.T) {
 		if err == nil {
 			err = st.Seal()
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		return st
 	}
 	one, two, lost := stage(), stage(), stage()
@@ -57,14 +53,10 @@ func TestStage(t *testing.T) {
 		t.Error("a start leaves it")
 	}
 	x, err := s.Open(1<<50, 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer x.Close()
 	d, err := x.Body()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	found := d.Header()
 	if got, err := io.ReadAll(d); err != nil || !bytes.Equal(got, body) || !found.equal(&h) {
 		t.Errorf("%d bytes, %v", len(got), err)
@@ -75,15 +67,11 @@ func TestStage(t *testing.T) {
 func TestStageRefuses(t *testing.T) {
 	free := int64(1 << 30)
 	s, err := Open(Config{Dir: t.TempDir(), Free: func(string) (int64, error) { return free, nil }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	state := State{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1}}}
 	for _, n := range []int{9, 11} {
 		st, err := s.Stage(state, 10)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		_, err = st.Write(make([]byte, n))
 		if err == nil {
 			err = st.Seal()

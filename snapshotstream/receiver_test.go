@@ -15,6 +15,14 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A transfer resumes at every boundary, after a broken connection and after a restart, and from another node.
 func TestResumeAtEveryBoundary(t *testing.T) {
 	const chunks = 70 // more than there are windows
@@ -24,12 +32,8 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 			disk := snapshottest.NewDisk()
 			s := open(t, disk)
 			r, err := s.Accept(one.Header())
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := errors.Join(feedChunks(r, one, n), r.Close(), r.Close()); err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
+			must(t, errors.Join(feedChunks(r, one, n), r.Close(), r.Close()))
 			if restart == 1 {
 				disk = disk.Restart(snapshottest.None)
 				s = open(t, disk)
@@ -42,9 +46,7 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 				t.Fatalf("%d chunks, restart %d: resumes at %d: %v", n, restart, r.Offset(), err)
 			}
 			h, err := finish(r, other)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			body, err := read(s, h)
 			if err != nil || !bytes.Equal(body, bodyOf(12, chunks*chunk-5)) {
 				t.Fatalf("%d chunks, restart %d: %v", n, restart, err)
@@ -61,12 +63,8 @@ func TestTakenOver(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk) // a checkpoint every three chunks
 	s := open(t, snapshottest.NewDisk())
 	first, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(first, x, 7); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(first, x, 7))
 	second, err := s.Accept(x.Header())
 	if err != nil || second.Offset() != 7*chunk {
 		t.Fatalf("resumes at %d: %v", second.Offset(), err)
@@ -94,15 +92,10 @@ func TestAnotherIsOffered(t *testing.T) {
 	s := open(t, disk)
 	old, x := source(t, 4, 12, 20*chunk), source(t, 4, 15, 3*chunk)
 	r, err := s.Accept(old.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, old, 7); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := receive(s, x); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, old, 7))
+	_, err = receive(s, x)
+	must(t, err)
 	if err := feedChunks(r, old, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("the old one goes on: %v", err)
 	}
@@ -120,9 +113,7 @@ func TestSupersededAtTheEnd(t *testing.T) {
 	s := open(t, disk)
 	x := source(t, 4, 12, 3*chunk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	mustMake(t, s, 4, 13, 100)
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrOvertaken) {
 		t.Errorf("finished with %v", err)
@@ -140,12 +131,8 @@ func TestSameIDOtherHeader(t *testing.T) {
 	forged := x.Header()
 	forged.Term++
 	r, err := s.Accept(forged)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(feedChunks(r, x, 7), r.Close()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, errors.Join(feedChunks(r, x, 7), r.Close()))
 	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 0 {
 		t.Fatalf("resumes at %d: %v", r.Offset(), err)
 	}
@@ -158,9 +145,7 @@ func TestSameIDOtherHeader(t *testing.T) {
 func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 	t.Helper()
 	record, err := x.Chunk(nil, offset)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	record[len(record)/2] ^= 8
 	return record
 }
@@ -172,12 +157,8 @@ func TestTwoCorruptTransfersQuarantine(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	for attempt := range 2 {
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := feedChunks(r, x, 3); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, feedChunks(r, x, 3))
 		err = r.Chunk(flipped(t, x, r.Offset()))
 		var out *snapshotstream.QuarantinedError
 		if !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) != (attempt == 1) {
@@ -214,9 +195,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 			refused++
 			continue
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		damaged++
 		if err := r.Chunk(flipped(t, x, 0)); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Error(err)
@@ -241,9 +220,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	sendCorrupt := func() {
 		t.Helper()
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		var out *snapshotstream.QuarantinedError
 		if err := r.Chunk(flipped(t, x, r.Offset())); !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) {
 			t.Errorf("a first strike: %v", err)
@@ -254,9 +231,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	}
 	sendCorrupt()
 	h, err := receive(s, x)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if err := s.SetAside(h); err != nil { // so that it can come again
 		t.Fatal(err)
 	}
@@ -272,9 +247,7 @@ func TestCorruptionRecordsAreBounded(t *testing.T) {
 	for i := range wire.Index(40) {
 		x := source(t, 4, 10+i, chunk)
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		_ = r.Chunk(flipped(t, x, 0))
 		_ = r.Close()
 	}
@@ -290,18 +263,12 @@ func TestWholeIsVerified(t *testing.T) {
 	s := open(t, disk)
 	x := source(t, 4, 12, 3*chunk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, x, 1); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, x, 1))
 	record := flipped(t, x, r.Offset())
 	table := crc32.MakeTable(crc32.Castagnoli)
 	binary.BigEndian.PutUint32(record[12:], crc32.Update(crc32.Checksum(record[:12], table), table, record[16:]))
-	if err := r.Chunk(record); err != nil {
-		t.Fatal(err)
-	}
+	must(t, r.Chunk(record))
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("finished with %v", err)
 	}
@@ -320,16 +287,10 @@ func TestCorruptionBeforeFinish(t *testing.T) {
 	s := open(t, disk)
 	x := source(t, 4, 12, 6*chunk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, x, 6); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, x, 6))
 	part := "/recv/4-" + x.Header().ID.String() + ".part"
-	if err := disk.Flip(part, 8*(disk.Size(part)-3*(chunk+16)+200)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, disk.Flip(part, 8*(disk.Size(part)-3*(chunk+16)+200)))
 	if _, err := finish(r, x); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("finished with %v", err)
 	}
@@ -344,30 +305,22 @@ func TestCorruptionBeforeFinish(t *testing.T) {
 func TestChunksOutOfPlace(t *testing.T) {
 	x := source(t, 4, 12, 3*chunk+5)
 	third, err := x.Chunk(nil, 2*chunk)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	last, err := x.Chunk(nil, 3*chunk)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for name, record := range map[string][]byte{
 		"a later one": third, "the last one": last, "nothing": nil, "a lead": third[:16], "too long": append(slices.Clone(third), 0),
 	} {
 		s := open(t, snapshottest.NewDisk())
 		r, err := s.Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if err := r.Chunk(record); !errors.Is(err, snapshotstream.ErrCorrupt) || r.Offset() != 0 {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := r.Finish(nil); !errors.Is(err, snapshotstream.ErrIncomplete) {
 			t.Errorf("%s: finished with %v", name, err)
 		}
-		if err := feedChunks(r, x, 9); err != nil {
-			t.Fatal(err)
-		}
+		must(t, feedChunks(r, x, 9))
 		if _, err := r.Finish(make([]byte, 48)); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Errorf("%s: no trailer: %v", name, err)
 		}
@@ -385,12 +338,8 @@ func TestNoSpaceToReceive(t *testing.T) {
 	}
 	disk.Limit(1 << 30)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, x, 30); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, x, 30))
 	disk.Limit(40 * (chunk + 16)) // others fill the disk meanwhile
 	if err := feedChunks(r, x, 20); !errors.As(err, &low) {
 		t.Errorf("disk fills meanwhile: %v", err)

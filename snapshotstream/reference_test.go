@@ -54,9 +54,8 @@ func noWait(int) error { return nil }
 func exported(t *testing.T, s *Shelf) []byte {
 	t.Helper()
 	var file bytes.Buffer
-	if _, err := s.Export(t.Context(), 7, 1, &file); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.Export(t.Context(), 7, 1, &file)
+	must(t, err)
 	return file.Bytes()
 }
 
@@ -70,9 +69,7 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 		if source.reads != 0 {
 			t.Fatalf("seed %d: making a reference has read the state", seed)
 		}
-		if err := copying.Save(7, at(5), writes(slices.Concat(source.all...))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, copying.Save(7, at(5), writes(slices.Concat(source.all...))))
 		want := exported(t, copying)
 		if !bytes.Equal(exported(t, referring), want) {
 			t.Fatalf("seed %d: the exports differ", seed)
@@ -133,9 +130,7 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 	if _, err := s.store.OpenReferences(7, 5, 5, func(int) error { return stop }); !errors.Is(err, stop) || sources[5].holds != 0 {
 		t.Errorf("a pass that is ended: %v, %d holds", err, sources[5].holds)
 	}
-	if err := s.Drop(7); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Drop(7))
 	expect(1)
 }
 
@@ -150,9 +145,7 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 	}
 	save := func(i wire.Index) {
 		t.Helper()
-		if err := s.Save(7, at(i), writes([]byte("state"))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Save(7, at(i), writes([]byte("state"))))
 	}
 	save(1)
 	save(2)
@@ -168,9 +161,7 @@ func TestFileIsPreferredToAReferenceAtItsIndex(t *testing.T) {
 	for file, referred := range map[wire.Index]bool{8: true, 9: false, 10: false} {
 		s, _ := openShelf(t, 1<<40)
 		s.Refer(7, at(9), &memorySource{discarded: true}) // so that it removes no file
-		if err := s.Save(7, at(file), writes([]byte("state"))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Save(7, at(file), writes([]byte("state"))))
 		if _, source := s.Referred(7); (source != nil) != referred {
 			t.Errorf("beside a file at %d, Referred returns %v", file, source)
 		}

@@ -37,9 +37,7 @@ func TestScrub(t *testing.T) {
 		victim := s.List(g)[rng.IntN(2)]
 		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, victim.Index, victim.Term)
 		bit := rng.IntN(8 * disk.Size(path))
-		if err := disk.Flip(path, bit); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Flip(path, bit))
 		res, err := s.Scrub(t.Context(), unpaced)
 		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != victim.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("flip %d, bit %d of %s: %+v, %v", flips, bit, path, res, err)
@@ -50,9 +48,7 @@ func TestScrub(t *testing.T) {
 		if res, err := s.Scrub(t.Context(), unpaced); err != nil || len(res.Damaged) != 0 || res.Snapshots != 5 {
 			t.Fatalf("flip %d, the next pass: %+v, %v", flips, res, err)
 		}
-		if err := s.Drop(g); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Drop(g))
 	}
 }
 
@@ -85,9 +81,7 @@ func TestVerifyDir(t *testing.T) {
 	verify := func() (found []snapshotstream.Finding) {
 		t.Helper()
 		before := filesIn(t, dir)
-		if err := snapshotstream.VerifyDir(dir, func(f snapshotstream.Finding) { found = append(found, f) }); err != nil {
-			t.Fatal(err)
-		}
+		must(t, snapshotstream.VerifyDir(dir, func(f snapshotstream.Finding) { found = append(found, f) }))
 		if after := filesIn(t, dir); !slices.Equal(before, after) {
 			t.Errorf("files were %v and are %v", before, after)
 		}
@@ -97,22 +91,14 @@ func TestVerifyDir(t *testing.T) {
 		t.Errorf("in an empty directory: %v", found)
 	}
 	s, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, ChunkSize: chunk, ReserveBytes: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	mustMake(t, s, 4, 10, 5*chunk)
 	mustMake(t, s, 5, 11, 5*chunk)
 	x := source(t, 6, 12, 5*chunk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := feedChunks(r, x, 2); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, feedChunks(r, x, 2))
+	must(t, r.Close())
 	if found := verify(); len(found) != 0 {
 		t.Errorf("intact ones: %v", found)
 	}
@@ -122,9 +108,8 @@ func TestVerifyDir(t *testing.T) {
 	if len(found) != 2 || found[0].Group != 4 || found[0].Harmless || found[1].Group != 6 || !found[1].Harmless {
 		t.Fatalf("found %+v", found)
 	}
-	if _, err := s.Scrub(t.Context(), unpaced); err != nil {
-		t.Fatal(err)
-	}
+	_, err = s.Scrub(t.Context(), unpaced)
+	must(t, err)
 	if found := verify(); len(found) != 2 || !found[0].Harmless || !strings.HasSuffix(found[0].Path, ".bad") {
 		t.Errorf("set aside: %+v", found)
 	}
@@ -138,13 +123,9 @@ func corrupt(t *testing.T, dir string, at int64) {
 		t.Fatalf("%v in %s: %v", names, dir, err)
 	}
 	b, err := os.ReadFile(names[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	b[at] ^= 4
-	if err := os.WriteFile(names[0], b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(names[0], b, 0o600))
 }
 
 // filesIn lists name, size and content of what is in dir.
@@ -158,8 +139,6 @@ func filesIn(t *testing.T, dir string) (all []string) {
 		all = append(all, fmt.Sprintf("%s %d %x", path, len(b), bytes.Count(b, []byte{0})))
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return all
 }

@@ -20,9 +20,7 @@ func openShelf(t *testing.T, free int64) (*Shelf, string) {
 	store, err := Open(Config{
 		Dir: dir, ReserveBytes: 1, Free: func(string) (int64, error) { return free, nil },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return NewShelf(store, ShelfConfig{Rate: 1 << 30}), dir
 }
 
@@ -46,9 +44,7 @@ func TestSaveAndLoad(t *testing.T) {
 		t.Fatal("a failed snapshot is there")
 	}
 	for range 2 {
-		if err := s.Save(7, at(5), writes(state)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Save(7, at(5), writes(state)))
 	}
 	if n, bytes, ok := s.Newest(7); !ok || n.Index != 5 || bytes != int64(len(state)) {
 		t.Fatalf("%+v %d %v", n, bytes, ok)
@@ -57,9 +53,7 @@ func TestSaveAndLoad(t *testing.T) {
 	if err := s.Load(7, 5, func(r io.Reader) (err error) { got, err = io.ReadAll(r); return err }); err != nil || !bytes.Equal(got, state) {
 		t.Fatalf("%d bytes, %v", len(got), err)
 	}
-	if err := s.Drop(7); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Drop(7))
 	if err := s.Load(7, 5, func(io.Reader) error { return nil }); !errors.Is(err, ErrNotHeld) {
 		t.Fatal(err)
 	}
@@ -69,9 +63,7 @@ func TestSaveAndLoad(t *testing.T) {
 func TestDamagedIsSetAside(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	for _, i := range []wire.Index{5, 9} {
-		if err := s.Save(7, at(i), writes(bytes.Repeat([]byte{byte(i)}, 3000))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Save(7, at(i), writes(bytes.Repeat([]byte{byte(i)}, 3000))))
 	}
 	files, err := filepath.Glob(filepath.Join(dir, "snap", "*", "*9-*.snap"))
 	if err != nil || len(files) != 1 {
@@ -79,9 +71,7 @@ func TestDamagedIsSetAside(t *testing.T) {
 	}
 	raw, _ := os.ReadFile(files[0])
 	raw[len(raw)/2] ^= 4
-	if err := os.WriteFile(files[0], raw, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(files[0], raw, 0o600))
 	if err := s.Load(7, 9, func(r io.Reader) error { _, err := io.ReadAll(r); return err }); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("loaded: %v", err)
 	}
@@ -106,9 +96,7 @@ func TestSlowsDown(t *testing.T) {
 			s, _ := openShelf(t, 1<<40)
 			s = NewShelf(s.store, ShelfConfig{Rate: 1 << 20, Busy: func() bool { return busy }})
 			began := time.Now()
-			if err := s.Save(7, at(5), writes(make([]byte, 8<<20))); err != nil {
-				t.Fatal(err)
-			}
+			must(t, s.Save(7, at(5), writes(make([]byte, 8<<20))))
 			took[busy] = time.Since(began)
 		})
 	}
@@ -121,17 +109,13 @@ func TestSlowsDown(t *testing.T) {
 func TestExport(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)
-	if err := errors.Join(s.Save(7, at(5), writes([]byte("old"))), s.Save(7, at(9), writes(state))); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(s.Save(7, at(5), writes([]byte("old"))), s.Save(7, at(9), writes(state))))
 	files, err := filepath.Glob(filepath.Join(dir, "snap", "7", "*9-*.snap"))
 	if err != nil || len(files) != 1 {
 		t.Fatalf("%v %v", files, err)
 	}
 	raw, err := os.ReadFile(files[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var got bytes.Buffer
 	if h, err := s.Export(t.Context(), 7, 5, &got); err != nil || h.Index != 9 || !bytes.Equal(got.Bytes(), raw) {
 		t.Fatalf("%d bytes of %d at %d, %v", got.Len(), len(raw), h.Index, err)
@@ -145,9 +129,7 @@ func TestExport(t *testing.T) {
 		t.Fatalf("nobody waits for it: %v", err)
 	}
 	raw[len(raw)/2] ^= 1
-	if err := os.WriteFile(files[0], raw, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(files[0], raw, 0o600))
 	got.Reset()
 	if _, err := s.Export(t.Context(), 7, 5, &got); !errors.Is(err, ErrCorrupt) || got.Len() >= len(raw) {
 		t.Fatalf("damaged: %d bytes, %v", got.Len(), err)

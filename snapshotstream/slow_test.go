@@ -19,12 +19,8 @@ func TestGarbledLeftovers(t *testing.T) {
 	before := func() (*snapshottest.Disk, string, string) {
 		disk := snapshottest.NewDisk()
 		r, err := open(t, disk).Accept(x.Header())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := errors.Join(feedChunks(r, x, 3), r.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, errors.Join(feedChunks(r, x, 3), r.Close()))
 		stem := "/recv/4-" + x.Header().ID.String()
 		return disk, stem + ".mark", stem + ".part"
 	}
@@ -47,30 +43,22 @@ func TestGarbledLeftovers(t *testing.T) {
 	size := disk.Size(checkpoint)
 	for bit := range 8 * size {
 		disk, _, _ := before()
-		if err := disk.Flip(checkpoint, bit); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Flip(checkpoint, bit))
 		resumes(fmt.Sprintf("bit %d of the checkpoint", bit), disk, 3*chunk) // the other slot is one older, and scanning finds the rest
 	}
 	for n := range size {
 		disk, _, _ := before()
-		if err := disk.Truncate(checkpoint, n); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Truncate(checkpoint, n))
 		resumes(fmt.Sprintf("checkpoint of %d bytes", n), disk, 0)
 	}
 	size = disk.Size(part)
 	rng := rand.New(rand.NewPCG(6, 7))
 	for range 500 {
 		disk, _, _ := before()
-		if err := errors.Join(disk.Truncate(part, rng.IntN(size+1))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(disk.Truncate(part, rng.IntN(size+1))))
 		resumes("a part that was cut", disk, 0)
 		disk, _, _ = before()
-		if err := disk.Flip(part, rng.IntN(8*size)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Flip(part, rng.IntN(8*size)))
 		resumes("a part with a flipped bit", disk, 0)
 	}
 }

@@ -43,9 +43,7 @@ func config(disk *snapshottest.Disk) snapshotstream.Config {
 func open(t testing.TB, disk *snapshottest.Disk) *snapshotstream.Store {
 	t.Helper()
 	s, err := snapshotstream.Open(config(disk))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return s
 }
 
@@ -63,18 +61,14 @@ func tryMake(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte)
 func mustMake(t testing.TB, s *snapshotstream.Store, g wire.GroupID, i wire.Index, n int) snapshotstream.Header {
 	t.Helper()
 	h, err := tryMake(s, g, i, bodyOf(i, n))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return h
 }
 
 func mustOpen(t testing.TB, s *snapshotstream.Store, h snapshotstream.Header) *snapshotstream.Snapshot {
 	t.Helper()
 	x, err := s.Open(h.Group, h.Index)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := x.Close(); err != nil {
 			t.Error(err)
@@ -214,9 +208,7 @@ func TestOneIsMadeAtATime(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	w, err := s.Create(stateAt(4, 10))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if _, err := s.Create(stateAt(4, 11)); !errors.Is(err, snapshotstream.ErrBusy) {
 		t.Errorf("a second one: %v", err)
 	}
@@ -226,12 +218,9 @@ func TestOneIsMadeAtATime(t *testing.T) {
 	}
 	mustMake(t, s, 4, 11, 10)
 	w, err = s.Create(stateAt(4, 12))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := receive(s, source(t, 4, 20, 100)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	_, err = receive(s, source(t, 4, 20, 100))
+	must(t, err)
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrOvertaken) {
 		t.Errorf("made while a newer one came: %v", err)
 	}
@@ -256,21 +245,15 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	first, err := receive(s, source(t, 4, 10, 20*chunk))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	x := mustOpen(t, s, first)
 	body, err := x.Body()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	head := make([]byte, 3*chunk+7)
-	if _, err := io.ReadFull(body, head); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := receive(s, source(t, 4, 11, 5*chunk)); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.ReadFull(body, head)
+	must(t, err)
+	_, err = receive(s, source(t, 4, 11, 5*chunk))
+	must(t, err)
 	mustMake(t, s, 4, 12, 5*chunk)
 	mustMake(t, s, 4, 13, 5*chunk)
 	if got := indexes(s, 4); !slices.Equal(got, []wire.Index{13, 12, 10}) {
@@ -293,16 +276,11 @@ func TestReaderWhileTheFileIsReplaced(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := mustOpen(t, s, mustMake(t, s, 4, 10, 20*chunk))
 	body, err := x.Body()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	head := make([]byte, chunk)
-	if _, err := io.ReadFull(body, head); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Drop(4); err != nil {
-		t.Fatal(err)
-	}
+	_, err = io.ReadFull(body, head)
+	must(t, err)
+	must(t, s.Drop(4))
 	if _, err := tryMake(s, 4, 10, bodyOf(77, 20*chunk)); err != nil { // the same name, other bytes
 		t.Fatal(err)
 	}
@@ -317,24 +295,16 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	s := open(t, disk)
 	mustMake(t, s, 4, 10, 10)
 	w, err := s.Create(stateAt(4, 11))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	x := source(t, 4, 30, 5*chunk)
 	r, err := s.Accept(x.Header())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Drop(4); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, s.Drop(4))
 	if paths := disk.Paths(); len(paths) != 0 {
 		t.Errorf("left: %v", paths)
 	}
 	again, err := s.Create(stateAt(4, 11)) // the group comes back
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("commit of the former replica: %v", err)
 	}
@@ -366,9 +336,7 @@ func TestDamagedSnapshots(t *testing.T) {
 		mustMake(t, s, 4, 10, 5*chunk)
 		h := mustMake(t, s, 4, 11, 5*chunk)
 		path := fmt.Sprintf("/snap/4/%020d-%020d.snap", 11, 3)
-		if err := disk.Flip(path, bit(disk.Size(path))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, disk.Flip(path, bit(disk.Size(path))))
 		if _, err := read(s, h); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Errorf("%s: read with %v", name, err)
 		}
@@ -403,9 +371,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	}
 	disk.Limit(8000)
 	w, err := s.Create(stateAt(4, 11))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if _, err := w.Write(bodyOf(11, 20*chunk)); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("the disk runs full: %v", err)
 	}
@@ -421,9 +387,7 @@ func TestNoSpaceToMake(t *testing.T) {
 func TestSmallSnapshotUsesTheReserve(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s, err := snapshotstream.Open(snapshotstream.Config{Dir: "/", Files: disk, Free: disk.Free, ChunkSize: chunk})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	disk.Limit(60 << 20)
 	mustMake(t, s, 4, 10, 10)
 	large := source(t, 5, 12, chunk).Header()
@@ -438,9 +402,7 @@ func TestAdmitRefusesATransfer(t *testing.T) {
 	s, err := snapshotstream.Open(snapshotstream.Config{
 		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &fileutil.LowSpaceError{} },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if _, err := s.Accept(source(t, 5, 12, chunk).Header()); !fileutil.IsDiskFull(err) || len(disk.Paths()) != 0 {
 		t.Errorf("%v, files %v", err, disk.Paths())
 	}

@@ -17,14 +17,10 @@ func TestRenameCrossesVolumes(t *testing.T) {
 	defer os.RemoveAll(other)
 	t.Setenv("TMPDIR", "/tmp") // TestMain may have chosen the volume of other
 	from, to := filepath.Join(other, "received"), filepath.Join(t.TempDir(), "stored")
-	if err := os.WriteFile(from, []byte("state"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(from, []byte("state"), 0o600))
 	err = os.Link(from, to)
 	testenv.Require(t, errors.Is(err, syscall.EXDEV), "a second volume: %v", err)
-	if err := (osFiles{}).Rename(from, to); err != nil {
-		t.Fatal(err)
-	}
+	must(t, (osFiles{}).Rename(from, to))
 	stored, _ := os.ReadFile(to)
 	beside, _ := os.ReadDir(filepath.Dir(to))
 	if _, err := os.Stat(from); string(stored) != "state" || len(beside) != 1 || !errors.Is(err, fs.ErrNotExist) {

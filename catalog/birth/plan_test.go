@@ -18,9 +18,7 @@ import (
 func newCA(t *testing.T) (*pki.Authority, *x509.Certificate) {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return ca, ca.Certificate
 }
 
@@ -43,9 +41,7 @@ func TestEveryNodeBootstrapsAlike(t *testing.T) {
 	if again := p.Of(1); again.Identity.Generation == a.Identity.Generation {
 		t.Fatal("the same node bootstrapped twice has the same generation")
 	}
-	if err := errors.Join(a.Validate(), b.Validate()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(a.Validate(), b.Validate()))
 	a.Identity.Generation, a.Identity.NodeID = b.Identity.Generation, b.Identity.NodeID
 	if diff := cmp.Diff(a, b); diff != "" {
 		t.Fatalf("nodes 1 and 10 differ:\n%s", diff)
@@ -116,13 +112,9 @@ func TestResetKey(t *testing.T) {
 	keys := map[[32]byte]bool{}
 	for id := wire.NodeID(1); id <= 2; id++ {
 		bundle, err := ca.IssueNode("test", id, nil, time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		c, err := bundle.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		first, err := ResetKey(c)
 		again, err2 := ResetKey(c)
 		if first != again || errors.Join(err, err2) != nil || first == ([32]byte{}) {

@@ -9,6 +9,14 @@ import (
 	"flotilla/catalog"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. An unmarked directory, or
 // with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
@@ -16,12 +24,8 @@ func TestStartOver(t *testing.T) {
 	catalogPath, logPath := filepath.Join(dir, "catalog.db"), filepath.Join(dir, "log")
 	fill := func() {
 		t.Helper()
-		if err := os.MkdirAll(filepath.Join(logPath, "deep"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(catalogPath, []byte("x"), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.MkdirAll(filepath.Join(logPath, "deep"), 0o700))
+		must(t, os.WriteFile(catalogPath, []byte("x"), 0o600))
 	}
 	there := func() bool {
 		_, errCatalog := os.Stat(catalogPath)
@@ -35,9 +39,7 @@ func TestStartOver(t *testing.T) {
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}, Topology: catalog.Topology{Nodes: []catalog.Node{
 		{ID: 1, Addr: "a:1"}, {ID: 2, Addr: "b:1"}, {ID: 3, Addr: "c:1", State: catalog.NodeRemoved}, {ID: 4, Addr: "d:1"},
 	}}}
-	if err := MarkSuperseded(dir, view); err != nil {
-		t.Fatal(err)
-	}
+	must(t, MarkSuperseded(dir, view))
 	for range 2 {
 		self, members, err := StartOver(dir, catalogPath, logPath)
 		if err != nil || self != "b:1" || !slices.Equal(members, []string{"a:1", "d:1"}) || there() {
@@ -46,16 +48,12 @@ func TestStartOver(t *testing.T) {
 		fill()
 	}
 	for range 2 {
-		if err := Unmark(dir); err != nil {
-			t.Fatal(err)
-		}
+		must(t, Unmark(dir))
 	}
 	if _, members, err := StartOver(dir, catalogPath, logPath); members != nil || err != nil || !there() {
 		t.Fatalf("unmarked: %v %v", members, err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, markerFile), []byte("b:1\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(filepath.Join(dir, markerFile), []byte("b:1\n"), 0o600))
 	if _, _, err := StartOver(dir, catalogPath, logPath); err == nil || !there() {
 		t.Error("a mark that names nobody emptied the directory")
 	}
@@ -65,13 +63,9 @@ func TestStartOver(t *testing.T) {
 func TestVolumeIsEmptiedAndStays(t *testing.T) {
 	volume := t.TempDir()
 	for _, name := range []string{"lost+found/#12", "1/old"} {
-		if err := os.MkdirAll(filepath.Join(volume, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.MkdirAll(filepath.Join(volume, name), 0o700))
 	}
-	if err := removeContents(volume); err != nil {
-		t.Fatal(err)
-	}
+	must(t, removeContents(volume))
 	if left, _ := filepath.Glob(filepath.Join(volume, "*", "*")); len(left) != 1 || filepath.Base(left[0]) != "#12" {
 		t.Errorf("left: %v", left)
 	}

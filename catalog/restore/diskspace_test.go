@@ -19,14 +19,10 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 		kv := mvccwire.KeyValue{Key: fmt.Appendf(nil, "%2000d", n), CreateRevision: 2, ModRevision: 2, Version: 1}
 		_ = w.Record(state.Record{Revision: 2, Sub: n, KV: kv.Append(nil)}) // Close returns the error
 	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, w.Close())
 	for copies, refused := range map[int]bool{2: true, 5: false} {
 		m := builder{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
-		if err := m.writeKeyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, m.writeKeyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}))
 		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {
 			t.Errorf("with space for %d times the snapshot: %v", copies, err)
 		}

@@ -16,9 +16,8 @@ func TestOrderOfNames(t *testing.T) {
 	if dir := os.Getenv("FLOTILLA_TEST_RESTORE_DIR"); dir != "" {
 		cfg := newTestCluster(t, 1).config(t, 1)
 		cfg.Dir = dir
-		if _, err := Run(t.Context(), cfg); err != nil {
-			t.Fatal(err)
-		}
+		_, err := Run(t.Context(), cfg)
+		must(t, err)
 		return
 	}
 	strace := testenv.RequireStrace(t)
@@ -29,9 +28,7 @@ func TestOrderOfNames(t *testing.T) {
 		t.Fatalf("the traced child: %v\n%s", err, out)
 	}
 	calls, err := os.ReadFile(trace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	building := filepath.Join(dir, buildingName)
 	named := func(name string) string { return `"` + filepath.Join(dir, name) + `"` }
 	synced := func(path string) string { return "<" + path + ">" } // no more: "<unfinished ...>" follows where another thread came between

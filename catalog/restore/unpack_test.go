@@ -63,17 +63,14 @@ func bodyOf(id wire.GroupID) []byte {
 func snapshotOf(t *testing.T, id wire.GroupID, at wire.Index, body []byte) io.Reader {
 	t.Helper()
 	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 6, Membership: oldMembers, Epoch: epochOf(id)}, bytes.NewReader(body), snapshotstream.DefaultChunk)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var b bytes.Buffer
 	e, err := snapshotstream.NewEncoder(&b, h)
 	if err == nil {
 		_, err = e.Write(body)
 	}
-	if err = errors.Join(err, e.Close()); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, e.Close())
+	must(t, err)
 	return &b
 }
 
@@ -87,25 +84,19 @@ func save(t *testing.T) string {
 	f, err := archive.Create(path, archive.Manifest{
 		ClusterID: wire.ClusterID{7}, Cluster: "test", Epoch: 8, Saved: time.Unix(1_800_000_000, 0).UTC(), Program: "v1",
 	}, archive.Fresh)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var state bytes.Buffer
-	if _, err := oldCatalog().WriteState(&state); err != nil {
-		t.Fatal(err)
-	}
+	_, err = oldCatalog().WriteState(&state)
+	must(t, err)
 	for id, more := f.Next(); more; id, more = f.Next() {
 		at, body := wire.Index(100*id), bodyOf(id)
 		if id == wire.MetadataGroup {
 			at, body = 20, state.Bytes()
 		}
-		if _, err := f.Add(snapshotOf(t, id, at, body)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.Add(snapshotOf(t, id, at, body))
+		must(t, err)
 	}
-	if err := f.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Commit())
 	return path
 }
 
@@ -119,9 +110,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, n int) *testCluster {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	s := &testCluster{ca: ca, archive: save(t), nodes: map[wire.NodeID]string{}}
 	for id := range n {
 		s.nodes[wire.NodeID(id+1)] = fmt.Sprintf("127.0.0.1:%d", 7401+id)
@@ -133,13 +122,9 @@ func newTestCluster(t *testing.T, n int) *testCluster {
 func (s *testCluster) config(t *testing.T, id wire.NodeID) Config {
 	t.Helper()
 	bundle, err := s.ca.IssueNode("test", id, []string{"127.0.0.1"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	credentials, err := bundle.Credentials()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return Config{Archive: s.archive, Dir: filepath.Join(t.TempDir(), "deep", "node"), NodeID: id, Nodes: s.nodes, TLS: pki.NewSource(credentials)}
 }
 
@@ -155,40 +140,29 @@ func inspect(t *testing.T, dir string) dataDir {
 	t.Helper()
 	m := dataDir{logs: map[wire.GroupID]wire.GroupState{}, states: map[wire.GroupID][]byte{}, heads: map[wire.GroupID]snapshotstream.Header{}}
 	var err error
-	if m.view, err = catalog.Inspect(filepath.Join(dir, catalogName), time.Second); err != nil {
-		t.Fatal(err)
-	}
+	m.view, err = catalog.Inspect(filepath.Join(dir, catalogName), time.Second)
+	must(t, err)
 	logs, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log")})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, g := range logs.Groups() {
 		m.logs[g.Group] = g
 	}
-	if err := logs.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, logs.Close())
 	snaps, err := snapshotstream.Open(snapshotstream.Config{Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for g := range m.view.Live() {
 		h, ok := snaps.Newest(g.ID)
 		if !ok {
 			continue
 		}
 		x, err := snaps.Open(g.ID, h.Index)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		body, err := x.Body()
 		if err == nil {
 			m.heads[g.ID] = h
 			m.states[g.ID], err = io.ReadAll(body)
 		}
-		if err := errors.Join(err, x.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(err, x.Close()))
 	}
 	return m
 }
@@ -211,9 +185,7 @@ func TestRestore(t *testing.T) {
 				read = done
 			}
 			r, err := Run(t.Context(), cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			m := inspect(t, cfg.Dir)
 			if first == nil {
 				first = &m
@@ -295,14 +267,10 @@ func checkNode(t *testing.T, m *dataDir, self wire.NodeID) {
 func TestRefusals(t *testing.T) {
 	s := newTestCluster(t, 3)
 	raw, err := os.ReadFile(s.archive)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	raw[len(raw)-2000] ^= 1
 	damaged := filepath.Join(t.TempDir(), "damaged")
-	if err := os.WriteFile(damaged, raw, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(damaged, raw, 0o600))
 	config := errors.New("a *birth.ConfigError")
 	for name, c := range map[string]struct {
 		change func(*Config)
@@ -351,9 +319,7 @@ func TestNotEmpty(t *testing.T) {
 	s := newTestCluster(t, 1)
 	for _, entry := range []string{catalogName, "log", "snap", "notes.txt"} {
 		cfg := s.config(t, 1)
-		if err := os.MkdirAll(filepath.Join(cfg.Dir, entry, "deep"), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.MkdirAll(filepath.Join(cfg.Dir, entry, "deep"), 0o700))
 		var e *NotEmptyError
 		if _, err := Run(t.Context(), cfg); !errors.As(err, &e) || e.Entry != entry {
 			t.Errorf("%s: %v", entry, err)
@@ -363,12 +329,9 @@ func TestNotEmpty(t *testing.T) {
 		}
 	}
 	cfg := s.config(t, 1)
-	if err := os.MkdirAll(filepath.Join(cfg.Dir, "tls"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Run(t.Context(), cfg); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.MkdirAll(filepath.Join(cfg.Dir, "tls"), 0o700))
+	_, err := Run(t.Context(), cfg)
+	must(t, err)
 	if names, _ := namesIn(cfg.Dir); !slices.Equal(names, []string{catalogName, "log", "recv", "snap", "tls"}) {
 		t.Errorf("made: %v", names)
 	}
@@ -384,19 +347,16 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	cfg, volumes := s.config(t, 1), t.TempDir()
 	for _, name := range folders {
 		volume := filepath.Join(volumes, name)
-		if err := errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
-			os.Symlink(volume, filepath.Join(cfg.Dir, name))); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
+			os.Symlink(volume, filepath.Join(cfg.Dir, name))))
 	}
 	tooLow := cfg
 	tooLow.Epoch = 10 // found out only when a snapshot is read
 	if _, err := Run(t.Context(), tooLow); !errors.As(err, new(*birth.ConfigError)) {
 		t.Fatalf("a restore that has to fail on its way: %v", err)
 	}
-	if _, err := Run(t.Context(), cfg); err != nil {
-		t.Fatal(err)
-	}
+	_, err := Run(t.Context(), cfg)
+	must(t, err)
 	m := inspect(t, cfg.Dir)
 	checkNode(t, &m, 1)
 	for _, name := range []string{"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12"} {
@@ -414,9 +374,7 @@ func TestCutOff(t *testing.T) {
 	for moved := range len(parts) + 1 {
 		cfg := s.config(t, 1)
 		d, err := lockDirectory(cfg.Dir)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if _, err := Run(t.Context(), cfg); !errors.Is(err, ErrInUse) {
 			t.Errorf("two at a time: %v", err)
 		}
@@ -425,9 +383,7 @@ func TestCutOff(t *testing.T) {
 			if i < moved {
 				dir = d.path
 			}
-			if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			must(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
 		}
 		if err := d.lock.Close(); err != nil { // as a process that dies
 			t.Fatal(err)

@@ -21,9 +21,7 @@ func TestAccessWaitsForLevel3(t *testing.T) {
 	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
 	m.view.Groups[1].Name = "a"
 	ca, err := pki.CreateCA("theirs")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	ctx, a := t.Context(), s.Admin()
 	for _, err := range []error{a.TrustAuthorities(ctx, "a", ca.Certificate), a.SetKeyspaceOpen(ctx, "a", true)} {
 		if !strings.Contains(fmt.Sprint(err), "nodes [2]") {
@@ -44,9 +42,7 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	s, m := newTestSteward(t)
 	s.cfg.Keyspaces = someKeyspaces{}
 	ca, err := pki.CreateCA("theirs")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	full := []catalog.Revocation{{Kind: catalog.RevokedKeyspace, Name: "gone"}}
 	for i := range catalog.MaxRevocations - 1 {
 		full = append(full, catalog.Revocation{Kind: catalog.RevokedSerial, Name: fmt.Sprint(100_000 + i)})

@@ -54,17 +54,11 @@ func (m *fakeMeta) count() int {
 func newTestSteward(t *testing.T) (*Steward, *fakeMeta) {
 	t.Helper()
 	ca, err := pki.CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	b, err := ca.IssueNode("alpha", 1, nil, pki.NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	c, err := b.Credentials()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	m := &fakeMeta{view: someView(t)}
 	m.view.Topology.Nodes[0].Generation = 5
 	return New(Config{
@@ -84,13 +78,9 @@ func certifyAs(t *testing.T, s *Steward, text string) error {
 func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error {
 	t.Helper()
 	tok, err := pki.ParseJoinToken(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	key, err := pki.NewRequest("alpha", node, []string{"seven"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	q := certifyRequest{Node: node, Secret: tok.Secret(), CSR: key.CSR}
 	reply, err := s.HandleJoin(t.Context(), wire.NoNode, q.append(nil))
 	if err != nil {
@@ -98,9 +88,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 	}
 	var got certifyReply
 	err = codec.Unmarshal(reply, &got, joinVersion)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return key.WriteDir(t.TempDir()+"/tls", tok, got.Certificate, got.Authority)
 }
 
@@ -110,9 +98,7 @@ func TestCallersWithoutATokenWriteNothing(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, m := newTestSteward(t)
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		start := time.Now()
 		if err := certifyAs(t, s, tok.Text()); wire.CodeOf(err) != wire.CodeUnsafe || time.Since(start) > 2*tokenWait {
 			t.Errorf("an unknown token, after %v: %v", time.Since(start), err)
@@ -201,16 +187,12 @@ func TestTokenNeedsTheKeyOfTheClustersCA(t *testing.T) {
 	s, m := newTestSteward(t)
 	admin := s.Admin()
 	text, err := admin.JoinToken(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if err := certifyAs(t, s, text); err != nil {
 		t.Errorf("a token that a member made: %v", err)
 	}
 	other, err := pki.CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	before := m.count()
 	s.cfg.Authority = func() (*pki.Authority, error) { return other, nil }
 	if _, err := admin.JoinToken(t.Context()); wire.CodeOf(err) != wire.CodeBadRequest || m.count() != before {

@@ -95,9 +95,8 @@ func (m *busyMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, err
 // An eighth of the groups move at once, and each raises the version four times.
 func TestDrainOutlastsMovesUnderWay(t *testing.T) {
 	s, m := fourNodeSteward(t)
-	if _, err := s.Admin().CreateGroups(t.Context(), "", 160); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.Admin().CreateGroups(t.Context(), "", 160)
+	must(t, err)
 	s.cfg.Meta = &busyMeta{m, 160 / 8 * 4}
 	if err := s.Admin().DrainNode(t.Context(), 2); err != nil {
 		t.Error(err)

@@ -20,9 +20,7 @@ func someRequests() map[string][]byte {
 func someView(t testing.TB) catalog.View {
 	t.Helper()
 	c, err := catalog.Open(t.TempDir()+"/catalog.db", catalog.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	b := catalog.Birth{
 		Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "alpha", NodeID: 1, Generation: 5},
 		Settings: catalog.Settings{Groups: 1, Replication: 3},
@@ -33,12 +31,8 @@ func someView(t testing.TB) catalog.View {
 	for i := range b.Routing.Shards {
 		b.Routing.Shards[i] = 1
 	}
-	if err := c.Bootstrap(b); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Bootstrap(b))
+	must(t, c.Close())
 	return *c.View()
 }
 
@@ -107,9 +101,8 @@ func FuzzReadAdmitted(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, err := readAdmitReply(a.append(nil)); err != nil {
-			t.Fatal(err)
-		}
+		_, err = readAdmitReply(a.append(nil))
+		must(t, err)
 	})
 }
 

@@ -30,9 +30,7 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 		t.Fatalf("the traced child: %v\n%s", err, out)
 	}
 	calls, err := os.ReadFile(trace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	for _, dir := range []string{top, filepath.Join(top, "deep"), filepath.Join(top, "deep", "node")} {
 		if !bytes.Contains(calls, []byte("<"+dir+">")) { // match no more than this, because "<unfinished ...>" follows if another thread interrupts
 			t.Errorf("%s was never synced", dir)
@@ -46,25 +44,15 @@ type idleMachine struct{ flotilla.StateMachine }
 // firstStart opens a node of its own cluster and closes it without waiting for anything.
 func firstStart(t *testing.T, dir string) {
 	ca, err := pki.CreateCA("flotilla")
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	bundle, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	credentials, err := bundle.Credentials()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	h, err := flotilla.Open(context.Background(), flotilla.Config{
 		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", TLS: pki.NewSource(credentials),
 		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return idleMachine{} },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := h.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
+	check(t, h.Kill())
 }

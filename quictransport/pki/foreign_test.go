@@ -17,9 +17,7 @@ func TestCAFilesInCommonFormats(t *testing.T) {
 	ended.NotAfter = time.Now().Add(-time.Minute)
 	old, _ := sign(&ended, &ended, a.key.Public(), a.key)
 	dir := t.TempDir()
-	if err := a.WriteDir(dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, a.WriteDir(dir))
 	key, _ := os.ReadFile(filepath.Join(dir, CAKeyFile))
 	one, two, leaf := string(a.PEM()), string(b.PEM()), string(encodeCertificates(client.Certificate))
 	for name, x := range map[string]struct{ file, want string }{
@@ -53,9 +51,7 @@ func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 				t.Errorf("%s: MayRead is %t", rights, proxy)
 			}
 			b, err := a.IssueClientWithRights("a", rights, time.Hour)
-			if err != nil {
-				t.Fatal(err)
-			}
+			check(t, err)
 			c := b.Certificate
 			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != proxy || describe(c).UnsafeForProxy {
 				t.Errorf("%s: issued as %s, with the subject %s", rights, got, c.Subject)
@@ -88,9 +84,7 @@ func TestCertificateOfAKeyspaceLoadsAsAClientCertificate(t *testing.T) {
 	ca, _ := CreateCA("a")
 	client, _ := ca.IssueClientWithRights("a", Rights{Scope: ScopeKeyspace, Keyspace: "prod"}, time.Hour)
 	dir := t.TempDir()
-	if err := client.WriteDir(dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, client.WriteDir(dir))
 	if _, err := LoadClientCertificate(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")); err != nil {
 		t.Error(err)
 	}

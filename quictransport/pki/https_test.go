@@ -11,28 +11,20 @@ func TestHandshakesUseWhatIsCurrent(t *testing.T) {
 	credentials := func(ca *Authority) *Credentials {
 		t.Helper()
 		b, err := ca.IssueNode("alpha", 1, nil, NodeValidity)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		c, err := b.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		return c
 	}
 	first, second := credentials(newCA(t)), credentials(newCA(t))
 	source := NewSource(first)
 	listeners := map[string]*tls.Config{"QUIC": source.ServerConfig(), "HTTPS": source.HTTPConfig()}
 	for round, want := range []*Credentials{first, second} {
-		if err := source.Swap(want); err != nil {
-			t.Fatal(err)
-		}
+		check(t, source.Swap(want))
 		for name, l := range listeners {
 			for _, protocol := range []string{PeerProtocol, ClientProtocol} {
 				conf, err := l.GetConfigForClient(&tls.ClientHelloInfo{SupportedProtos: []string{protocol}})
-				if err != nil {
-					t.Fatal(err)
-				}
+				check(t, err)
 				switch {
 				case conf.Certificates[0].Leaf != want.Certificate.Leaf:
 					t.Errorf("%s, round %d: an old certificate", name, round)

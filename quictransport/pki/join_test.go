@@ -24,29 +24,19 @@ import (
 // The CA certifies what its caller granted, whatever the request says, and only to the holder of the key.
 func TestRequestsAreSigned(t *testing.T) {
 	ca, err := CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	q, err := NewRequest("alpha", 7, []string{"node7.example", "127.0.0.7"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	cert, err := ca.SignNode(q.CSR, "alpha", 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	tok := memberToken(t, ca)
 	dir := filepath.Join(t.TempDir(), "tls")
 	if err := q.WriteDir(dir, memberToken(t, newCA(t)), cert, ca.PEM()); !errors.Is(err, &Error{Fault: FaultUnknownCA}) {
 		t.Errorf("a CA that the token does not name: %v", err)
 	}
-	if err := q.WriteDir(dir, tok, cert, ca.PEM()); err != nil {
-		t.Fatal(err)
-	}
+	check(t, q.WriteDir(dir, tok, cert, ca.PEM()))
 	s, err := OpenNode(dir, "alpha", 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	leaf := s.Current().Certificate.Leaf
 	if len(leaf.DNSNames) != 1 || len(leaf.IPAddresses) != 1 || leaf.IsCA {
 		t.Errorf("%v %v", leaf.DNSNames, leaf.IPAddresses)
@@ -61,9 +51,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	other, _ := CreateCA("alpha")
 	q2, _ := NewRequest("alpha", 7, nil)
 	as8, err := ca.SignNode(q.CSR, "alpha", 8)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	forged, _ := other.SignNode(q.CSR, "alpha", 7)
 	notMine, _ := ca.SignNode(q2.CSR, "alpha", 7)
 	for name, c := range map[string][]byte{"another id": as8, "another CA": forged, "another key": notMine, "two": append(cert, cert...), "nothing": nil} {
@@ -88,9 +76,7 @@ func TestRequestsAreSigned(t *testing.T) {
 // A token has one canonical encoding.
 func TestJoinTokenText(t *testing.T) {
 	ca, err := CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	tok := memberToken(t, ca)
 	again, err := ParseJoinToken(" " + tok.Text() + "\n")
 	if err != nil || again.Hash() != tok.Hash() || again.caHash != tok.caHash {
@@ -113,17 +99,11 @@ func TestJoinTokenText(t *testing.T) {
 func memberToken(t testing.TB, ca *Authority) *JoinToken {
 	t.Helper()
 	b, err := ca.IssueNode("alpha", 1, nil, NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	c, err := b.Credentials()
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	tok, err := NewJoinToken(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return tok
 }
 
@@ -143,9 +123,7 @@ func TestRequestRefusesHostsEarly(t *testing.T) {
 func rawRequest(t testing.TB, key crypto.Signer, tmpl x509.CertificateRequest) []byte {
 	t.Helper()
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &tmpl, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return csr
 }
 
@@ -153,22 +131,16 @@ func rawRequest(t testing.TB, key crypto.Signer, tmpl x509.CertificateRequest) [
 func TestRequestsGrantNothing(t *testing.T) {
 	ca := newCA(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	csr := rawRequest(t, key, x509.CertificateRequest{
 		Subject: pkix.Name{CommonName: "flotilla://alpha/node/1"}, DNSNames: []string{"seven"}, EmailAddresses: []string{"root@example"},
 		URIs:            []*url.URL{NodeName("alpha", 1).uri(), ClientName("beta").uri()},
 		ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 19}, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}}},
 	})
 	text, err := ca.SignNode(csr, "alpha", 7)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	leaf, err := oneCertificate(text)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	name, err := NameOf(leaf)
 	if err != nil || name != NodeName("alpha", 7) || leaf.Subject.CommonName != name.String() || leaf.IsCA || len(leaf.URIs) != 1 || len(leaf.EmailAddresses) != 0 {
 		t.Errorf("%v %v: %+v, authority %v, %v %v", name, err, leaf.Subject, leaf.IsCA, leaf.URIs, leaf.EmailAddresses)
@@ -177,13 +149,9 @@ func TestRequestsGrantNothing(t *testing.T) {
 		t.Errorf("good for %v", left)
 	}
 	other, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	weak, err := rsa.GenerateKey(rand.Reader, 2048)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	for name, key := range map[string]crypto.Signer{"P-384": other, "RSA": weak} {
 		if _, err := ca.SignNode(rawRequest(t, key, x509.CertificateRequest{}), "alpha", 7); err == nil {
 			t.Errorf("%s was signed", name)
@@ -232,9 +200,7 @@ func FuzzParseJoinToken(f *testing.F) {
 func FuzzSignNode(f *testing.F) {
 	ca := newCA(f)
 	q, err := NewRequest("alpha", 7, []string{"seven.example", "127.0.0.7", "::1"})
-	if err != nil {
-		f.Fatal(err)
-	}
+	check(f, err)
 	f.Add(q.CSR)
 	f.Add(q.CSR[:len(q.CSR)-1])
 	f.Fuzz(func(t *testing.T, csr []byte) {
@@ -243,9 +209,7 @@ func FuzzSignNode(f *testing.F) {
 			return
 		}
 		leaf, err := oneCertificate(text)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if name, err := NameOf(leaf); err != nil || name != NodeName("alpha", 7) || leaf.IsCA || len(leaf.DNSNames)+len(leaf.IPAddresses) > maxHosts {
 			t.Fatalf("%v %v from %x", name, err, csr)
 		}

@@ -33,9 +33,7 @@ func armor(label string, der []byte) string {
 
 func save[T string | []byte](t *testing.T, dir, name string, text T) {
 	t.Helper()
-	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 }
 
 // foreignCA makes a CA as another tool would. Without a parent it is a root.
@@ -116,9 +114,7 @@ func TestIntermediateCA(t *testing.T) {
 		middle := foreignCA("middle", newCA(t).key, root, CAValidity)
 		dir, b := t.TempDir(), must(middle.IssueNode("alpha", 1, nil, NodeValidity))
 		save(t, dir, CAFile, root.PEM())
-		if err := b.WriteNew(dir); err != nil {
-			t.Fatal(err)
-		}
+		check(t, b.WriteNew(dir))
 		if e := must(LoadNode(dir, "alpha", 1)).Expiry(); !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
 			t.Errorf("the root ends first, but the expiry is %+v", e)
 		}

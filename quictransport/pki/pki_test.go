@@ -13,12 +13,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-func newCA(t testing.TB) *Authority {
+// check ends the test if err is not nil.
+func check(t testing.TB, err error) {
 	t.Helper()
-	ca, err := CreateCA("alpha")
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func newCA(t testing.TB) *Authority {
+	t.Helper()
+	ca, err := CreateCA("alpha")
+	check(t, err)
 	return ca
 }
 
@@ -26,30 +32,22 @@ func newCA(t testing.TB) *Authority {
 func nodeDir(t *testing.T, ca *Authority) string {
 	t.Helper()
 	b, err := ca.IssueNode("alpha", 1, []string{"localhost", "127.0.0.1"}, NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	dir := filepath.Join(t.TempDir(), "tls")
-	if err := b.WriteDir(dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, b.WriteDir(dir))
 	return dir
 }
 
 func TestWrittenDirectoryLoads(t *testing.T) {
 	dir := nodeDir(t, newCA(t))
 	c, err := LoadNode(dir, "alpha", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if c.Name != NodeName("alpha", 1) {
 		t.Fatalf("name = %v", c.Name)
 	}
 	for name, want := range map[string]os.FileMode{NodeKeyFile: 0o600, NodeFile: 0o644, CAFile: 0o644} {
 		info, err := os.Stat(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if got := info.Mode().Perm(); got != want {
 			t.Errorf("%s has mode %04o, want %04o", name, got, want)
 		}
@@ -66,27 +64,19 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	ca, other := newCA(t), newCA(t)
 	dir := nodeDir(t, ca)
 	bundle := append(other.PEM(), ca.PEM()...)
-	if err := os.WriteFile(filepath.Join(dir, CAFile), bundle, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(filepath.Join(dir, CAFile), bundle, 0o600))
 	key, err := os.ReadFile(filepath.Join(dir, NodeKeyFile))
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	issue := func(a *Authority, id wire.NodeID) *Bundle {
 		b, err := a.IssueNode("alpha", id, []string{"localhost"}, NodeValidity)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		return b
 	}
 	if err := issue(ca, 5).WriteNew(dir); err == nil || !strings.Contains(err.Error(), NodeKeyFile+": exists already") {
 		t.Errorf("over another node's key: %v", err)
 	}
 	client, err := ca.IssueClient("alpha", NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	if err := client.WriteNew(dir); err != nil {
 		t.Errorf("a client beside the node: %v", err)
 	}
@@ -99,9 +89,7 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 		t.Error("the client's key was overwritten")
 	}
 	outsider := t.TempDir()
-	if err := os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	check(t, os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600))
 	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "another authority") {
 		t.Errorf("into a directory that trusts another CA: %v", err)
 	}
@@ -112,18 +100,12 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 
 func TestClientDirectoryLoads(t *testing.T) {
 	b, err := newCA(t).IssueClient("alpha", NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	dir := t.TempDir()
-	if err := b.WriteDir(dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, b.WriteDir(dir))
 	for _, cluster := range []string{"alpha", ""} {
 		c, err := LoadClient(dir, cluster)
-		if err != nil {
-			t.Fatal(err)
-		}
+		check(t, err)
 		if c.Name != ClientName("alpha") {
 			t.Fatalf("name = %v", c.Name)
 		}
@@ -168,9 +150,7 @@ func TestLoadFaults(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			dir := nodeDir(t, ca)
-			if err := r.damage(dir); err != nil {
-				t.Fatal(err)
-			}
+			check(t, r.damage(dir))
 			_, err := LoadNode(dir, "alpha", 1)
 			if !errors.Is(err, &Error{Fault: r.want}) {
 				t.Fatalf("got %v, want fault %q", err, r.want)
@@ -207,9 +187,7 @@ func TestNotYetValid(t *testing.T) {
 	var b *Bundle
 	ca := newCA(t)
 	b, err := ca.IssueNode("alpha", 1, nil, NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	// The bubble's clock stands at the year 2000, long before the certificate was made.
 	testenv.Bubble(t, func(t *testing.T) {
 		if _, err := b.Credentials(); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
@@ -223,25 +201,17 @@ func TestReload(t *testing.T) {
 	ca := newCA(t)
 	dir := nodeDir(t, ca)
 	s, err := OpenNode(dir, "alpha", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	before := s.Current()
-	if err := reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile); err != nil {
-		t.Fatal(err)
-	}
+	check(t, reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile))
 	if err := s.Reload(); !errors.Is(err, &Error{Fault: FaultKeyMismatch}) {
 		t.Fatalf("half a renewal: %v", err)
 	}
 	if s.Current() != before {
 		t.Fatal("a refused reload replaced the credentials")
 	}
-	if err := reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile, NodeKeyFile); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Reload(); err != nil {
-		t.Fatal(err)
-	}
+	check(t, reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile, NodeKeyFile))
+	check(t, s.Reload())
 	if s.Current() == before {
 		t.Fatal("reload changed nothing")
 	}
@@ -250,26 +220,17 @@ func TestReload(t *testing.T) {
 func TestCADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ca")
 	ca := newCA(t)
-	if err := ca.WriteDir(dir); err != nil {
-		t.Fatal(err)
-	}
+	check(t, ca.WriteDir(dir))
 	if err := ca.WriteDir(dir); !errors.Is(err, &Error{Fault: FaultExists}) {
 		t.Fatalf("second write: %v", err)
 	}
 	again, err := LoadCA(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	b, err := again.IssueNode("alpha", 7, nil, NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.Credentials(); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(filepath.Join(dir, CAKeyFile), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
+	_, err = b.Credentials()
+	check(t, err)
+	check(t, os.Chmod(filepath.Join(dir, CAKeyFile), 0o644))
 	if _, err := LoadCA(dir); !errors.Is(err, &Error{Fault: FaultKeyMode}) {
 		t.Fatalf("world-readable CA key: %v", err)
 	}

@@ -20,9 +20,7 @@ var restrictedURIs = map[string]Rights{
 func issueRestricted(t *testing.T, ca *Authority, cluster string, r Rights, validity time.Duration) *Bundle {
 	t.Helper()
 	b, err := ca.IssueClientWithRights(cluster, r, validity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return b
 }
 
@@ -73,9 +71,7 @@ func resigned(t *testing.T, ca *Authority, b *Bundle, change func(*x509.Certific
 	tmpl := *b.Certificate
 	change(&tmpl)
 	cert, err := sign(&tmpl, ca.Certificate, &b.key.PublicKey, ca.key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	return &Bundle{Certificate: cert, key: b.key}
 }
 
@@ -135,9 +131,7 @@ func TestWildcardHosts(t *testing.T) {
 	if err == nil {
 		err = b.Certificate.VerifyHostname("team-a.etcd.test")
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 }
 
 // storedCertificate was issued with --keyspace a --read-only.
@@ -157,9 +151,7 @@ eAmkLL0smI3k+q3cz0O7hjAUBo+tH2kCIQDvYY4+6xaZRiW818MIUEtW10igwaTG
 
 func TestStoredRestrictedCertificate(t *testing.T) {
 	certs, err := parseCertificates([]byte(storedCertificate))
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	_, r, err := RightsOf(certs[0])
 	if usages := withClientAuth(certs[0]).ExtKeyUsage; r != (Rights{ScopeKeyspace, "a", true}) || len(usages) != 1 {
 		t.Errorf("rights %v, usages %v, error %v", r, usages, err)

@@ -46,9 +46,7 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 		usages = append(usages, x509.ExtKeyUsageServerAuth)
 	}
 	b, err := ca.issue(name, AllRights(), nil, validity, usages...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	check(t, err)
 	c := &Credentials{
 		Name:        name,
 		Certificate: tls.Certificate{Certificate: [][]byte{b.Certificate.Raw}, PrivateKey: b.key, Leaf: b.Certificate},
@@ -156,9 +154,7 @@ func TestCABundleOverlap(t *testing.T) {
 	overlap.pool = x509.NewCertPool()
 	overlap.pool.AddCert(oldCA.Certificate)
 	overlap.pool.AddCert(newer.Certificate)
-	if err := server.Swap(&overlap); err != nil {
-		t.Fatal(err)
-	}
+	check(t, server.Swap(&overlap))
 	for name, from := range map[string]*Source{"old": fromOld, "new": fromNew} {
 		if s, c := handshake(conf, from.DialNode(PeerProtocol, 1)); s != nil || c != nil {
 			t.Errorf("%s CA in the overlap: server %v, client %v", name, s, c)

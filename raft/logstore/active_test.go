@@ -66,9 +66,7 @@ func wantEntries(t *testing.T, s *Store, n int) {
 
 func reopen(t *testing.T, s *Store) *Store {
 	t.Helper()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Close())
 	return open(t, Options{Dir: s.opts.Dir})
 }
 
@@ -87,14 +85,11 @@ func TestSyncsInTheLongRun(t *testing.T) {
 
 func TestFileBytesCountTheJournal(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
-	if _, err := appendUpTo(s, 40); err != nil {
-		t.Fatal(err)
-	}
+	_, err := appendUpTo(s, 40)
+	must(t, err)
 	a := s.writer.segment.source.active
 	journal, err := a.file.Stat()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if got, want := s.Stats().FileBytes, a.size()+journal.Size(); got != want {
 		t.Errorf("the files take %d bytes, want %d", got, want)
 	}
@@ -139,9 +134,8 @@ func TestQuota(t *testing.T) {
 			commit(t, s, create(2), wire.LogUpdate{Group: 2, SetHardState: true, HardState: vote})
 			if heals {
 				files.hook = (*bolt.Tx).Commit
-				if _, err := appendUpTo(s, 50); err != nil {
-					t.Fatal(err)
-				}
+				_, err := appendUpTo(s, 50)
+				must(t, err)
 				n += 50
 			}
 			s = reopen(t, s)
@@ -247,9 +241,8 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 // A worker waits while it reads for a lagging follower, so many small records must not cost a transaction each.
 func TestReadSharesOneTransaction(t *testing.T) {
 	s, _ := openHooked(t, (*bolt.Tx).Commit)
-	if _, err := appendUpTo(s, 100); err != nil {
-		t.Fatal(err)
-	}
+	_, err := appendUpTo(s, 100)
+	must(t, err)
 	wantEntries(t, s, 100)
 	if n := testing.AllocsPerRun(10, func() { _, _ = s.Entries(1, nil, 1, 101, 1<<30) }); n > 800 {
 		t.Errorf("%.0f allocations for 100 records, want about 500", n)

@@ -24,9 +24,7 @@ func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 				o := o
 				o.Dir = dir
 				s, err := logstore.Open(o)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				for _, g := range s.Groups() {
 					if g.Err != nil {
 						t.Fatalf("group %d is quarantined: %v", g.Group, g.Err)
@@ -38,9 +36,7 @@ func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 				next := t.TempDir()
 				s.(*logstore.Store).Quiesce() // a copy is not atomic
 				copyDir(t, dir, next)
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
+				must(t, s.Close())
 				dir = next
 			},
 			Check: func(t testing.TB) { checkFiles(t, dir) },
@@ -52,17 +48,13 @@ func boltHarness(o logstore.Options) func(t *testing.T) *logstoretest.Harness {
 func copyDir(t testing.TB, from, to string) {
 	t.Helper()
 	names, err := os.ReadDir(from)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, e := range names {
 		in, err := os.Open(filepath.Join(from, e.Name()))
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		copyFile(t, in, filepath.Join(to, e.Name()))
 	}
 }
@@ -72,14 +64,10 @@ func copyFile(t testing.TB, in *os.File, to string) {
 	t.Helper()
 	defer in.Close()
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer out.Close()
 	info, err := in.Stat()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	const seekData, seekHole = 3, 4
 	for at := int64(0); ; {
 		from, err := in.Seek(at, seekData)
@@ -87,26 +75,19 @@ func copyFile(t testing.TB, in *os.File, to string) {
 			break // ENXIO: only a hole is left
 		}
 		end, err := in.Seek(from, seekHole)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.Copy(io.NewOffsetWriter(out, from), io.NewSectionReader(in, from, end-from)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		_, err = io.Copy(io.NewOffsetWriter(out, from), io.NewSectionReader(in, from, end-from))
+		must(t, err)
 		at = end
 	}
-	if err := out.Truncate(info.Size()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, out.Truncate(info.Size()))
 }
 
 // checkFiles verifies every file with bbolt's own check and ours, after a test.
 func checkFiles(t testing.TB, dir string) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "g-*.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, name := range names {
 		boltCheck(t, name)
 	}

@@ -30,13 +30,9 @@ const (
 // it, then goes on committing and reports each commit.
 func runKilledChild(t *testing.T, dir string) {
 	acked, err := strconv.Atoi(os.Getenv(childAcked))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 32 << 10, LockTimeout: 10 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	m := logstoretest.NewModel(childSeed)
 	for range acked {
 		m.Batch(6)
@@ -49,9 +45,7 @@ func runKilledChild(t *testing.T, dir string) {
 		}
 	}
 	for {
-		if err := s.Commit(m.Batch(6)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit(m.Batch(6)))
 		acked++
 		fmt.Println("acked", acked)
 	}
@@ -75,12 +69,8 @@ func TestKill(t *testing.T) {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
 		cmd.Env = append(os.Environ(), childDir+"="+dir, childAcked+"="+strconv.Itoa(acked))
 		out, err := cmd.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, cmd.Start())
 		more := 1 + rng.IntN(40) // commits to wait for before the kill is timed
 		kill := time.AfterFunc(30*time.Second, func() { _ = cmd.Process.Kill() })
 		lines := bufio.NewScanner(out)
@@ -90,9 +80,8 @@ func TestKill(t *testing.T) {
 				t.Log(lines.Text())
 				continue
 			}
-			if acked, err = strconv.Atoi(string(n)); err != nil {
-				t.Fatal(err)
-			}
+			acked, err = strconv.Atoi(string(n))
+			must(t, err)
 			if more--; more == 0 {
 				kill.Reset(time.Duration(rng.IntN(3000)) * time.Microsecond)
 			}
@@ -108,9 +97,7 @@ func TestKill(t *testing.T) {
 func checkKilled(t *testing.T, dir string, acked int) {
 	t.Helper()
 	s, err := logstore.Open(logstore.Options{Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	m := logstoretest.NewModel(childSeed)
 	for range acked {
 		m.Batch(6)
@@ -158,15 +145,11 @@ func TestKillBeforePowerCut(t *testing.T) {
 	mustCommit(t, s, newGroup(1), appendEntry(1, 1, 100))
 	path := s.ActivePath()
 	before, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	u := appendEntry(1, 2, 100)
 	u.HardState.Term, u.HardState.Vote = 2, 3
 	mustCommit(t, s, u)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Close())
 	_, meta := logstore.BlobsRoot(t, path)
 	files.Unsynced(path, meta, before[meta:meta+4096])
 
@@ -176,9 +159,7 @@ func TestKillBeforePowerCut(t *testing.T) {
 		t.Fatalf("after the kill: %+v", reported)
 	}
 	for name, b := range filesAfterPowerCut(t, files, dir) {
-		if err := os.WriteFile(filepath.Join(after, name), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(filepath.Join(after, name), b, 0o600))
 	}
 	s = openStore(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
 	if left, _ := s.State(1); left.Err != nil || left.Last != reported.Last || left.HardState != reported.HardState {
@@ -209,9 +190,7 @@ func TestFailedSyncBeforePowerCut(t *testing.T) {
 func filesAfterPowerCut(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[string][]byte {
 	t.Helper()
 	image, err := files.Survivors(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return image
 }
 

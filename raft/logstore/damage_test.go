@@ -22,27 +22,18 @@ const damageSeed, damageSteps = 11, 150
 func sampleLog(t *testing.T, dir string) *logstoretest.Model {
 	t.Helper()
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 128 << 10})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	m := logstoretest.NewModel(damageSeed)
 	for step := range damageSteps {
-		if err := s.Commit(m.Batch(6)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit(m.Batch(6)))
 		if step == damageSteps/2 { // as if started again: the files of two runs
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if s, err = logstore.Open(logstore.Options{Dir: dir, RotateBytes: 128 << 10}); err != nil {
-				t.Fatal(err)
-			}
+			must(t, s.Close())
+			s, err = logstore.Open(logstore.Options{Dir: dir, RotateBytes: 128 << 10})
+			must(t, err)
 		}
 	}
 	s.Quiesce()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Close())
 	return m
 }
 
@@ -151,18 +142,14 @@ func TestBitFlips(t *testing.T) {
 func flip(t *testing.T, name string, rng *rand.Rand, i int) string {
 	t.Helper()
 	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	at := rng.IntN(len(b))
 	if i%3 == 0 {
 		at = at/4096*4096 + rng.IntN(80)
 	}
 	bit := rng.IntN(8)
 	b[at] ^= 1 << bit
-	if err := os.WriteFile(name, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(name, b, 0o600))
 	return fmt.Sprintf("%s byte %d (page %d+%d) bit %d", filepath.Base(name), at, at/4096, at%4096, bit)
 }
 
@@ -176,9 +163,7 @@ func TestFlipWhileOpen(t *testing.T) {
 		damage := t.TempDir()
 		copyDir(t, dir, damage)
 		s, err := logstore.Open(logstore.Options{Dir: damage})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		names := segmentFiles(t, dir)
 		what := flip(t, filepath.Join(damage, filepath.Base(names[rng.IntN(len(names))])), rng, i)
 		if err := m.Diff(s, logstoretest.Strict); err != nil {
@@ -211,9 +196,7 @@ func TestTruncatedFiles(t *testing.T) {
 		for _, cut := range cuts {
 			damage := t.TempDir()
 			copyDir(t, dir, damage)
-			if err := os.Truncate(filepath.Join(damage, filepath.Base(name)), cut); err != nil {
-				t.Fatal(err)
-			}
+			must(t, os.Truncate(filepath.Join(damage, filepath.Base(name)), cut))
 			if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 				t.Errorf("%s cut to %d of %d: %v", filepath.Base(name), cut, used, err)
 			}
@@ -229,9 +212,7 @@ func TestTruncatedFiles(t *testing.T) {
 func usedBytes(t *testing.T, name string) int64 {
 	t.Helper()
 	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	n := len(bytes.TrimRight(b, "\x00"))
 	return int64((n + 4095) / 4096 * 4096)
 }
@@ -241,19 +222,13 @@ func TestCutWhileOpen(t *testing.T) {
 	dir := t.TempDir()
 	m := sampleLog(t, dir)
 	s, err := logstore.Open(logstore.Options{Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer s.Close()
 	for range 20 { // some entries in the active file too, not all of them in memory
-		if err := s.Commit(m.Batch(6)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit(m.Batch(6)))
 	}
 	for _, name := range segmentFiles(t, dir) {
-		if err := os.Truncate(name, 8192); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.Truncate(name, 8192))
 	}
 	failed := 0
 	for _, st := range s.Groups() {
@@ -288,9 +263,7 @@ func TestGarbageFiles(t *testing.T) {
 			copyDir(t, dir, damage)
 			name := filepath.Join(damage, filepath.Base(name))
 			b, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			switch at {
 			case 0:
 				b = noise
@@ -299,9 +272,7 @@ func TestGarbageFiles(t *testing.T) {
 			default:
 				copy(b[rng.IntN(len(b)/4096-2)*4096+8192:][:4096], noise)
 			}
-			if err := os.WriteFile(name, b, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			must(t, os.WriteFile(name, b, 0o600))
 			if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 				t.Errorf("%s, kind %d: %v", filepath.Base(name), at, err)
 			}
@@ -315,24 +286,19 @@ func TestGarbageFiles(t *testing.T) {
 func TestQuarantineStays(t *testing.T) {
 	dir := t.TempDir()
 	s, err := logstore.Open(logstore.Options{Dir: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	marker := []byte("the entry that will be damaged, a long and unmistakable one")
 	for g := range wire.GroupID(4) {
 		u := wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}
 		u.SetHardState, u.HardState = true, wire.HardState{Term: 1}
 		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: fmt.Appendf(nil, "%d %s", g, marker)}}
-		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit([]wire.LogUpdate{u}))
 	}
 	s.Close()
 	corruptText(t, segmentFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", marker))
 	for run := range 3 {
-		if s, err = logstore.Open(logstore.Options{Dir: dir}); err != nil {
-			t.Fatal(err)
-		}
+		s, err = logstore.Open(logstore.Options{Dir: dir})
+		must(t, err)
 		for _, st := range s.Groups() {
 			if (st.Err != nil) != (st.Group == 2) {
 				t.Errorf("run %d: group %d: %v", run, st.Group, st.Err)
@@ -343,17 +309,12 @@ func TestQuarantineStays(t *testing.T) {
 			t.Errorf("run %d: update of a quarantined group: %v", run, err)
 		}
 		u := wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: wire.Term(run + 2)}}
-		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit([]wire.LogUpdate{u}))
 		s.Close()
 	}
-	if s, err = logstore.Open(logstore.Options{Dir: dir}); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Commit([]wire.LogUpdate{{Group: 2, Drop: true}}); err != nil {
-		t.Fatal(err)
-	}
+	s, err = logstore.Open(logstore.Options{Dir: dir})
+	must(t, err)
+	must(t, s.Commit([]wire.LogUpdate{{Group: 2, Drop: true}}))
 	s.Close()
 	// The file stays damaged until it is removed, but that affects no group any more.
 	err = logstore.Verify(dir, func(f logstore.Finding) {
@@ -422,9 +383,7 @@ func entriesIn(t *testing.T, dir string, n wire.Index) (found int) {
 	var all []byte
 	for _, name := range names {
 		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		all = append(all, b...)
 	}
 	for i := range n {
@@ -439,9 +398,7 @@ func entriesIn(t *testing.T, dir string, n wire.Index) (found int) {
 func corruptText(t *testing.T, name string, text []byte) {
 	t.Helper()
 	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	n := 0
 	for at := 0; at+len(text) <= len(b); at++ {
 		if string(b[at:at+len(text)]) == string(text) {
@@ -452,9 +409,7 @@ func corruptText(t *testing.T, name string, text []byte) {
 	if n == 0 {
 		t.Fatalf("%s does not hold %q", name, text)
 	}
-	if err := os.WriteFile(name, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(name, b, 0o600))
 }
 
 // TestLostEnd: the last commit vanishes, once through the element count of its page, and once with its meta page, in which case
@@ -476,13 +431,9 @@ func TestLostEnd(t *testing.T) {
 		copyDir(t, dir, damagedDir)
 		name := filepath.Join(damagedDir, filepath.Base(name))
 		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		b[at]-- // a count of 5 blobs becomes one of 4
-		if err := os.WriteFile(name, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(name, b, 0o600))
 		s, err := logstore.Open(logstore.Options{Dir: damagedDir})
 		var damage *logstore.CorruptionError
 		if !errors.As(err, &damage) || len(damage.Groups) != 0 {
@@ -509,18 +460,12 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	name := segmentFiles(t, dir)[0]
 	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	second := root + 16 + 16 // after the page's header and the first element: flags, where the key is, its length, the value's
 	b[second+int64(binary.NativeEndian.Uint32(b[second+4:]))] = 0x7f
-	if err := os.WriteFile(name, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(name, b, 0o600))
 	damaged := map[wire.GroupID]bool{}
-	if err := logstore.Verify(dir, func(f logstore.Finding) { damaged[f.Group] = true }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, logstore.Verify(dir, func(f logstore.Finding) { damaged[f.Group] = true }))
 	if !damaged[1] || !damaged[2] {
 		t.Errorf("damaged: %v", damaged)
 	}

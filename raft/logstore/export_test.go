@@ -182,9 +182,7 @@ func (s *Store) Quiesce() { s.housekeeper.work.Wait() }
 func (s *Store) Flush(t testing.TB) {
 	t.Helper()
 	s.Quiesce()
-	if err := s.TryFlush(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.TryFlush())
 }
 
 // TryFlush moves the backlog to bbolt.
@@ -208,26 +206,20 @@ func ActiveDB(s *Store) *bolt.DB { return s.writer.segment.source.active.db }
 func RewriteMarker(t *testing.T, path string, version uint64) {
 	t.Helper()
 	db, err := bolt.Open(path, 0o600, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer db.Close()
 	err = db.Update(func(tx *bolt.Tx) error {
 		num, _ := segmentNumber(filepath.Base(path))
 		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, segment: num, base: 1}))
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 }
 
 // BlobsRoot is where in the file at path the root page of the blobs begins, and where its newest meta page.
 func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 	t.Helper()
 	p, err := openSealed(osFiles{}, path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer p.Close()
 	pg, ok, err := p.Bucket(bucketBlobs)
 	if err != nil || !ok {

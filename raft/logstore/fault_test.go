@@ -36,18 +36,14 @@ func newGroup(g wire.GroupID) wire.LogUpdate {
 func openStore(t testing.TB, o logstore.Options) *logstore.Store {
 	t.Helper()
 	s, err := logstore.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { s.Close() })
 	return s
 }
 
 func mustCommit(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
 	t.Helper()
-	if err := s.Commit(batch); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Commit(batch))
 }
 
 // failWrites puts /dev/full, where every write fails with ENOSPC, in the place of the descriptor on which path
@@ -68,12 +64,8 @@ func failWrites(t *testing.T, path string) (repair func()) {
 		testenv.Require(t, err == nil, "/dev/full: %v", err)
 		defer full.Close()
 		saved, err := syscall.Dup(fd)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := syscall.Dup3(int(full.Fd()), fd, syscall.O_CLOEXEC); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, syscall.Dup3(int(full.Fd()), fd, syscall.O_CLOEXEC))
 		return func() {
 			if err := syscall.Dup3(saved, fd, syscall.O_CLOEXEC); err != nil {
 				t.Error(err)
@@ -188,9 +180,7 @@ func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	dir := t.TempDir()
 	openStore(t, logstore.Options{Dir: dir}).Close()
 	lock := filepath.Join(dir, "lock")
-	if err := errors.Join(os.Remove(lock), os.Mkdir(lock, 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(os.Remove(lock), os.Mkdir(lock, 0o700)))
 	if err := logstore.Verify(dir, func(f logstore.Finding) { t.Error(f) }); err != nil {
 		t.Error(err)
 	}
@@ -206,15 +196,11 @@ func TestReopenLeavesNothing(t *testing.T) {
 	before := leak.Open(t)
 	for i := range wire.Index(100) {
 		s, err := logstore.Open(logstore.Options{Dir: dir})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if i%2 == 0 {
 			mustCommit(t, s, appendEntry(1, i/2+1, 10))
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 	}
 	before.Check(t)
 	if names := segmentFiles(t, dir); len(names) > 3 {
@@ -229,9 +215,7 @@ func TestFilesArePrivateAndForeignOnesStay(t *testing.T) {
 	s := openStore(t, logstore.Options{Dir: dir})
 	mustCommit(t, s, newGroup(1))
 	stray := filepath.Join(dir, "README")
-	if err := os.WriteFile(stray, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(stray, nil, 0o644))
 	names, _ := filepath.Glob(filepath.Join(dir, "*"))
 	for _, name := range append(names, dir) {
 		info, err := os.Stat(name)
@@ -333,9 +317,7 @@ func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
 		s, err := logstore.Open(logstore.Options{Dir: dir}) // stays open, because Close flushes to bbolt
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		mustCommit(t, s, newGroup(1))
 		for i := range 7 { // these make the journal grow
 			mustCommit(t, s, appendEntry(1, wire.Index(i+1), 80<<10))
@@ -355,9 +337,7 @@ func TestSyncs(t *testing.T) {
 			t.Fatalf("the traced child: %v\n%s", err, out)
 		}
 		calls, err := os.ReadFile(trace)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		syncs[n], writes[n] = bytes.Count(calls, []byte("sync(")), bytes.Count(calls, []byte("pwrite64("))
 	}
 	if s, w := syncs[60]-syncs[10], writes[60]-writes[10]; s != 50 || w != 50 {
@@ -411,9 +391,7 @@ func TestFailedWriteScansNothing(t *testing.T) {
 	first := appendEntry(1, 1, 40<<10)
 	mustCommit(t, s, newGroup(1), first)
 	b, err := os.ReadFile(s.ActivePath())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	corrupt(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
 	defer failWrites(t, s.ActivePath())()
 	if err := s.Commit([]wire.LogUpdate{appendEntry(1, 2, 200<<10)}); err == nil {

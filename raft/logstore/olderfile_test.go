@@ -16,9 +16,7 @@ func TestOlderSealedFile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ok := func(err error) {
 				t.Helper()
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 			}
 			opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
 			s, err := Open(opts)
@@ -68,30 +66,20 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 	left := map[string][]byte{}
 	for n := uint32(1); n <= 5; n++ {
 		s, err := Open(opts) // each start writes to a new file, and the one before is not needed any more
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		err = s.Commit([]wire.LogUpdate{{
 			Group: 1, Create: n == 1, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}},
 			SetHardState: true, HardState: wire.HardState{Term: wire.Term(n)},
 		}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		path := s.writer.segment.path
 		if err = s.Close(); err == nil && n%2 == 1 {
 			left[path], err = os.ReadFile(path)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 	}
 	for path, content := range left {
-		if err := os.WriteFile(path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(path, content, 0o600))
 	}
-	if err := Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }))
 }

@@ -14,7 +14,7 @@ import (
 
 const firstFile, firstJournal = "g-000001.db", "g-000001.journal"
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

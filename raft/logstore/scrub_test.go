@@ -257,18 +257,13 @@ func corrupt(t *testing.T, dir string, data []byte) {
 	hit := false
 	for _, name := range segmentFiles(t, dir) {
 		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		f, err := os.OpenFile(name, os.O_WRONLY, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for at := bytes.Index(b, data); at >= 0; at = bytes.Index(b, data) {
 			hit, b[at] = true, b[at]^1
-			if _, err := f.WriteAt(b[at:at+1], int64(at)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := f.WriteAt(b[at:at+1], int64(at))
+			must(t, err)
 		}
 		f.Close()
 	}
@@ -289,18 +284,14 @@ func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	name := s.ActivePath()
 	root, _ := logstore.BlobsRoot(t, name)
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer f.Close()
 	element := make([]byte, 4)
 	third := root + 16 + 2*16 // as in TestDamagedKeyHidesNoGroup
-	if _, err := f.ReadAt(element, third+4); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := f.WriteAt([]byte{0x7f}, third+int64(binary.NativeEndian.Uint32(element))); err != nil {
-		t.Fatal(err)
-	}
+	_, err = f.ReadAt(element, third+4)
+	must(t, err)
+	_, err = f.WriteAt([]byte{0x7f}, third+int64(binary.NativeEndian.Uint32(element)))
+	must(t, err)
 	res, err := s.Scrub(t.Context(), unpaced)
 	if err != nil || !res.Renewed || len(res.Damaged) != 0 {
 		t.Fatalf("%+v, %v", res, err)

@@ -11,17 +11,11 @@ import (
 // A key that was corrupted into an earlier sequence must not hide the intact blob of that sequence.
 func TestCorruptKeyHidesNoEarlierBlob(t *testing.T) {
 	s, err := Open(Options{Dir: t.TempDir()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, s.Commit([]wire.LogUpdate{{Group: 1, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}}))
 	s.Close()
 	p, err := openSealed(s.opts.files, filepath.Join(s.opts.Dir, segmentName(1)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer p.Close()
 	intactLocation := boltfile.Place{Off: 100, N: 50}
 	p.recordBlob(sequenceKey(2), intactLocation)

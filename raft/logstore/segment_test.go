@@ -32,9 +32,7 @@ func TestPreparationFails(t *testing.T) {
 	files, dir := &fullFiles{}, t.TempDir()
 	files.full.Store(true)
 	s, err := Open(Options{Dir: dir, files: files})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	batch := []wire.LogUpdate{{Group: 1, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}}
 	for range 3 {
 		if err := s.Commit(batch); !errors.Is(err, wire.ErrNoSpace) {
@@ -62,15 +60,11 @@ func TestFailedReclaimLeavesNoDrain(t *testing.T) {
 			drains.Add(1)
 		}
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer s.Close()
 	commit := func(u wire.LogUpdate) {
 		t.Helper()
-		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit([]wire.LogUpdate{u}))
 	}
 	grow := func(id wire.GroupID, at wire.Index) {
 		commit(wire.LogUpdate{

@@ -36,15 +36,11 @@ func TestPowerCut(t *testing.T) {
 			drained++ // recorded by Commit, which is called here
 		}
 	}}.WithFiles(files))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	rng := rand.New(rand.NewPCG(4, 4))
 	model := logstoretest.NewModel(3)
 	for step := range steps {
-		if err := s.Commit(model.Batch(5)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Commit(model.Batch(5)))
 		acked.Add(1)
 		s.Quiesce()
 		if err := recoversTo(t, filesAfterPowerCut(t, files, dir), step+1, step+1); err != nil {
@@ -59,9 +55,7 @@ func TestPowerCut(t *testing.T) {
 		}
 		cuts = nil
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Close())
 	if drained < 3 {
 		t.Errorf("%d files were drained in %d commits", drained, steps)
 	}

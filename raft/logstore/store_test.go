@@ -34,9 +34,7 @@ func appendUpdate(g wire.GroupID, term wire.Term, es []wire.Entry) wire.LogUpdat
 func open(t testing.TB, o Options) *Store {
 	t.Helper()
 	s, err := Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := s.Close(); err != nil {
 			t.Error(err)
@@ -47,9 +45,7 @@ func open(t testing.TB, o Options) *Store {
 
 func commit(t testing.TB, s *Store, batch ...wire.LogUpdate) {
 	t.Helper()
-	if err := s.Commit(batch); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.Commit(batch))
 }
 
 func TestCommittedEntriesSurviveAReopen(t *testing.T) {
@@ -73,9 +69,7 @@ func TestCommittedEntriesSurviveAReopen(t *testing.T) {
 			}
 		}
 		t.Logf("%+v", s.Stats())
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, s.Close())
 	}
 	s := open(t, Options{Dir: dir, RotateBytes: 1 << 16})
 	if _, err := s.Entries(7, nil, 501, 502, 1); !errors.Is(err, wire.ErrUnavailable) {

@@ -43,9 +43,7 @@ func TestFailedReadIsNoDamage(t *testing.T) {
 // failMetaPages puts a directory, which cannot be read, in the place of the descriptor through which the meta pages are checked.
 func failMetaPages(t *testing.T, s *logstore.Store) (heal func()) {
 	dir, err := os.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	restore := s.SwapMetaFile(dir)
 	return func() {
 		restore()
@@ -56,9 +54,7 @@ func failMetaPages(t *testing.T, s *logstore.Store) (heal func()) {
 // failMapping makes all pages of bbolt's mapping fault but the two meta pages, as the kernel does when it cannot read them.
 func failMapping(t *testing.T, s *logstore.Store) (heal func()) {
 	info, err := os.Stat(s.ActivePath())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	const meta = 2 * boltfile.PageSize
 	testenv.Require(t, os.Getpagesize() <= meta, "pages of memory that are no larger than the meta pages")
 	protect := func(access uintptr) {

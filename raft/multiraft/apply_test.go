@@ -91,12 +91,8 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 		full.Store(false)
 		want, _ := leader.engine.GroupStatus(1)
 		w, err := follower.engine.Watch(1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := w.Wait(timeoutCtx(time.Minute), want.Commit); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, w.Wait(timeoutCtx(time.Minute), want.Commit))
 		same := func(a, b Command) bool {
 			return a.Index == b.Index && a.Term == b.Term && string(a.Data) == string(b.Data)
 		}

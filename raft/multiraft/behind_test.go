@@ -159,9 +159,7 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
 		e := c.leaderOf(1, 1).engine
 		mustPropose(t, e, 1, "a")
-		if err := e.Change(timeoutCtx(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, e.Change(timeoutCtx(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)))
 		for n := 0; e.stats.promotions.Load() == 0; n++ {
 			if n == 5000 {
 				t.Fatal("it is still a learner")

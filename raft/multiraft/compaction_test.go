@@ -38,9 +38,7 @@ func TestDropTail(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		s, err := n.engine.MakeSnapshot(timeoutCtx(time.Minute), 1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		n.engine.DropTail(1)
 		waitFor(t, "the log to begin after the snapshot", func() bool { return n.firstIndex(1) == s.Index+1 })
 	})

@@ -217,9 +217,7 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 		defer c.killAll()
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
 		var tries atomic.Int64
@@ -254,9 +252,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		defer c.killAll()
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
 		gate := make(chan struct{})
@@ -298,9 +294,7 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 		n := c.nodes[3]
 		for _, g := range c.groups {
 			if l := c.leader(g); l.id == 3 {
-				if err := l.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, l.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
 		var full atomic.Bool
@@ -319,14 +313,10 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 		})
 		for range 4 {
 			l := c.leaderOf(2, 1, 2)
-			if err := l.engine.TransferLeader(timeoutCtx(time.Minute), 2, 3-l.id); err != nil {
-				t.Fatal(err)
-			}
+			must(t, l.engine.TransferLeader(timeoutCtx(time.Minute), 2, 3-l.id))
 			time.Sleep(500 * time.Millisecond)
 		}
-		if err := n.engine.Err(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, n.engine.Err())
 		leads, _ := c.leaderOf(2, 1, 2).engine.GroupStatus(2)
 		if s, _ := n.log.State(2); s.HardState.Term != leads.Term {
 			t.Errorf("term %d on the disk of node 3, the group is in term %d", s.HardState.Term, leads.Term)

@@ -67,9 +67,7 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 		defer c.killAll()
 		for _, g := range c.groups {
 			if n := c.leader(g); n.id == 3 {
-				if err := n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
 			}
 		}
 		full := c.nodes[3]
@@ -107,9 +105,7 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 		defer c.killAll()
 		full := c.leader(1)
 		if n := c.leader(2); n == full {
-			if err := n.engine.TransferLeader(timeoutCtx(time.Minute), 2, c.other(n).id); err != nil {
-				t.Fatal(err)
-			}
+			must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), 2, c.other(n).id))
 		}
 		time.Sleep(10 * time.Second)
 		full.log.onCommit(onlyReserve)

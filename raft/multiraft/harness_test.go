@@ -14,6 +14,14 @@ import (
 	"flotilla/raft/wire"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // network connects engines of one process. Without a delay a Send is a call of the receiver.
 type network struct {
 	delay time.Duration
@@ -290,9 +298,7 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 		c.config(&cfg)
 	}
 	e, err := New(cfg)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	must(c.t, err)
 	n.engine = e
 	n.machines = map[wire.GroupID]*recordingMachine{}
 	for _, g := range c.groups {
@@ -306,9 +312,7 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 				m = own
 			}
 		}
-		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.validate, QuickVet: c.quickValidate, Referable: c.mayRefer}); err != nil {
-			c.t.Fatal(err)
-		}
+		must(c.t, e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.validate, QuickVet: c.quickValidate, Referable: c.mayRefer}))
 	}
 	return n
 }

@@ -280,17 +280,13 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	n := c.nodes[1]
 	h.lead(n)
 	w, err := n.engine.Watch(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if w.Applied() != 1 { // the no-op
 		t.Fatalf("applied %d after the no-op", w.Applied())
 	}
 	g := n.engine.lookup(1)
 	change := n.engine.newProposal(g, nil, new(wire.OneChange(wire.ChangeAddLearner, 9)))
-	if err := g.reserve(change.cost); err != nil {
-		t.Fatal(err)
-	}
+	must(t, g.reserve(change.cost))
 	g.w.inbox.propose(change)
 	done := h.propose(n, 1, "after")
 	var learners []wire.NodeID
@@ -324,9 +320,7 @@ func TestWatcher(t *testing.T) {
 		n := c.leader(1)
 		gate := make(chan struct{})
 		w, err := n.engine.Watch(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		n.machines[1].onApply = func(batch []Command) error {
 			<-gate
 			if w.Applied() >= batch[0].Index {
@@ -369,9 +363,8 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 		slow.machines[1].onApply = func([]Command) error { <-gate; return nil }
 		big := make([]byte, 1<<20)
 		for i := range 30 {
-			if _, err := leader.engine.Propose(timeoutCtx(time.Second), 1, append(big, byte(i))); err != nil {
-				t.Fatal(err)
-			}
+			_, err := leader.engine.Propose(timeoutCtx(time.Second), 1, append(big, byte(i)))
+			must(t, err)
 			for _, g := range []wire.GroupID{2, 3, 4} {
 				c.leader(g)
 				mustPropose(t, slow.engine, g, "x")

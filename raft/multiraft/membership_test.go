@@ -68,9 +68,7 @@ func TestVotersAreExchanged(t *testing.T) {
 			{Kind: wire.ChangeRemove, Node: others[0].id}, {Kind: wire.ChangeRemove, Node: others[1].id},
 		}}
 		asked := others[3].engine
-		if err := asked.Change(timeoutCtx(10*time.Second), 1, set); err != nil {
-			t.Fatal(err)
-		}
+		must(t, asked.Change(timeoutCtx(10*time.Second), 1, set))
 		time.Sleep(time.Second)
 		for _, n := range []*node{leader, others[2], others[3]} {
 			s, _ := n.engine.GroupStatus(1)
@@ -98,9 +96,7 @@ func TestRemovedNodeIsNotified(t *testing.T) {
 		leader := c.leader(1)
 		removed := c.other(leader)
 		c.net.isolate(removed.id, true)
-		if err := leader.engine.Change(timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeRemove, removed.id)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, leader.engine.Change(timeoutCtx(10*time.Second), 1, wire.OneChange(wire.ChangeRemove, removed.id)))
 		time.Sleep(5 * time.Second)
 		before, _ := leader.engine.GroupStatus(1)
 		c.net.isolate(removed.id, false)
@@ -126,17 +122,11 @@ func TestMembershipAheadOfTheStore(t *testing.T) {
 	err := log.Commit([]wire.LogUpdate{{Group: 0, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}, Entries: []wire.Entry{
 		{Index: 1, Term: 1, Kind: wire.EntryEmpty}, {Index: 2, Term: 1, Kind: wire.EntryChange, Data: ch},
 	}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	e, err := New(Config{Self: 1, Log: log, Transport: c.net.transport(1)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer e.Kill()
-	if err := e.AddGroup(GroupConfig{ID: 0, Machine: &recordingMachine{}, Applied: 2}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, e.AddGroup(GroupConfig{ID: 0, Machine: &recordingMachine{}, Applied: 2}))
 	if s, _ := e.GroupStatus(0); len(s.Voters) != 3 {
 		t.Errorf("voters %v, the machine has applied the change that adds 3", s.Voters)
 	}

@@ -62,9 +62,8 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 		read := func(n int) time.Duration {
 			began := time.Now()
 			for range n {
-				if _, err := leader.Query(timeoutCtx(time.Second), 1, nil); err != nil {
-					t.Fatal(err)
-				}
+				_, err := leader.Query(timeoutCtx(time.Second), 1, nil)
+				must(t, err)
 				synctest.Wait()
 			}
 			return time.Since(began)

@@ -233,9 +233,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 		for _, g := range c.groups {
 			leader := c.leader(g)
 			if leader.id != 1 {
-				if err := leader.engine.TransferLeader(timeoutCtx(time.Second), g, 1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, leader.engine.TransferLeader(timeoutCtx(time.Second), g, 1))
 			}
 		}
 		e := c.nodes[1].engine

@@ -140,9 +140,7 @@ func TestCancelledParkedReadsArePruned(t *testing.T) {
 		defer c.killAll()
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for range 1000 {
 			wantCode(t, w.Wait(timeoutCtx(time.Millisecond), 1000), wire.CodeTimeout)
 		}

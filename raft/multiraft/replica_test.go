@@ -53,9 +53,7 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 			machines[victim.id] = machine
 			cfg := GroupConfig{ID: 1, Machine: machine, Since: s.Members.Index}
 			for range 2 { // twice does no harm
-				if err := victim.engine.CreateGroup(timeoutCtx(10*time.Second), cfg, origin); err != nil {
-					t.Fatal(err)
-				}
+				must(t, victim.engine.CreateGroup(timeoutCtx(10*time.Second), cfg, origin))
 			}
 			r := mustProposeSoon(t, leader.engine, 1)
 			w, _ := victim.engine.Watch(1)
@@ -83,13 +81,9 @@ func removeUnderLoad(t *testing.T, c *cluster, victim *node, round int) {
 		go func() { _, err := victim.engine.Query(timeoutCtx(10*time.Second), 1, nil); ends <- err }()
 	}
 	w, err := victim.engine.Watch(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	go func() { ends <- w.Wait(timeoutCtx(time.Minute), 1<<40) }()
-	if err := victim.engine.RemoveGroup(timeoutCtx(10*time.Second), 1); err != nil {
-		t.Fatal(err)
-	}
+	must(t, victim.engine.RemoveGroup(timeoutCtx(10*time.Second), 1))
 	for range 61 {
 		if err := <-ends; err != nil {
 			wantNilOrCode(t, err, wire.CodeUnknownGroup, wire.CodeUnknownOutcome, wire.CodeNoLeader, wire.CodeNotLeader, wire.CodeNotApplied)
@@ -138,12 +132,8 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		left := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
-		if err := n.snaps.Save(9, left, func(io.Writer) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
-		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 9); err != nil {
-			t.Fatal(err)
-		}
+		must(t, n.snaps.Save(9, left, func(io.Writer) error { return nil }))
+		must(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 9))
 		if s, _, ok := n.snaps.Newest(9); ok {
 			t.Errorf("the snapshot at %d is still there", s.Index)
 		}
@@ -158,16 +148,12 @@ func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		at := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
-		if err := n.engine.LayGroup(timeoutCtx(time.Second), 9, at); err != nil {
-			t.Fatal(err)
-		}
+		must(t, n.engine.LayGroup(timeoutCtx(time.Second), 9, at))
 		if _, exists := n.log.State(9); !exists {
 			t.Fatal("there is no log: this test would check nothing")
 		}
 		for range 2 { // twice does no harm
-			if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 9); err != nil {
-				t.Fatal(err)
-			}
+			must(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 9))
 			if _, exists := n.log.State(9); exists {
 				t.Error("the log is still there")
 			}
@@ -184,9 +170,7 @@ func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		n.engine.lookup(1).quarantine(errors.New("found out"))
-		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 1))
 		if s := n.engine.Stats(); s.Quarantined != 0 || s.Led != 0 {
 			t.Errorf("%+v", s)
 		}

@@ -20,9 +20,7 @@ func (n *node) reopen(t *testing.T, pace func(int) error) {
 		n.machines[1] = &recordingMachine{}
 		return GroupConfig{ID: 1, Machine: n.machines[1]}
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 }
 
 func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {

@@ -107,9 +107,7 @@ func TestCloseHandsOver(t *testing.T) {
 		leaving := c.leader(1)
 		time.Sleep(heartbeat - time.Since(started)%heartbeat + time.Millisecond) // no tick is near
 		began := time.Now()
-		if err := leaving.engine.Close(timeoutCtx(10 * time.Second)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, leaving.engine.Close(timeoutCtx(10*time.Second)))
 		if took := time.Since(began); took > 50*time.Millisecond {
 			t.Errorf("close took %v", took)
 		}
@@ -139,9 +137,7 @@ func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
 		c.start(1)
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		e.Kill()
 		e.closing.Store(false) // as the caller saw it
 		_, err = e.Propose(context.Background(), 1, nil)

@@ -398,12 +398,8 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 			e.makeSnapshot(g+1, true, func(wire.Snapshot, error) {})
 			time.Sleep(time.Second)
 		}
-		if err := e.RemoveGroup(timeoutCtx(time.Minute), 2); err != nil {
-			t.Fatal(err)
-		}
-		if err := e.CreateGroup(timeoutCtx(time.Minute), GroupConfig{ID: 3, Machine: machine(1)}, wire.Membership{Voters: []wire.NodeID{1}}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, e.RemoveGroup(timeoutCtx(time.Minute), 2))
+		must(t, e.CreateGroup(timeoutCtx(time.Minute), GroupConfig{ID: 3, Machine: machine(1)}, wire.Membership{Voters: []wire.NodeID{1}}))
 		time.Sleep(3 * time.Minute)
 		if s, _, ok := c.nodes[1].snaps.Newest(2); ok {
 			t.Errorf("the replica that was ended has left the snapshot at %d", s.Index)

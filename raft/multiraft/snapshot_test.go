@@ -19,9 +19,7 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		for _, n := range c.nodes {
 			w, _ := n.engine.Watch(1)
-			if err := w.Wait(timeoutCtx(time.Minute), last.Index); err != nil {
-				t.Fatal(err)
-			}
+			must(t, w.Wait(timeoutCtx(time.Minute), last.Index))
 			waitFor(t, "five snapshots at each node", func() bool { return len(n.snaps.saved()) >= 5 })
 			waitFor(t, "a log that was compacted", func() bool { return n.firstIndex(1) > 100 })
 			if s, _, _ := n.snaps.Newest(1); n.firstIndex(1) > s.Index+1 {
@@ -90,9 +88,7 @@ func TestSnapshotToANewLearner(t *testing.T) {
 		defer c.killAll()
 		victim := c.other(c.leader(1))
 		mustChange(t, c.leader(1), wire.OneChange(wire.ChangeRemove, victim.id))
-		if err := victim.engine.RemoveGroup(timeoutCtx(time.Minute), 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, victim.engine.RemoveGroup(timeoutCtx(time.Minute), 1))
 		last := proposeMany(t, c.leaderOf(1, c.others(victim.id)...).engine, 1, 200)
 		leader := c.leaderOf(1, c.others(victim.id)...)
 		waitFor(t, "a compacted log", func() bool { return leader.firstIndex(1) > 100 })
@@ -100,9 +96,7 @@ func TestSnapshotToANewLearner(t *testing.T) {
 		s, _ := leader.engine.GroupStatus(1)
 		victim.machines[1] = &recordingMachine{}
 		cfg := GroupConfig{ID: 1, Machine: victim.machines[1], Since: s.Members.Index}
-		if err := victim.engine.CreateGroup(timeoutCtx(time.Minute), cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, victim.engine.CreateGroup(timeoutCtx(time.Minute), cfg, wire.Membership{Voters: []wire.NodeID{1, 2, 3}}))
 		waitFor(t, "the learner is a voter", func() bool {
 			s, _ := victim.engine.GroupStatus(1)
 			return slices.Contains(s.Voters, victim.id) && s.Applied >= last.Index
@@ -225,9 +219,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 		var end wire.Index
 		for range 100 { // more than a tail of entries without commands
 			at, err := n.engine.Barrier(t.Context(), 1)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			end = at
 		}
 		s, err := n.engine.MakeSnapshot(t.Context(), 1)
@@ -239,9 +231,8 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 			t.Errorf("the log begins at %d, the machine was given %d last", first, last)
 		}
 		proposeMany(t, n.engine, 1, 1)
-		if _, err := n.engine.MakeSnapshot(t.Context(), 1); err != nil {
-			t.Fatal(err)
-		}
+		_, err = n.engine.MakeSnapshot(t.Context(), 1)
+		must(t, err)
 		waitFor(t, "a log that begins behind it", func() bool { return n.firstIndex(1) > last+1 })
 	})
 }
@@ -348,9 +339,7 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 || c.leaderNow(1) != leader })
 		if c.leaderNow(1) == leader {
 			third := c.nodes[6-leader.id-behind.id]
-			if err := leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, third.id); err != nil {
-				t.Fatal(err)
-			}
+			must(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, third.id))
 			waitFor(t, "the end of the transfer of who leads no more", func() bool { return leader.courier.running() == 0 })
 		}
 		now := c.leader(1)

@@ -43,9 +43,7 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	log := newMemLog()
 	log.create(1, wire.Membership{Voters: []wire.NodeID{1}})
 	err := log.Commit([]wire.LogUpdate{{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 2}, Entries: []wire.Entry{{Index: 1, Term: 1}}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	state, _ := log.State(1)
 	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, ctx: t.Context()}
 	for record, refused := range map[RestoreNote]bool{{1, 1, false}: false, {1, 2, false}: true, {1, 1, true}: true} {

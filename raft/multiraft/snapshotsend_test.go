@@ -43,9 +43,7 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		time.Sleep(10 * time.Second) // of fake time, until no snapshot is being made
-		if err := leader.snaps.Drop(1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, leader.snaps.Drop(1))
 		c.net.isolate(behind.id, false)
 		waitFor(t, "a new snapshot", func() bool { _, made := leader.snaps.get(1); return made })
 		time.Sleep(time.Millisecond) // lets all nodes become idle

@@ -63,12 +63,8 @@ func newStepped(t *testing.T) *steppedCluster {
 		log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2, 3}})
 		n := &steppedNode{c: c, id: id, machine: &echoMachine{}}
 		s, err := NewStepper(Config{Self: id, Workers: 1, Log: log, Transport: n, Seed: uint64(id)}, n.forward)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Engine().AddGroup(GroupConfig{ID: 1, Machine: n.machine}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
+		must(t, s.Engine().AddGroup(GroupConfig{ID: 1, Machine: n.machine}))
 		n.s = s
 		c.nodes = append(c.nodes, n)
 	}

@@ -24,9 +24,7 @@ func (c fromMachine) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(10
 func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
 	for name, memory := range map[string]int64{"the pool is full": 1 << 30, "memory is short": 16 * connMemory} {
 		cfg, all := Config{Passwords: true}, budget.New(memory)
-		if err := cfg.complete(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, cfg.complete())
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
 		accounts := map[flotilla.GroupID]*budget.Account{0: all.Account(), anonymousGroup: all.Account()}
 		l.maxAnonymous, l.memory = 32, func(id flotilla.GroupID) *budget.Account { return accounts[id] }

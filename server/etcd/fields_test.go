@@ -21,17 +21,21 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // etcdMessages returns the descriptors of etcd's messages: those of its API module, and an extract of those of its server module.
 func etcdMessages(t *testing.T) (messages []*descriptorpb.DescriptorProto) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/server.txtpb")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var set descriptorpb.FileDescriptorSet
-	if err := prototext.Unmarshal(text, &set); err != nil {
-		t.Fatal(err)
-	}
+	must(t, prototext.Unmarshal(text, &set))
 	for _, m := range []proto.Message{&pb.PutRequest{}, &mvccpb.KeyValue{}, &authpb.User{}} {
 		set.File = append(set.File, protodesc.ToFileDescriptorProto(m.ProtoReflect().Descriptor().ParentFile()))
 	}
@@ -49,9 +53,7 @@ func namedFields(t *testing.T) *types.Scope {
 	var files []*ast.File
 	for _, path := range paths {
 		file, err := parser.ParseFile(positions, path, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		files = append(files, file)
 	}
 	pkg, err := new(types.Config).Check("etcdfield", positions, files, nil)

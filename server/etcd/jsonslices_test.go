@@ -35,9 +35,7 @@ func TestLargeMessagesBecomeTheSameJSONInSlices(t *testing.T) {
 	} {
 		message, _ := proto.Marshal(m)
 		want, err := translate(m.ProtoReflect(), message)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for _, part := range []int{len(message), 1001} {
 			var got longestWrite
 			err := writeJSONOf(&got, m.ProtoReflect(), slices.Collect(slices.Chunk(message, part)))

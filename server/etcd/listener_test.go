@@ -16,9 +16,7 @@ import (
 // pipeServer serves gRPC without a host, and returns a function that connects to it.
 func pipeServer(t *testing.T) (dial func() net.Conn) {
 	s := &Server{cfg: Config{Plain: true}}
-	if err := s.cfg.complete(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.cfg.complete())
 	socket := newConnQueue(&net.TCPAddr{})
 	l, server := newListener(t.Context(), socket, &s.cfg, nil), s.newGRPC()
 	go l.run()
@@ -76,9 +74,7 @@ func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
 func TestPlainHTTPIsToldToUseTLS(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var cfg Config
-		if err := cfg.complete(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, cfg.complete())
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
 		for _, method := range []string{"GET", "POST", "DELETE"} {
 			near, far := net.Pipe()

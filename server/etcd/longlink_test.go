@@ -80,9 +80,7 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 			c, err := socket.Dial()
 			return slow(t.Context(), c), err
 		}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer time.Sleep(time.Second) // for the writes that are in progress
 	defer client.Close()
 	defer server.GracefulStop()
@@ -90,9 +88,8 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 		time.Sleep(time.Minute) // of fake time; the client would count it as round trip if its ping were held
 		began := time.Now()
 		for _, size := range burst {
-			if _, err := pb.NewKVClient(client).Range(t.Context(), &pb.RangeRequest{Limit: size}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := pb.NewKVClient(client).Range(t.Context(), &pb.RangeRequest{Limit: size})
+			must(t, err)
 		}
 		took = append(took, int(time.Since(began)/roundTrip))
 	}

@@ -9,12 +9,8 @@ import (
 // It lowers the limit of the whole process for a moment, so it must not be parallel.
 func TestLimitsFollowTheLimitOnOpenFiles(t *testing.T) {
 	var usual syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &usual); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: usual.Max}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &usual))
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: usual.Max}))
 	defer func() {
 		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &usual); err != nil {
 			t.Error(err)
@@ -22,9 +18,7 @@ func TestLimitsFollowTheLimitOnOpenFiles(t *testing.T) {
 	}()
 	for _, c := range []struct{ asked, all, ofKeyspace int }{{0, 96, 48}, {1000, 96, 48}, {50, 50, DefaultLimits().KeyspaceConnections}} {
 		cfg := Config{Plain: true, Limits: Limits{Connections: c.asked}}
-		if err := cfg.complete(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, cfg.complete())
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
 		got := [3]int{cfg.Limits.Connections, cfg.Limits.KeyspaceConnections, l.maxHandshakes}
 		if want := [3]int{c.all, c.ofKeyspace, 32}; got != want {

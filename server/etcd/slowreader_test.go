@@ -41,9 +41,7 @@ func TestSlowReaderIsDisconnectedOnlyIfItStarvesOthers(t *testing.T) {
 			call.keyspace.tenant.Memory.Reservation().Count(size) // so that it holds more than the other in any case
 			response := call.keyspace.tenant.Memory.Reservation()
 			response.Count(size)
-			if err := call.sendReserved(encoded{make([]byte, size)}, response, func() {}); err != nil {
-				t.Fatal(err)
-			}
+			must(t, call.sendReserved(encoded{make([]byte, size)}, response, func() {}))
 			if c.read {
 				client.released()
 			}

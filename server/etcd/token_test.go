@@ -21,13 +21,9 @@ import (
 
 func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	load := func(b *pki.Bundle, err error) *pki.Credentials {
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		c, err := b.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		return c
 	}
 	ca, _ := pki.CreateCA("test")
@@ -35,9 +31,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 	own, peer, cluster := load(ca.IssueNode("test", 1, nil, time.Hour)), load(ca.IssueNode("test", 2, nil, time.Hour)), wire.ClusterID{1}
 	signedBy := func(signer *pki.Credentials) token {
 		issued := token{keyspace: "a", clusterID: 1<<63 | 1, user: "app", login: 5, issued: time.Now()}
-		if err := issued.sign(signer, cluster, 7); err != nil {
-			t.Fatal(err)
-		}
+		must(t, issued.sign(signer, cluster, 7))
 		parsed, _ := parseToken(issued.text())
 		return parsed
 	}

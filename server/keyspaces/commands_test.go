@@ -18,9 +18,8 @@ func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
 		var indexes []flotilla.Index
 		keys := []string{"first", "second", "third", "fourth"}
 		for _, key := range keys {
-			if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
-				t.Fatal(err)
-			}
+			_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)})
+			must(t, err)
 			index, _ := n.Keyspaces.Store().Lookup(id).Latest()
 			indexes = append(indexes, index)
 		}

@@ -22,9 +22,7 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 		kv, leases := pb.NewKVClient(c.Dial(1, "a")), pb.NewLeaseClient(c.Dial(1, "a"))
 		succeeds := func(_ any, err error) {
 			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 		}
 		wantLeasesAfter := func(headroom int64, wait time.Duration, want int) {
 			t.Helper()

@@ -32,9 +32,7 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		if err == nil {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}}})
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		await("in use", func(k protocol.KeyspaceStatus) bool {
 			put()
 			return k.Keys == 1 && k.Revision > 1 && k.SizeBytes > 100<<10 && k.WritesPerSecond > 0 && k.Watches == 1 && k.Alarm == ""

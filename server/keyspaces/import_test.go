@@ -17,13 +17,9 @@ func TestAnImportWithUsersPassesTheUpgradeGateFirst(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: 1, Auth: state.Auth{Revision: 3, Enabled: true}})
-		if err := errors.Join(w.User(state.User{Name: state.Root, Roles: []string{state.Root}}), w.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(w.User(state.User{Name: state.Root, Roles: []string{state.Root}}), w.Close()))
 		db, err := etcdfile.FromState(t.Context(), &stream, t.TempDir())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		defer db.Close()
 		c := etcdtest.Simulate(withTopLevel{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
 		_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)

@@ -24,15 +24,13 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 			survivor := leader%3 + 1
 			put := func(key string) {
 				command := mvccwire.Request(mvccwire.OpPut, mvccwire.AppendBytes(nil, 1, []byte(key)))
-				if _, err := c.Node(leader).Host.Group(id).Propose(t.Context(), command); err != nil {
-					t.Fatal(err)
-				}
+				_, err := c.Node(leader).Host.Group(id).Propose(t.Context(), command)
+				must(t, err)
 			}
 			if put("first-key"); snapshot {
 				time.Sleep(time.Second)
-				if _, err := c.Node(survivor).Host.Group(id).Snapshot(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				_, err := c.Node(survivor).Host.Group(id).Snapshot(t.Context())
+				must(t, err)
 			}
 			c.Kill(6 - leader - survivor)
 			put("last-key")

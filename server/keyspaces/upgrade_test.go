@@ -51,9 +51,7 @@ func startNearlyFull(t *testing.T, top level.Level) nearlyFull {
 	if err == nil {
 		_, err = k.client(k.noReplica).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), keptValue)})
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return k
 }
 
@@ -94,9 +92,8 @@ func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
 		message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
 		n := k.cluster.Node(k.noReplica)
 		for range 2 {
-			if _, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message)); err != nil {
-				t.Fatal(err)
-			}
+			_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message))
+			must(t, err)
 		}
 		if k.size() < 3*keptValue {
 			t.Errorf("the keyspace has %d bytes, and a replica of version 0.2 has three values", k.size())

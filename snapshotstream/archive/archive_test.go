@@ -31,9 +31,8 @@ func manifest() Manifest {
 func stateOf(t testing.TB, s *catalog.View) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if _, err := s.WriteState(&b); err != nil {
-		t.Fatal(err)
-	}
+	_, err := s.WriteState(&b)
+	must(t, err)
 	return b.Bytes()
 }
 
@@ -67,17 +66,14 @@ func cluster() *catalog.View {
 func snapshotOf(t testing.TB, id wire.GroupID, at wire.Index, body []byte) []byte {
 	t.Helper()
 	h, err := snapshotstream.HeaderOf(snapshotstream.State{Group: id, Index: at, Term: 5, Membership: members, Epoch: 9}, bytes.NewReader(body), snapshotstream.MinChunk)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var b bytes.Buffer
 	e, err := snapshotstream.NewEncoder(&b, h)
 	if err == nil {
 		_, err = e.Write(body)
 	}
-	if err = errors.Join(err, e.Close()); err != nil {
-		t.Fatal(err)
-	}
+	err = errors.Join(err, e.Close())
+	must(t, err)
 	return b.Bytes()
 }
 
@@ -109,13 +105,9 @@ func wholeArchive(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, manifest())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	fill(t, w)
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, w.Close())
 	if w.Bytes() != uint64(b.Len()) {
 		t.Errorf("%d bytes counted, %d written", w.Bytes(), b.Len())
 	}
@@ -126,9 +118,7 @@ func wholeArchive(t testing.TB) []byte {
 func TestRoundTrip(t *testing.T) {
 	b := wholeArchive(t)
 	r, err := NewReader(iotest.OneByteReader(bytes.NewReader(b)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if diff := cmp.Diff(manifest(), r.Manifest()); diff != "" {
 		t.Error(diff)
 	}
@@ -205,9 +195,7 @@ func TestWrongSnapshots(t *testing.T) {
 		"huge": {snapshotOf(t, 0, 20, make([]byte, catalog.MaxState+1)), ErrGroup},
 	} {
 		w, err := NewWriter(io.Discard, manifest())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if err := w.Close(); !errors.Is(err, ErrGroup) {
 			t.Errorf("closed without groups: %v", err)
 		}
@@ -219,9 +207,7 @@ func TestWrongSnapshots(t *testing.T) {
 	}
 	full := errors.New("no space")
 	w, err := NewWriter(&limitedWriter{capacity: 700, err: full}, manifest())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if _, err := w.Add(bytes.NewReader(all[0])); !errors.Is(err, full) || errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("a writer that fails: %v", err)
 	}
@@ -263,14 +249,10 @@ func TestFile(t *testing.T) {
 	create := func(p Policy) *File {
 		t.Helper()
 		f, err := Create(path, manifest(), p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		return f
 	}
-	if err := os.WriteFile(path+".flotilla-partial", []byte("of a crash"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(path+".flotilla-partial", []byte("of a crash"), 0o600))
 	f := create(Fresh)
 	if err := f.Commit(); !errors.Is(err, ErrGroup) {
 		t.Errorf("half of it: %v", err)
@@ -279,9 +261,7 @@ func TestFile(t *testing.T) {
 	f = create(Fresh)
 	fill(t, f.Writer)
 	absent()
-	if err := f.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Commit())
 	raw, err := os.ReadFile(path)
 	if info, _ := os.Stat(path); err != nil || !bytes.Equal(raw, wholeArchive(t)) || info.Mode() != 0o600 {
 		t.Fatalf("%d bytes, %v", len(raw), err)
@@ -294,9 +274,7 @@ func TestFile(t *testing.T) {
 	if err := errors.Join(f.Abort(), f.Abort()); err != nil {
 		t.Error(err)
 	}
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Remove(path))
 	first, second := create(Fresh), create(Fresh)
 	fill(t, first.Writer)
 	fill(t, second.Writer)
@@ -304,17 +282,13 @@ func TestFile(t *testing.T) {
 		t.Error("the other one's file was published")
 	}
 	absent()
-	if err := os.WriteFile(path, []byte("somebody's"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(path, []byte("somebody's"), 0o600))
 	if err := second.Commit(); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("over one that came meanwhile: %v", err)
 	}
 	f = create(Replace)
 	fill(t, f.Writer)
-	if err := f.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Commit())
 	if names, _ := filepath.Glob(path + "*"); len(names) != 1 {
 		t.Errorf("left behind: %v", names)
 	}
@@ -325,9 +299,7 @@ func TestOnlyFilesAreReplaced(t *testing.T) {
 	dir := t.TempDir()
 	pipe, link, target := filepath.Join(dir, "pipe"), filepath.Join(dir, "link"), filepath.Join(dir, "target")
 	err := errors.Join(syscall.Mkfifo(pipe, 0o600), os.WriteFile(target, []byte("somebody's"), 0o600), os.Symlink(target, link))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, path := range []string{pipe, dir} {
 		f, err := Create(path, manifest(), Replace)
 		if failed := (*fs.PathError)(nil); !errors.As(err, &failed) {
@@ -338,13 +310,9 @@ func TestOnlyFilesAreReplaced(t *testing.T) {
 		}
 	}
 	f, err := Create(link, manifest(), Replace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	fill(t, f.Writer)
-	if err := f.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Commit())
 	if raw, err := os.ReadFile(target); string(raw) != "somebody's" {
 		t.Errorf("what the link pointed at is %d bytes, %v", len(raw), err)
 	}

@@ -17,17 +17,13 @@ func BenchmarkArchive(b *testing.B) {
 	var out bytes.Buffer
 	write := func(to io.Writer) {
 		w, err := NewWriter(to, manifest())
-		if err != nil {
-			b.Fatal(err)
-		}
+		must(b, err)
 		for id, more := w.Next(); more; id, more = w.Next() {
 			if _, err := w.Add(bytes.NewReader(all[id])); err != nil {
 				b.Fatal(err)
 			}
 		}
-		if err := w.Close(); err != nil {
-			b.Fatal(err)
-		}
+		must(b, w.Close())
 	}
 	write(&out)
 	b.Run("write", func(b *testing.B) {

@@ -15,9 +15,7 @@ import (
 func TestAddAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a")
 	f, err := Create(path, manifest(), Fresh)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	all := streams(t)
 	torn := errors.New("torn")
 	for id, more := f.Next(); more; id, more = f.Next() {
@@ -47,13 +45,10 @@ func TestAddAgain(t *testing.T) {
 		if next, _ := f.Next(); next != id {
 			t.Fatalf("group %d is wanted after what broke off, not %d", next, id)
 		}
-		if _, err := f.Add(bytes.NewReader(good)); err != nil {
-			t.Fatal(err)
-		}
+		_, err := f.Add(bytes.NewReader(good))
+		must(t, err)
 	}
-	if err := f.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Commit())
 	if s, err := Inspect(bytes.NewReader(wholeArchive(t))); err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {
 		t.Fatalf("the writer says %x of %d bytes, a reader %x of %d: %v", f.Sum(), f.Bytes(), s.Sum, s.Bytes, err)
 	}
@@ -65,16 +60,11 @@ func TestAddAgain(t *testing.T) {
 // A write error of the file is permanent.
 func TestAddToAFileThatFails(t *testing.T) {
 	f, err := Create(filepath.Join(t.TempDir(), "a"), manifest(), Fresh)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	all := streams(t)
-	if _, err := f.Add(bytes.NewReader(all[0])); err != nil {
-		t.Fatal(err)
-	}
-	if err := f.file.Close(); err != nil {
-		t.Fatal(err)
-	}
+	_, err = f.Add(bytes.NewReader(all[0]))
+	must(t, err)
+	must(t, f.file.Close())
 	for range 2 {
 		if _, err := f.Add(bytes.NewReader(all[1])); !errors.Is(err, os.ErrClosed) {
 			t.Fatal(err)

@@ -11,23 +11,18 @@ import (
 func TestAnArchiveWithoutSomeGroups(t *testing.T) {
 	all := streams(t)
 	first, err := Without(bytes.NewReader(all[0]), []wire.GroupID{0, 1, 4, 99})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var b bytes.Buffer
 	w, err := NewWriter(&b, manifest())
 	if err == nil {
 		_, err = w.Add(first)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if next, _ := w.Next(); next != 2 || slices.ContainsFunc(w.Catalog().Routing.Shards[:], func(id wire.GroupID) bool { return id != 2 }) {
 		t.Fatalf("group %d comes next, and the routes are %v", next, w.Catalog().Routing.Shards)
 	}
-	if _, err := w.Add(bytes.NewReader(all[2])); err != nil {
-		t.Fatal(err)
-	}
+	_, err = w.Add(bytes.NewReader(all[2]))
+	must(t, err)
 	if next, more := w.Next(); more {
 		t.Errorf("group %d is wanted", next)
 	}

@@ -113,9 +113,7 @@ func TestRepeatedlyBrokenConnections(t *testing.T) {
 			}
 		}
 		w.limit = 0
-		if err := a.deliver(2, 20, 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.deliver(2, 20, 1))
 		b.check(20, size)
 		sent := a.Stats().SentBytes + c.Stats().SentBytes
 		t.Logf("%d bytes sent for %d", sent, size)
@@ -157,9 +155,7 @@ func TestResumesPartialSnapshot(t *testing.T) {
 					}
 					return nil
 				}
-				if err := a.deliver(2, 30, c.minIndex); err != nil {
-					t.Fatal(err)
-				}
+				must(t, a.deliver(2, 30, c.minIndex))
 				b.check(c.want, size)
 				if got := b.installs(); !slices.Equal(got, []wire.Index{c.want}) {
 					t.Errorf("installed %v, want %d", got, c.want)

@@ -58,12 +58,10 @@ func newHosts(t *testing.T, n int) map[wire.NodeID]*host {
 // open starts a host, which may have run before.
 func (h *host) open() {
 	var err error
-	if h.store, err = snapshotstream.Open(snapshotstream.Config{Dir: h.dir, ChunkSize: 4 << 10, Free: ampleSpace}); err != nil {
-		h.t.Fatal(err)
-	}
-	if h.l, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
-		h.t.Fatal(err)
-	}
+	h.store, err = snapshotstream.Open(snapshotstream.Config{Dir: h.dir, ChunkSize: 4 << 10, Free: ampleSpace})
+	must(h.t, err)
+	h.l, err = net.Listen("tcp", "127.0.0.1:0")
+	must(h.t, err)
 	h.c = New(Config{
 		Store: h.store, Fence: h.fence, Rate: 1 << 40, Patience: 5 * time.Second,
 		Open: func(_ context.Context, to wire.NodeID) (Stream, error) {
@@ -134,9 +132,7 @@ func (h *host) make(index wire.Index, state []byte) {
 	if err == nil {
 		_, err = w.Commit()
 	}
-	if err != nil {
-		h.t.Fatal(err)
-	}
+	must(h.t, err)
 }
 
 // inMemory is a state that a snapshot refers to.
@@ -195,9 +191,7 @@ func (h *host) wait(index wire.Index) {
 func TestSend(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(300_000))
-	if err := hosts[1].send(10, 1); err != nil {
-		t.Fatal(err)
-	}
+	must(t, hosts[1].send(10, 1))
 	hosts[2].wait(10)
 	if h, ok := hosts[2].store.Newest(7); !ok || h.Index != 10 || h.Term != 3 || len(h.Membership.Voters) != 3 {
 		t.Errorf("%+v %v", h, ok)
@@ -294,9 +288,7 @@ func TestTransferResumes(t *testing.T) {
 				sender = between(hosts)
 			}
 			sender.wrap = nil
-			if err := sender.send(20, 10); err != nil {
-				t.Fatal(err)
-			}
+			must(t, sender.send(20, 10))
 			hosts[2].wait(20)
 			for _, id := range []wire.NodeID{1, 3} {
 				sent += hosts[id].c.Stats().SentBytes
@@ -323,9 +315,7 @@ func TestTransferOfAReferenceResumes(t *testing.T) {
 	}
 	hosts[1].wrap = nil
 	hosts[1].refer(20, state(size+1))
-	if err := hosts[1].send(20, 5); err != nil {
-		t.Fatal(err)
-	}
+	must(t, hosts[1].send(20, 5))
 	hosts[2].wait(10)
 	if sent := hosts[1].c.Stats().SentBytes + hosts[3].c.Stats().SentBytes + hosts[4].c.Stats().SentBytes; sent > size*12/10 {
 		t.Errorf("%d bytes were sent of a snapshot of %d", sent, size)
@@ -342,9 +332,7 @@ func TestPartOfAnOlderOne(t *testing.T) {
 	}
 	hosts[1].wrap = nil
 	hosts[1].make(20, state(1<<20+1))
-	if err := hosts[1].send(20, 5); err != nil {
-		t.Fatal(err)
-	}
+	must(t, hosts[1].send(20, 5))
 	hosts[2].wait(10)
 	if err := hosts[1].send(20, 11); err != nil { // from 11 on, the older one is of no use
 		t.Fatal(err)

@@ -31,9 +31,7 @@ func TestSlowSyncsWidenTheWindow(t *testing.T) {
 		cfg := config(snapshottest.NewDisk())
 		cfg.Files = networkDisk{cfg.Files}
 		store, err := snapshotstream.Open(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		idle, began := sessionConfig{Duty: throttle.NewDuty(func() bool { return false })}, time.Now()
 		res := transfer(t.Context(), source(t, 4, 12, 128*chunk), store, sessionConfig{}, idle, nil, nil)
 		if took := time.Since(began); res.send != nil || res.recv != nil || took > 300*time.Millisecond {

@@ -63,9 +63,7 @@ func TestTransfersEmitEvents(t *testing.T) {
 		same(t, "receiver, cut", in, began(1, In, 0, size), ended(1, In, 0, part, size, cmpopts.AnyError))
 
 		w.limit = 0
-		if err := a.deliver(2, 20, 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.deliver(2, 20, 1))
 		out, in = a.takeEvents(), b.takeEvents()
 		before := in[0].(TransferStarted).BytesBefore // a little more was saved after the cut
 		if before < part || before > limit {
@@ -79,9 +77,7 @@ func TestTransfersEmitEvents(t *testing.T) {
 			}
 		}
 
-		if err := a.deliver(2, 20, 1); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.deliver(2, 20, 1))
 		same(t, "sender of what is here", a.takeEvents(), began(2, Out, size, size), ended(2, Out, size, size, size, nil))
 		same(t, "receiver of what is here", b.takeEvents(), began(1, In, size, size), ended(1, In, size, size, size, nil))
 	})

@@ -49,15 +49,11 @@ func sessionOf(t testing.TB, n int) []byte {
 	b := frame(nil, frameOffer, snapshotstream.AppendHeader(nil, &h))
 	for offset := uint64(0); offset < h.BodyLength; offset += chunk {
 		record, err := x.Chunk(nil, offset)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		b = frame(b, frameChunk, record)
 	}
 	trailer, err := x.Trailer()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return frame(b, frameDone, trailer)
 }
 
@@ -69,9 +65,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add(whole[:len(whole)/2])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := snapshotstream.Open(snapshotstream.Config{Dir: t.TempDir(), ReserveBytes: 1})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		h, err := receiveSnapshot(context.Background(), scriptedConn{bytes.NewReader(b)}, s, sessionConfig{})
 		held := s.List(4)
 		if (err == nil) != (len(held) == 1) && h.Group == 4 {
@@ -79,16 +73,12 @@ func FuzzReceive(f *testing.F) {
 		}
 		for _, h := range held {
 			x, err := s.Open(4, h.Index)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			body, err := x.Body()
 			if err == nil {
 				_, err = io.Copy(io.Discard, body)
 			}
-			if err := errors.Join(err, x.Close()); err != nil {
-				t.Fatal(err)
-			}
+			must(t, errors.Join(err, x.Close()))
 		}
 	})
 }

@@ -24,9 +24,7 @@ func TestDamagedLocalFile(t *testing.T) {
 		a.make(10, 40*chunk)
 		a.make(20, 40*chunk)
 		at := slices.IndexFunc(a.disk.Paths(), func(p string) bool { return strings.Contains(p, "20-") && filepath.Ext(p) == ".snap" })
-		if err := a.disk.Flip(a.disk.Paths()[at], 30*chunk*8); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.disk.Flip(a.disk.Paths()[at], 30*chunk*8))
 		if err := a.deliver(2, 20, 1); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Fatal(err)
 		}
@@ -75,9 +73,7 @@ func TestInstalls(t *testing.T) {
 				return context.Cause(ctx)
 			}
 		}
-		if err := a.deliver(2, 30, 25); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.deliver(2, 30, 25))
 		synctest.Wait() // the sender is answered before the install
 		if err := a.deliver(2, 30, 25); wire.CodeOf(err) != wire.CodeOverloaded {
 			t.Errorf("amid an install: %v", err)
@@ -112,9 +108,7 @@ func TestOneInstallAtATime(t *testing.T) {
 		c.make(20, 5*chunk)
 		h := a.make(30, 5*chunk)
 		x, err := a.store.Open(group, 30)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		defer x.Close()
 		release := make(chan error)
 		b.install = func(context.Context, wire.Snapshot) error { return <-release }
@@ -124,20 +118,15 @@ func TestOneInstallAtATime(t *testing.T) {
 		if _, err := readFrame(mine); err != nil { // agreed
 			t.Fatal(err)
 		}
-		if err := c.deliver(2, 20, 1); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, c.deliver(2, 20, 1))
+		_, err = sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp})
+		must(t, err)
 		if got := b.installs(); !slices.Equal(got, []wire.Index{20}) {
 			t.Errorf("installs %v at once", got)
 		}
 		release <- nil
 		synctest.Wait()
-		if err := a.deliver(2, 30, 25); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.deliver(2, 30, 25))
 		if got := b.installs(); !slices.Equal(got, []wire.Index{20, 30}) {
 			t.Errorf("installed %v", got)
 		}
@@ -188,9 +177,7 @@ func TestFlippedBitsInFlight(t *testing.T) {
 				t.Fatalf("the receiver holds %+v", h)
 			}
 			w.onOpen = nil
-			if err := a.deliver(2, 20, 1); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.deliver(2, 20, 1))
 			b.check(20, size)
 		})
 	}
@@ -267,9 +254,7 @@ func TestOtherThanAgreed(t *testing.T) {
 			bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 				h := a.make(20, 5*chunk)
 				x, err := a.store.Open(group, 20)
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				defer x.Close()
 				mine, theirs := newPipe()
 				c := greetingRequest{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
@@ -280,9 +265,8 @@ func TestOtherThanAgreed(t *testing.T) {
 					defer close(served)
 					b.Serve(t.Context(), 1, theirs)
 				}()
-				if _, err := readFrame(mine); err != nil {
-					t.Fatal(err)
-				}
+				_, err = readFrame(mine)
+				must(t, err)
 				var refused *snapshotstream.RefusedError
 				_, err = sendSnapshot(t.Context(), mine, x, sessionConfig{Stamp: a.fence.Stamp})
 				if !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonNotWanted {

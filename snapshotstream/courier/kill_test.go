@@ -36,9 +36,7 @@ func runKilledChild(t *testing.T, dir string) {
 func openDir(t *testing.T, dir string) *snapshotstream.Store {
 	t.Helper()
 	s, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, ChunkSize: 64 << 10, ReserveBytes: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return s
 }
 
@@ -51,9 +49,7 @@ func TestKill(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {
-		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.Mkdir(filepath.Join(dir, name), 0o700))
 	}
 	h := mustMake(t, openDir(t, filepath.Join(dir, "from")), 4, 12, killSize)
 	rng := rand.New(rand.NewPCG(2, 8))
@@ -87,12 +83,8 @@ func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable 
 	cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
 	cmd.Env = append(os.Environ(), killDir+"="+dir)
 	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, cmd.Start())
 	more := 1 + rng.IntN(8)
 	kill := time.AfterFunc(30*time.Second, func() { _ = cmd.Process.Kill() })
 	defer kill.Stop()

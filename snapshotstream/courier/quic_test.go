@@ -48,21 +48,15 @@ func newCluster(t *testing.T, n int) *cluster {
 	running := leak.Running()
 	t.Cleanup(func() { running.Check(t, 5*time.Second) })
 	ca, err := pki.CreateCA("alpha")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	c := &cluster{t: t}
 	w := &testNetwork{t: t}
 	for i := range n {
 		id := wire.NodeID(i + 1)
 		b, err := ca.IssueNode("alpha", id, nil, pki.NodeValidity)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		cred, err := b.Credentials()
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		m := &member{node: &node{w: w, id: id, disk: snapshottest.NewDisk(), fence: epoch.NewHolder(5)}, c: c, tls: pki.NewSource(cred), up: make(chan struct{}, 1)}
 		c.members = append(c.members, m)
 		m.boot(quictest.Loopback(t))
@@ -272,9 +266,7 @@ func TestOverQUIC(t *testing.T) {
 				}
 				sender.wrap = nil
 			}
-			if err := c.members[0].deliverWhenFree(receiver.id, 20); err != nil {
-				t.Fatal(err)
-			}
+			must(t, c.members[0].deliverWhenFree(receiver.id, 20))
 			receiver.waitInstalled(10)
 			receiver.check(10, size)
 			sent := c.members[0].Stats().SentBytes + c.members[2].Stats().SentBytes

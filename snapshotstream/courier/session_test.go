@@ -158,9 +158,7 @@ func TestSendersFileIsDamaged(t *testing.T) {
 	h := mustMake(t, from, 4, 12, 20*chunk)
 	x := mustOpen(t, from, h)
 	path := disk.Paths()[0]
-	if err := disk.Flip(path, 8*disk.Size(path)/2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, disk.Flip(path, 8*disk.Size(path)/2))
 	s := open(t, snapshottest.NewDisk())
 	for range 3 {
 		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
@@ -338,30 +336,21 @@ func TestCancelledSessions(t *testing.T) {
 func TestMemoryIsBounded(t *testing.T) {
 	cfg := snapshotstream.Config{Dir: t.TempDir()}
 	from, err := snapshotstream.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	cfg.Dir = t.TempDir()
 	to, err := snapshotstream.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	w, err := from.Create(stateAt(4, 12))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	piece := bodyOf(1, 1<<16)
 	for range 1024 {
-		if _, err := w.Write(piece); err != nil {
-			t.Fatal(err)
-		}
+		_, err := w.Write(piece)
+		must(t, err)
 	}
 	h, err := w.Commit()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	res := transfer(t.Context(), mustOpen(t, from, h), to, sessionConfig{}, sessionConfig{}, nil, nil)
 	if res.send != nil || res.recv != nil || res.sent.Bytes != 64<<20 {
 		t.Fatalf("%+v", res)
@@ -376,9 +365,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		t.Errorf("%d bytes allocated, %d at most", n, limit)
 	}
 	again, err := snapshotstream.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if list := again.List(4); len(list) != 1 || list[0].ID != h.ID || len(again.Recovered()) != 0 {
 		t.Errorf("after a restart: %v, %v", list, again.Recovered())
 	}
@@ -391,18 +378,12 @@ func TestMemoryIsBounded(t *testing.T) {
 func BenchmarkTransfer(b *testing.B) {
 	const size = 64 << 20
 	from, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	h, err := tryMake(from, 4, 12, bodyOf(12, size))
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	x := mustOpen(b, from, h)
 	to, err := snapshotstream.Open(snapshotstream.Config{Dir: b.TempDir()})
-	if err != nil {
-		b.Fatal(err)
-	}
+	must(b, err)
 	b.SetBytes(size)
 	b.ReportAllocs()
 	for b.Loop() {

@@ -23,9 +23,7 @@ func TestRate(t *testing.T) {
 			a.make(20, size)
 			began := time.Now()
 			x, y := a.send(2, 20, 1), a.send(3, 20, 1)
-			if err := errors.Join(<-x.ended, <-y.ended); err != nil {
-				t.Fatal(err)
-			}
+			must(t, errors.Join(<-x.ended, <-y.ended))
 			took[busy] = time.Since(began)
 		})
 	}
@@ -48,9 +46,7 @@ func TestRateOfReceivers(t *testing.T) {
 		m := announce(3, 4, 20)
 		m.Group = group + 1
 		c.Send(t.Context(), m, 1, func() {}, func(err error) { ended <- err })
-		if err := errors.Join(<-x.ended, <-ended); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(<-x.ended, <-ended))
 		if took := time.Since(began); took < 7*time.Second || took > 9*time.Second {
 			t.Errorf("twice 4 MiB at 1 MiB/s took %v", took)
 		}

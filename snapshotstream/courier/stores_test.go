@@ -24,9 +24,7 @@ func config(disk *snapshottest.Disk) snapshotstream.Config {
 func open(t testing.TB, disk *snapshottest.Disk) *snapshotstream.Store {
 	t.Helper()
 	s, err := snapshotstream.Open(config(disk))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return s
 }
 
@@ -44,18 +42,14 @@ func tryMake(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte)
 func mustMake(t testing.TB, s *snapshotstream.Store, g wire.GroupID, i wire.Index, n int) snapshotstream.Header {
 	t.Helper()
 	h, err := tryMake(s, g, i, bodyOf(i, n))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return h
 }
 
 func mustOpen(t testing.TB, s *snapshotstream.Store, h snapshotstream.Header) *snapshotstream.Snapshot {
 	t.Helper()
 	x, err := s.Open(h.Group, h.Index)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := x.Close(); err != nil {
 			t.Error(err)

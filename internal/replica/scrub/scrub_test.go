@@ -15,6 +15,14 @@ import (
 	"flotilla/snapshotstream"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // fixture is a Scrubber over a log of two groups and a snapshot, which records its callbacks.
 type fixture struct {
 	*Scrubber
@@ -28,31 +36,21 @@ func newFixture(t *testing.T, dir string) *fixture {
 	t.Helper()
 	s := &fixture{dir: dir}
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), ReserveBytes: -1, RotateBytes: 64 << 10})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { log.Close() })
 	for g := range wire.GroupID(2) {
 		u := wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}, SetHardState: true, HardState: wire.HardState{Term: 1}}
 		u.Entries = []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("an entry of group " + g.String())}}
-		if err := log.Commit([]wire.LogUpdate{u}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, log.Commit([]wire.LogUpdate{u}))
 	}
 	snaps, err := snapshotstream.Open(snapshotstream.Config{Dir: s.dir, ReserveBytes: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	w, err := snaps.Create(snapshotstream.State{Group: 1, Index: 1, Term: 1, Membership: wire.Membership{Voters: []wire.NodeID{1}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Write([]byte("a state")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	_, err = w.Write([]byte("a state"))
+	must(t, err)
+	_, err = w.Commit()
+	must(t, err)
 	s.Scrubber = New(Config{
 		Interval: time.Hour, Log: log, Snapshots: snaps, Busy: func() bool { return false },
 		Damaged: func(g wire.GroupID, _ error) { s.damaged = append(s.damaged, g) },
@@ -71,18 +69,13 @@ func (s *fixture) corrupt(t *testing.T, pattern, text string) {
 	}
 	for _, name := range names {
 		f, err := os.OpenFile(name, os.O_RDWR, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		b, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for at := 0; at+len(text) <= len(b); at++ {
 			if string(b[at:at+len(text)]) == text {
-				if _, err := f.WriteAt([]byte{b[at] ^ 1}, int64(at)); err != nil {
-					t.Fatal(err)
-				}
+				_, err := f.WriteAt([]byte{b[at] ^ 1}, int64(at))
+				must(t, err)
 			}
 		}
 		f.Close()
@@ -107,9 +100,7 @@ func TestPass(t *testing.T) {
 	if st.Passes != 3 || st.Failed != 0 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 || st.Last.IsZero() || st.Bytes == 0 {
 		t.Errorf("%+v", st)
 	}
-	if err := s.cfg.Log.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, s.cfg.Log.Close())
 	s.Pass(t.Context())
 	if f, ok := s.events[len(s.events)-1].(PassFailed); !ok || !errors.Is(f.Err, logstore.ErrClosed) || s.Stats().Failed != 1 {
 		t.Errorf("a closed log: %+v", s.events[len(s.events)-1])

@@ -14,28 +14,30 @@ import (
 
 const marker = "the text that rots"
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func written(t *testing.T, dir string) (*os.File, []byte) {
 	content := make([]byte, chunkBytes+3*blockBytes+77)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	copy(content[len(content)-len(marker):], marker)
 	f, err := os.Create(filepath.Join(dir, "f"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
 	_, err = f.Write(content)
-	if err := errors.Join(err, f.Sync()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(err, f.Sync()))
 	return f, content
 }
 
 func TestReadsAreThoseOfTheFile(t *testing.T) {
 	f, content := written(t, t.TempDir())
 	other := f.Name() + "2"
-	if err := os.WriteFile(other, []byte("another file"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(other, []byte("another file"), 0o600))
 	for _, path := range []string{f.Name(), other, other + "-gone"} {
 		r := NewUncachedReader(f, path)
 		for _, offset := range []int{0, 1, blockBytes, len(content) - 1, len(content), len(content) + blockBytes} {

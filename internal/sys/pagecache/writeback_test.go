@@ -11,9 +11,7 @@ import (
 
 func create(t *testing.T) *os.File {
 	f, err := os.Create(filepath.Join(t.TempDir(), "f"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = f.Close() })
 	return f
 }
@@ -28,9 +26,7 @@ func TestStepsAndEvictionChangeNoByte(t *testing.T) {
 		}
 		from = to
 	}
-	if err := f.Sync(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Sync())
 	Evict(f, stepBytes+1, 0)
 	if got, err := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file differs: read %d of %d bytes, %v", len(got), len(want), err)
@@ -39,9 +35,7 @@ func TestStepsAndEvictionChangeNoByte(t *testing.T) {
 
 func TestAFailedWriteIsReported(t *testing.T) {
 	f := create(t)
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.Close())
 	if n, err := WriteAt(f, make([]byte, stepBytes), 0); n != 0 || !errors.Is(err, os.ErrClosed) {
 		t.Errorf("wrote %d bytes to a closed file, %v", n, err)
 	}

@@ -19,9 +19,7 @@ func writeTestFile(t testing.TB, n int) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "seed.db")
 	db, err := bolt.Open(path, 0o600, &bolt.Options{PageSize: PageSize, NoFreelistSync: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for i := range n {
 		err := db.Update(func(tx *bolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists([]byte("j"))
@@ -36,13 +34,9 @@ func writeTestFile(t testing.TB, n int) string {
 			}
 			return b.Put(own, value(i))
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 	}
-	if err := db.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, db.Close())
 	return path
 }
 
@@ -67,9 +61,7 @@ func TestWalk(t *testing.T) {
 	for _, n := range []int{1, 2, 5, 40, 700} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			p, err := open(writeTestFile(t, n))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			defer p.Close()
 			if p.LostMeta() || p.LastTx() < uint64(n) {
 				t.Errorf("last transaction %d, lost meta %v", p.LastTx(), p.LostMeta())
@@ -106,15 +98,11 @@ func TestWalk(t *testing.T) {
 func TestShortFile(t *testing.T) {
 	path := writeTestFile(t, 40)
 	p, err := open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	used := p.Bytes()
 	p.Close()
 	for _, cut := range []int64{used - 1, used - PageSize, used / 2, 3 * PageSize, 2 * PageSize, PageSize, 80, 1, 0} {
-		if err := os.Truncate(path, cut); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.Truncate(path, cut))
 		var d *Damage
 		if _, err := open(path); !errors.As(err, &d) {
 			t.Errorf("cut to %d of %d: %v", cut, used, err)
@@ -125,9 +113,7 @@ func TestShortFile(t *testing.T) {
 // FuzzFile: no file makes this package panic, read outside the file, or run for ever.
 func FuzzFile(f *testing.F) {
 	image, err := os.ReadFile(writeTestFile(f, 40))
-	if err != nil {
-		f.Fatal(err)
-	}
+	must(f, err)
 	f.Add(uint32(0), []byte{})
 	f.Add(uint32(4096*3+8), []byte{1})
 	f.Add(uint32(4096*5+12), []byte{0xff, 0xff, 0xff, 0xff})
@@ -136,17 +122,13 @@ func FuzzFile(f *testing.F) {
 		b := bytes.Clone(image)
 		copy(b[int(at)%len(b):], patch)
 		path := filepath.Join(t.TempDir(), "f.db")
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(path, b, 0o600))
 		var d *Damage
 		p, err := open(path)
 		if errors.As(err, &d) {
 			return
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		defer p.Close()
 		root, ok, err := p.Bucket([]byte("j"))
 		if err != nil || !ok {

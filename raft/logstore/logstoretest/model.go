@@ -242,9 +242,7 @@ func Strict(wire.GroupState) bool { return false }
 // compare is Diff that ends the test.
 func (m *Model) compare(t testing.TB, s Store) {
 	t.Helper()
-	if err := m.Diff(s, Strict); err != nil {
-		t.Fatal(err)
-	}
+	must(t, m.Diff(s, Strict))
 }
 
 func (m *Model) compareLog(s Store, id wire.GroupID, g *modelGroup) error {
@@ -279,9 +277,7 @@ func (m *Model) compareSome(t testing.TB, s Store) {
 	hi := lo + wire.Index(m.rng.IntN(int(g.last+1-lo)+1))
 	maxBytes := m.rng.IntN(30_000)
 	got, err := s.Entries(id, nil, lo, hi, maxBytes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if err := sameEntries(g.read(lo, hi, maxBytes), got); err != nil {
 		t.Fatalf("group %d [%d,%d) within %d bytes: %v", id, lo, hi, maxBytes, err)
 	}

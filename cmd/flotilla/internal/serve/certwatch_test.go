@@ -18,9 +18,7 @@ func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
 		publish := func(version string) {
 			err := errors.Join(os.Mkdir(in(version), 0o700), os.WriteFile(in(version, "node.crt"), []byte(version), 0o600),
 				os.Symlink(version, in("..data_tmp")), os.Rename(in("..data_tmp"), in("..data")))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 		}
 		publish("first")
 		changed := watchFiles(t.Context(), time.Second, in("..data", "node.crt"), "")

@@ -9,22 +9,24 @@ import (
 	"flotilla/quictransport/pki"
 )
 
+// must ends the test if err is not nil.
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A real cluster may be named dev too.
 func TestDevKnowsItsOwnDirectories(t *testing.T) {
 	data, tls := t.TempDir(), t.TempDir()
 	ca, err := pki.CreateCA(devClusterName)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	theirs, err := ca.IssueClient(devClusterName, pki.NodeValidity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	expect := func(what string, d devCluster, accepted bool, setup ...error) {
 		t.Helper()
-		if err := errors.Join(setup...); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(setup...))
 		if err := d.refuseForeign(); (err == nil) != accepted {
 			t.Errorf("%s: %v", what, err)
 		}

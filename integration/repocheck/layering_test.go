@@ -2,7 +2,10 @@ package repocheck_test
 
 import (
 	"go/ast"
+	"os"
 	"os/exec"
+	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -25,9 +28,9 @@ var layers = []struct {
 		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/admin/findings", "internal/testutil/probe",
 	}},
 	{"host", []string{"."}},
-	{"services", []string{"mvcc", "kv", "client", "server", "salvage", "internal/link", "internal/admin"}},
-	{"programs", []string{"internal/node", "cmd", "examples"}},
-	{"tests", []string{"integration", "internal/testutil", "server/etcd/etcdtest", "server/backup/internal/s3test"}},
+	{"services", []string{"mvcc", "kv", "client", "server", "salvage", "internal/link", "internal/admin", "internal/admin/findings/emit"}},
+	{"programs", []string{"internal/node", "cmd", "deploy", "examples"}},
+	{"tests", []string{"integration", "scripts", "internal/testutil", "server/etcd/etcdtest", "server/backup/internal/s3test"}},
 }
 
 // layerOf returns the index in layers of a package, or -1.
@@ -56,6 +59,33 @@ func TestImportsPointDown(t *testing.T) {
 			if to, ours := ourPackage(strings.Trim(imp.Path.Value, `"`)); ours && layerOf(to) > from {
 				t.Errorf("%s (%s) imports %s (%s), which is above it", f.path, layers[from].name, to, layers[layerOf(to)].name)
 			}
+		}
+	}
+}
+
+// The picture in the architecture page is where a reader finds a package and its layer.
+func TestPictureShowsEveryPackageInItsLayer(t *testing.T) {
+	page, err := os.ReadFile("docs/internals/architecture.md")
+	check(t, err)
+	_, section, _ := strings.Cut(string(page), "\n## Packages\n")
+	drawn, layer, parent := map[string]bool{}, len(layers)-1, ""
+	for word := range strings.FieldsSeq(strings.Split(section, "```")[1]) {
+		switch pkg := path.Join(parent, word); {
+		case strings.HasPrefix(word, "--"):
+			layer, parent = layer-1, ""
+		case strings.HasSuffix(word, "/"):
+			parent = word
+		case parent != "": // otherwise it is the layer's name
+			if files, _ := filepath.Glob(pkg + "/*.go"); len(files) == 0 || layerOf(pkg) != layer {
+				t.Errorf("the picture has %s among the %s, where no such package is", pkg, layers[layer].name)
+			}
+			drawn[pkg] = true
+		}
+	}
+	for _, f := range sources(t) {
+		if !drawn[f.pkg()] {
+			t.Errorf("the picture lacks %s", f.pkg())
+			drawn[f.pkg()] = true
 		}
 	}
 }

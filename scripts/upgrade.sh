@@ -43,8 +43,13 @@ run_examples() {
 		printf 'package flotilla_test\nimport "bytes"\n' >"$program/counter_test.go"
 		git grep -hE '^(type |func \()frozenCounter' "$ref" -- ':(glob)*_test.go' >>"$program/counter_test.go"
 	fi
-	go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
-	go mod tidy -C "$program" # as after any upgrade: flotilla may need modules that the older version did not
+	if $all; then
+		go mod edit -module program -require flotilla@v0.0.0 -replace "flotilla=$PWD" "$program/go.mod"
+		go mod tidy -C "$program" # as after any upgrade: flotilla may need modules that the older version did not
+	else # as a dependency, flotilla would be compiled a second time under -trimpath; in a workspace it is not
+		rm "$program/go.mod" "$program/go.sum"
+		(root=$PWD && cd "$program" && go mod init program 2>/dev/null && go work init . "$root")
+	fi
 	(cd "$program" && go_test -run '^Example' ./...)
 }
 

@@ -12,12 +12,12 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
+var must = testenv.Must
+
 func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cfg := Config{Logger: slog.New(struct{ slog.Handler }{})} // each method panics
-		if err := cfg.detach(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, cfg.detach())
 		for method, call := range map[string]func(){
 			"Enabled":   func() { cfg.Logger.Info("line") },
 			"WithAttrs": func() { cfg.Logger.With("key", 1).Info("line") },
@@ -33,9 +33,7 @@ func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
 func TestClientConnPanicIsContained(t *testing.T) {
 	var log bytes.Buffer
 	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
-	if err := cfg.detach(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, cfg.detach())
 	if err := guard.Call(func() error { cfg.ClientConn(nil); return nil }); err != nil {
 		t.Errorf("the panic got out: %v", err)
 	}
@@ -52,9 +50,7 @@ func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
 			NodeID: 1, Bootstrap: true, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca"), SnapshotRate: rate,
 			NewMachine: func(GroupID) StateMachine { return struct{ StateMachine }{} }, // it gets no command
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		if err := h.Close(t.Context()); err != nil || h.yieldToClients != (rate == 0) {
 			t.Errorf("rate %d: transfers adapt to the load: %v; Close: %v", rate, h.yieldToClients, err)
 		}

@@ -18,9 +18,7 @@ func TestCloseEndsMeasuringTheDisk(t *testing.T) {
 			t.Fatal("Close returned during a measurement")
 		}
 		close(h.disk.running)
-		if err := <-closed; err != nil {
-			t.Fatal(err)
-		}
+		must(t, <-closed)
 		h.disk.running = nil
 		if u := h.DiskUsage(); u != (DiskUsage{Free: -1}) {
 			t.Errorf("a closed node measured %+v", u)

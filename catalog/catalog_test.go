@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/bbolt"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -38,12 +39,7 @@ func testBootstrap() Birth {
 	return b
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // open opens path and closes it when the test ends, then checks the file.
 func open(t testing.TB, path string, opts Options) *Catalog {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"testing"
@@ -33,17 +32,10 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
-	strace := testenv.RequireStrace(t)
 	counts := map[int]int{}
 	for _, n := range []int{10, 60} {
-		trace := filepath.Join(t.TempDir(), "trace")
-		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestSyncs$")
-		cmd.Env = append(os.Environ(), "CATALOG_TEST_SYNC_PATH="+filepath.Join(t.TempDir(), "catalog.db"), fmt.Sprint("CATALOG_TEST_SYNC_CHANGES=", n))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("the traced child: %v\n%s", err, out)
-		}
-		calls, err := os.ReadFile(trace)
-		must(t, err)
+		env := []string{"CATALOG_TEST_SYNC_PATH=" + filepath.Join(t.TempDir(), "catalog.db"), fmt.Sprint("CATALOG_TEST_SYNC_CHANGES=", n)}
+		calls := testenv.Strace(t, env, "-e", "trace=fsync,fdatasync")
 		counts[n] = bytes.Count(calls, []byte("sync("))
 	}
 	if got := counts[60] - counts[10]; got != 100 {

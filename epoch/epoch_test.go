@@ -6,7 +6,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
+
+var must = testenv.Must
 
 // wantStale asserts that err is a *StaleError with these fields.
 func wantStale(t *testing.T, err error, want StaleError) {
@@ -31,9 +35,8 @@ func TestApplyOnlyRises(t *testing.T) {
 // A restarted holder starts from what the catalog saved, not from what was heard.
 func TestRestartForgetsTheObserved(t *testing.T) {
 	h := NewHolder(4)
-	if _, err := h.Observe(9); err != nil {
-		t.Fatal(err)
-	}
+	_, err := h.Observe(9)
+	must(t, err)
 	again := NewHolder(h.Applied())
 	if again.Stamp() != (Stamp{Observed: 4, Applied: 4}) {
 		t.Errorf("got %+v", again.Stamp())
@@ -45,9 +48,8 @@ func TestStampHasTheCurrentEpochs(t *testing.T) {
 	h := NewHolder(2)
 	queued := h.Stamp()
 	h.Apply(3)
-	if _, err := h.Observe(5); err != nil {
-		t.Fatal(err)
-	}
+	_, err := h.Observe(5)
+	must(t, err)
 	if queued != (Stamp{2, 2}) || h.Stamp() != (Stamp{Observed: 5, Applied: 3}) {
 		t.Errorf("queued %+v, now %+v", queued, h.Stamp())
 	}
@@ -72,9 +74,8 @@ func TestRefusedSenderCatchesUpInOneRoundTrip(t *testing.T) {
 // The boundary is the applied epoch, not the observed one, and equal is admitted.
 func TestAdmitBoundary(t *testing.T) {
 	h := NewHolder(5)
-	if _, err := h.Observe(9); err != nil {
-		t.Fatal(err)
-	}
+	_, err := h.Observe(9)
+	must(t, err)
 	if err := h.Admit(Stamp{Observed: 5, Applied: 5}); err != nil {
 		t.Errorf("equal to the applied epoch: %v", err)
 	}
@@ -90,9 +91,8 @@ func TestAdmitBoundary(t *testing.T) {
 // Having heard of the new epoch is not enough for an administrative frame; it must have been applied.
 func TestAuthorityNeedsTheAppliedEpoch(t *testing.T) {
 	pausedLeader, h := NewHolder(7), NewHolder(8)
-	if _, err := pausedLeader.Observe(8); err != nil {
-		t.Fatal(err)
-	}
+	_, err := pausedLeader.Observe(8)
+	must(t, err)
 	if err := h.Admit(pausedLeader.Stamp()); err != nil {
 		t.Errorf("as a plain frame: %v", err)
 	}
@@ -109,9 +109,7 @@ func TestAdministrationWaits(t *testing.T) {
 	if err := h.Administrable(); err != nil {
 		t.Errorf("nothing observed: %v", err)
 	}
-	if err := h.Admit(Stamp{Observed: 6, Applied: 6}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, h.Admit(Stamp{Observed: 6, Applied: 6}))
 	var behind *BehindError
 	err := h.Administrable()
 	if !errors.As(err, &behind) || *behind != (BehindError{Applied: 3, Observed: 6}) {

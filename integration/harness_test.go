@@ -19,12 +19,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // bounded returns a context that ends a wait which hangs.
 func bounded(t *testing.T) context.Context {

@@ -9,17 +9,12 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // waitFor polls cond every few milliseconds of the bubble's time.
 func waitFor(t testing.TB, what string, cond func() bool) time.Duration {

@@ -5,18 +5,13 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 const testGroup wire.GroupID = 7
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // testCore is one core that a test drives. It has a disk that writes on request, a machine that applies at
 // once, and lists of the core's output. Scenarios with several nodes are in testdata/*.txt.

@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
@@ -39,12 +40,7 @@ func (m *commandLog) Restore(_ flotilla.Index, r io.Reader) error {
 	return err
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 // dirSpec describes a directory of a cluster of three nodes with one data group.
 type dirSpec struct {

@@ -6,13 +6,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// check ends the test if err is not nil.
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()

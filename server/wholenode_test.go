@@ -9,27 +9,24 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
+var check = testenv.Must
+
 func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	t.Parallel()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	ctx, n, web := t.Context(), c.Node(1), c.HTTPClient(nil)
 	c.Create("a")
-	check(n.Host.Admin().SetKeyspaceSuspended(ctx, "a", true))
+	check(t, n.Host.Admin().SetKeyspaceSuspended(ctx, "a", true))
 	stateFor := func(query string) string {
 		response, err := web.Get("http://" + n.HTTPAddr + "/v1/status?" + query)
-		check(err)
+		check(t, err)
 		defer response.Body.Close()
 		var st protocol.Status
-		check(json.NewDecoder(response.Body).Decode(&st))
+		check(t, json.NewDecoder(response.Body).Decode(&st))
 		return st.Keyspaces[0].State
 	}
 	queries := []string{"name=a&keyspaces=1", "keyspace=a"}
@@ -45,7 +42,7 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	}
 
 	native, err := client.Dial(ctx, client.Config{Endpoints: []string{n.Host.Addr()}, TLS: n.Host.TLS().DialNode(protocol.ALPN, 1)})
-	check(err)
+	check(t, err)
 	defer native.Close()
 	if k, _, err := native.ShowKeyspace(ctx, "a"); err != nil || k.State != protocol.GroupSuspended || k.History == nil {
 		t.Errorf("show has %+v, %v", k, err)

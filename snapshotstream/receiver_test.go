@@ -10,18 +10,13 @@ import (
 	"testing"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // A transfer resumes at every boundary, after a broken connection and after a restart, and from another node.
 func TestResumeAtEveryBoundary(t *testing.T) {

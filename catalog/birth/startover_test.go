@@ -7,15 +7,10 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // A marked directory is emptied at each call until it is unmarked, and the marker file names the members to ask. An unmarked directory, or
 // with an empty one, is left alone.

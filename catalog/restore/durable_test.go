@@ -3,7 +3,6 @@ package restore
 import (
 	"bytes"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -20,15 +19,9 @@ func TestOrderOfNames(t *testing.T) {
 		must(t, err)
 		return
 	}
-	strace := testenv.RequireStrace(t)
-	dir, trace := filepath.Join(t.TempDir(), "node"), filepath.Join(t.TempDir(), "trace")
-	cmd := exec.Command(strace, "-f", "-y", "-s", "4096", "-o", trace, "-e", "trace=fsync,fdatasync,rename,renameat,renameat2", os.Args[0], "-test.run=^TestOrderOfNames$")
-	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_RESTORE_DIR="+dir)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("the traced child: %v\n%s", err, out)
-	}
-	calls, err := os.ReadFile(trace)
-	must(t, err)
+	dir := filepath.Join(t.TempDir(), "node")
+	env := []string{"FLOTILLA_TEST_RESTORE_DIR=" + dir}
+	calls := testenv.Strace(t, env, "-y", "-s", "4096", "-e", "trace=fsync,fdatasync,rename,renameat,renameat2")
 	building := filepath.Join(dir, buildingName)
 	named := func(name string) string { return `"` + filepath.Join(dir, name) + `"` }
 	synced := func(path string) string { return "<" + path + ">" } // no more: "<unfinished ...>" follows where another thread came between

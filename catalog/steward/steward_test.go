@@ -11,13 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // A task that times out is reported like any failure. A task that is cancelled because the node stops is not.
 func TestStuckStepsAreReported(t *testing.T) {

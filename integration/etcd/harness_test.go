@@ -32,12 +32,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // testContext returns a context that ends a test which hangs.
 func testContext(t testing.TB) context.Context {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -21,16 +20,9 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 		firstStart(t, dir)
 		return
 	}
-	strace := testenv.RequireStrace(t)
 	top := t.TempDir()
-	trace := filepath.Join(t.TempDir(), "trace")
-	cmd := exec.Command(strace, "-f", "-y", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestDataDirectoryIsDurable$")
-	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_DATA_DIR="+filepath.Join(top, "deep", "node"))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("the traced child: %v\n%s", err, out)
-	}
-	calls, err := os.ReadFile(trace)
-	check(t, err)
+	env := []string{"FLOTILLA_TEST_DATA_DIR=" + filepath.Join(top, "deep", "node")}
+	calls := testenv.Strace(t, env, "-y", "-e", "trace=fsync,fdatasync")
 	for _, dir := range []string{top, filepath.Join(top, "deep"), filepath.Join(top, "deep", "node")} {
 		if !bytes.Contains(calls, []byte("<"+dir+">")) { // match no more than this, because "<unfinished ...>" follows if another thread interrupts
 			t.Errorf("%s was never synced", dir)

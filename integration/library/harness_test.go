@@ -105,12 +105,7 @@ func (c *testCluster) another(n int) *testCluster {
 	return b
 }
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func (c *testCluster) source(id flotilla.NodeID) *pki.Source {
 	c.t.Helper()

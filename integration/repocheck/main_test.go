@@ -4,6 +4,8 @@ import (
 	"log"
 	"os"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // All paths in these tests start at the module's root.
@@ -14,9 +16,4 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must

@@ -14,38 +14,34 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
+var check = testenv.Must
+
 func TestReloadThatReplacesEveryCAWarns(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		check := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		const addr = "127.0.0.1:1"
 		ca, udp := filepath.Join(t.TempDir(), "ca"), quictest.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		n, err := Start(t.Context(), Config{Host: flotilla.Config{
 			NodeID: 1, Cluster: "c", Bootstrap: true, Groups: 1, Listen: addr, Conn: udp.Listen(t, addr), Dir: t.TempDir(), CADir: ca,
 		}})
-		check(err)
-		defer func() { check(n.Kill()) }()
+		check(t, err)
+		defer func() { check(t, n.Kill()) }()
 		warnsAfterReload := func() bool {
-			check(n.ReloadCertificates())
+			check(t, n.ReloadCertificates())
 			return slices.ContainsFunc(n.findings(), func(f protocol.Finding) bool { return f.Code == "authorities_replaced" })
 		}
 		if warnsAfterReload() {
 			t.Error("a renewal warns")
 		}
-		check(os.Rename(ca, ca+".old"))
-		check(pki.EnsureCA(ca, "c"))
+		check(t, os.Rename(ca, ca+".old"))
+		check(t, pki.EnsureCA(ca, "c"))
 		for i := range 2 {
 			if !warnsAfterReload() {
 				t.Errorf("reload %d with another CA leaves no warning", i+1)
 			}
 		}
-		check(os.RemoveAll(ca))
-		check(os.Rename(ca+".old", ca))
+		check(t, os.RemoveAll(ca))
+		check(t, os.Rename(ca+".old", ca))
 		if warnsAfterReload() {
 			t.Error("the old CA is back, and the warning stays")
 		}

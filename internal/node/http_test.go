@@ -21,29 +21,23 @@ import (
 
 func TestRefusedHandshakesAreAudited(t *testing.T) {
 	t.Parallel()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	dir := t.TempDir()
 	web, err := net.Listen("tcp", "127.0.0.1:0")
-	check(err)
+	check(t, err)
 	n, err := node.Start(ctx, node.Config{
 		Host:         flotilla.Config{NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca")},
 		HTTPListener: web, HTTPTLS: true, AuditDir: dir,
 	})
-	check(err)
-	defer func() { check(n.Close(t.Context())) }()
+	check(t, err)
+	defer func() { check(t, n.Close(t.Context())) }()
 	other, err := pki.CreateCA("other")
-	check(err)
+	check(t, err)
 	bundle, err := other.IssueClient("other", time.Hour)
-	check(err)
+	check(t, err)
 	foreign, err := bundle.Credentials()
-	check(err)
+	check(t, err)
 	self, _ := n.Host.View().Topology.Find(1)
 
 	for _, protocol := range []string{pki.ClientProtocol, pki.PeerProtocol, "http/1.1"} {
@@ -65,7 +59,7 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 	}
 	for {
 		text, err := os.ReadFile(filepath.Join(dir, "access.jsonl"))
-		if check(err); count(text, "native") == 2 && count(text, "http") == 1 {
+		if check(t, err); count(text, "native") == 2 && count(text, "http") == 1 {
 			return
 		}
 		if syncutil.Sleep(ctx, 10*time.Millisecond) != nil {

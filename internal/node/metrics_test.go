@@ -113,18 +113,12 @@ func takeTable(all map[string]family, prefix string) string {
 // The page comes from a running node, so that it cannot miss a collector.
 func TestMetricsReference(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		check := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		const peerAddr, httpAddr, etcdAddr = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
 		dir, udp, tcp := t.TempDir(), quictest.NewNetwork(time.Millisecond), simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)
-			check(err)
+			check(t, err)
 			return l
 		}
 		n, err := Start(t.Context(), Config{
@@ -135,16 +129,16 @@ func TestMetricsReference(t *testing.T) {
 			HTTPListener: listen(httpAddr), EtcdListener: listen(etcdAddr), AuditDir: filepath.Join(dir, "audit"),
 			Etcd: etcd.Config{Plain: true},
 		})
-		check(err)
+		check(t, err)
 		defer n.Close(t.Context())
 		<-n.Host.Ready()
 		_, err = n.Host.Admin().CreateKeyspace(t.Context(), "default")
-		check(err)
+		check(t, err)
 
 		dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return tcp.Dial(ctx, addr) }
 		client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
 		body := func(r *http.Response, err error) string {
-			check(err)
+			check(t, err)
 			defer r.Body.Close()
 			text, err := io.ReadAll(r.Body)
 			if err != nil || r.StatusCode != http.StatusOK {

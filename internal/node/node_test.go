@@ -14,20 +14,16 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
+var check = testenv.Must
+
 // Each start needs the ports and the files that the one before has held, and the bubble fails if a goroutine is left.
 func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		check := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		dir, udp, tcp := t.TempDir(), quictest.NewNetwork(time.Millisecond), simtcp.NewNetwork(time.Millisecond)
 		defer udp.Close()
 		listen := func(addr string) net.Listener {
 			l, err := tcp.Listen(addr)
-			check(err)
+			check(t, err)
 			return l
 		}
 		config := func() node.Config {
@@ -42,11 +38,11 @@ func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 		}
 		ready := func() *node.Node {
 			n, err := node.Start(t.Context(), config())
-			check(err)
+			check(t, err)
 			<-n.Host.Ready()
 			return n
 		}
-		check(ready().Kill())
+		check(t, ready().Kill())
 		for part, breakConfig := range map[string]func(*node.Config){
 			"host":      func(c *node.Config) { c.Host.NodeID = 2 },
 			"etcd port": func(c *node.Config) { c.Etcd.Limits.Calls = -1 },
@@ -54,9 +50,9 @@ func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
 			cfg := config()
 			breakConfig(&cfg)
 			if n, err := node.Start(t.Context(), cfg); err == nil {
-				check(errors.Join(errors.New("the node starts with a bad "+part), n.Kill()))
+				check(t, errors.Join(errors.New("the node starts with a bad "+part), n.Kill()))
 			}
-			check(ready().Close(t.Context()))
+			check(t, ready().Close(t.Context()))
 		}
 	})
 }

@@ -15,16 +15,12 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func put(revision int64, size int) state.Record {
 	kv := mvccwire.KeyValue{Key: fmt.Append(nil, revision), Value: make([]byte, size), CreateRevision: revision, ModRevision: revision, Version: 1}

@@ -13,13 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// check ends the test if err is not nil.
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func newCA(t testing.TB) *Authority {
 	t.Helper()

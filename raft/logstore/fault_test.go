@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -327,17 +326,10 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
-	strace := testenv.RequireStrace(t)
 	syncs, writes := map[int]int{}, map[int]int{}
 	for _, n := range []int{10, 60} {
-		trace := filepath.Join(t.TempDir(), "trace")
-		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync,pwrite64", os.Args[0], "-test.run=^TestSyncs$")
-		cmd.Env = append(os.Environ(), "LOGSTORE_TEST_SYNC_DIR="+t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("the traced child: %v\n%s", err, out)
-		}
-		calls, err := os.ReadFile(trace)
-		must(t, err)
+		env := []string{"LOGSTORE_TEST_SYNC_DIR=" + t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n)}
+		calls := testenv.Strace(t, env, "-e", "trace=fsync,fdatasync,pwrite64")
 		syncs[n], writes[n] = bytes.Count(calls, []byte("sync(")), bytes.Count(calls, []byte("pwrite64("))
 	}
 	if s, w := syncs[60]-syncs[10], writes[60]-writes[10]; s != 50 || w != 50 {

@@ -10,16 +10,13 @@ import (
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 const firstFile, firstJournal = "g-000001.db", "g-000001.journal"
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func copyOf(t *testing.T, dir string) string {
 	to := t.TempDir()

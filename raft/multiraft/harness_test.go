@@ -14,13 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // network connects engines of one process. Without a delay a Send is a call of the receiver.
 type network struct {

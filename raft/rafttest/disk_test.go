@@ -5,24 +5,24 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
 
+var must = testenv.Must
+
 func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
 	d := NewDisk(initial)
 	for token, u := range []wire.LogUpdate{entries(1, 1, 1), entries(2, 2), vote(3, 1)} {
-		if err := d.Write(1+raft.Token(token), u); err != nil {
-			t.Fatal(err)
-		}
+		must(t, d.Write(1+raft.Token(token), u))
 	}
 	if _, last := d.Bounds(); last != 0 {
 		t.Errorf("last index %d before any sync", last)
 	}
 	for range 2 {
-		if _, _, err := d.Sync(); err != nil {
-			t.Fatal(err)
-		}
+		_, _, err := d.Sync()
+		must(t, err)
 	}
 	if lost := d.Crash(); lost != 1 {
 		t.Errorf("lost %d writes, want 1", lost)
@@ -35,12 +35,9 @@ func TestDiskForgetsWhatIsNotSynced(t *testing.T) {
 
 func TestDiskReadsAsItsPortSays(t *testing.T) {
 	d := NewDisk(initial)
-	if err := d.Write(1, entries(1, 1, 1, 2, 2)); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := d.Sync(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, d.Write(1, entries(1, 1, 1, 2, 2)))
+	_, _, err := d.Sync()
+	must(t, err)
 	d.apply(wire.LogUpdate{CompactTo: 2})
 	if first, last := d.Bounds(); first != 3 || last != 4 {
 		t.Errorf("bounds %d, %d", first, last)
@@ -91,9 +88,7 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 		first.HardState.Commit = 1
 		second := vote(2, 1)
 		second.HardState.Commit = 1
-		if err := errors.Join(d.Write(1, first), d.Write(2, second)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(d.Write(1, first), d.Write(2, second)))
 		if err := d.Write(raft.Token(c.token), c.u); err == nil || !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.wantErr)
 		}
@@ -104,9 +99,7 @@ func TestDiskRefusesIllegalWrites(t *testing.T) {
 func TestDiskSeesEntriesChangeUnderWay(t *testing.T) {
 	d := NewDisk(initial)
 	u := entries(1, 1)
-	if err := d.Write(1, u); err != nil {
-		t.Fatal(err)
-	}
+	must(t, d.Write(1, u))
 	u.Entries[0].Term = 2
 	if _, _, err := d.Sync(); err == nil {
 		t.Error("a change under way went unseen")

@@ -23,6 +23,8 @@ import (
 	"flotilla/internal/util/syncutil"
 )
 
+var must = testenv.Must
+
 // disk takes the place of a file.
 type disk struct {
 	mu    sync.Mutex
@@ -71,9 +73,7 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		l.Write(Event{Kind: Refusal, Keyspace: "loud"})
-		if err := l.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, l.Close())
 		kept, lost := d.lines["refusal loud"], d.lost["refusal loud"]
 		if kept+lost != flood+1 || kept > 1000 || l.Lost() != uint64(lost) || d.lines["refusal quiet"]+d.lines["users loud"]+d.lines["admin loud"] != 3 {
 			t.Errorf("lines %v, lost %v and %d", d.lines, d.lost, l.Lost())
@@ -90,9 +90,7 @@ func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
 			l.HandshakeFailed("http", &net.TCPAddr{}, refused)
 			l.HandshakeFailed("http", &net.TCPAddr{}, io.EOF)
 		}
-		if err := l.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, l.Close())
 		if kept, lost := d.lines["refusal "], d.lost["refusal "]; kept == 0 || kept > 10 || kept+lost != 1000 {
 			t.Errorf("%d lines, and %d lost", kept, lost)
 		}
@@ -128,14 +126,10 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 func TestRotationKeepsTheNewestLines(t *testing.T) {
 	f := file{path: filepath.Join(t.TempDir(), "a"), limit: 4, kept: 3}
 	for i := range 7 {
-		if err := f.append(fmt.Appendln(nil, i)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.append(fmt.Appendln(nil, i)))
 	}
 	f.limit = 100
-	if err := errors.Join(os.WriteFile(f.path, []byte("6\ntor"), 0o600), f.append([]byte("7\n"))); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(os.WriteFile(f.path, []byte("6\ntor"), 0o600), f.append([]byte("7\n"))))
 	for n, want := range []string{"6\ntor\n7\n", "4\n5\n", "2\n3\n", ""} {
 		if got, _ := os.ReadFile(f.part(n)); string(got) != want {
 			t.Errorf("part %d has %q, want %q", n, got, want)

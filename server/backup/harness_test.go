@@ -73,12 +73,7 @@ func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
 	})
 }
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }
 

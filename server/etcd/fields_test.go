@@ -19,15 +19,11 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/types/descriptorpb"
+
+	"flotilla/internal/testutil/testenv"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // etcdMessages returns the descriptors of etcd's messages: those of its API module, and an extract of those of its server module.
 func etcdMessages(t *testing.T) (messages []*descriptorpb.DescriptorProto) {

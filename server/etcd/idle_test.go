@@ -93,9 +93,7 @@ func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 				_ = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}})
 				_, err = watch.Recv() // it fails if Send has
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 		}
 		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)

@@ -95,9 +95,8 @@ func TestLeaseBoundsAndRevoke(t *testing.T) {
 			t.Errorf("a grant above the longest TTL: %v", err)
 		}
 		c.grant(-7, longest)
-		if _, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: -7}); err != nil {
-			t.Fatal(err)
-		}
+		_, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k"), Lease: -7})
+		must(t, err)
 		r, err := c.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: -7, Keys: true})
 		if err != nil || r.GrantedTTL != longest || r.TTL < longest-3600 || len(r.Keys) != 1 || r.Header.Revision != 2 {
 			t.Errorf("time to live: %v, %v", r, err)
@@ -122,9 +121,7 @@ func TestKeepAlivesAreAnsweredInOrder(t *testing.T) {
 			c.grant(id, ttl)
 		}
 		stream, err := c.LeaseKeepAlive(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		go func() {
 			for id := range int64(n) {
 				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv reports the error
@@ -154,13 +151,10 @@ func TestManyLeasesExpireAfterARestart(t *testing.T) {
 				return err
 			})
 		}
-		if err := grants.Wait(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, grants.Wait())
 		// After a snapshot no grant is applied again, so the leases must come from the file.
-		if _, err := cluster.Node(1).Host.Group(cluster.Create(etcd.DefaultKeyspace)).Snapshot(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		_, err := cluster.Node(1).Host.Group(cluster.Create(etcd.DefaultKeyspace)).Snapshot(t.Context())
+		must(t, err)
 		cluster.Kill(1)
 		cluster.Restart(1)
 		c = newLeaseClient(t, cluster, 1)
@@ -208,9 +202,8 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 		errs = append(errs, w.Close())
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		_, err := cluster.Node(1).Host.Admin().ImportKeyspaceState(t.Context(), "moved", &stream)
-		if err = errors.Join(append(errs, err)...); err != nil {
-			t.Fatal(err)
-		}
+		err = errors.Join(append(errs, err)...)
+		must(t, err)
 		leaseClient{KVClient: pb.NewKVClient(cluster.Dial(1, "moved")), t: t}.awaitKeys(1)
 	})
 }
@@ -234,9 +227,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: 2, Compacted: -1, Stamp: 1})
 		kv := mvccwire.KeyValue{Key: []byte("k"), Value: make([]byte, 6<<20), CreateRevision: 2, ModRevision: 2, Version: 1}
-		if err := errors.Join(w.Lease(state.Lease{ID: 1, TTL: 1000, Stamp: 1}), w.Record(state.Record{Revision: 2, KV: kv.Append(nil)}), w.Close()); err != nil {
-			t.Fatal(err)
-		}
+		must(t, errors.Join(w.Lease(state.Lease{ID: 1, TTL: 1000, Stamp: 1}), w.Record(state.Record{Revision: 2, KV: kv.Append(nil)}), w.Close()))
 		stalled := true
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(cfg *flotilla.Config) {
 			if stalled && cfg.NodeID == 2 {

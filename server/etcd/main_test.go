@@ -6,6 +6,8 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
+var must = testenv.Must
+
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
 	if !testenv.Race() { // with it, idle clusters alone can use up a starved machine

@@ -12,8 +12,11 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 )
+
+var must = testenv.Must
 
 func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 	hourly := []int64{10, 20, 20, 30, 30, 30, 30}
@@ -86,9 +89,7 @@ func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
 
 func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
 	f, ages := timelineFile{dir: t.TempDir()}, []keyspaceAges{{7, []revisionAge{{5000, 9}}}}
-	if err := f.write(ages); err != nil {
-		t.Fatal(err)
-	}
+	must(t, f.write(ages))
 	if got, err := f.read(); !reflect.DeepEqual(got, ages) {
 		t.Fatalf("read %v, %v", got, err)
 	}
@@ -97,9 +98,7 @@ func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
 	for i := range intact { // some of these bytes are the cluster's id
 		damaged := slices.Clone(intact)
 		damaged[i] ^= 2
-		if err := os.WriteFile(path, damaged, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(path, damaged, 0o600))
 		if got, _ := f.read(); got != nil {
 			t.Errorf("with byte %d changed, read %v", i, got)
 		}

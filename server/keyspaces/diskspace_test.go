@@ -84,9 +84,7 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 	n := &Node{tempFiles: newTempFiles(t.TempDir()), freeSpace: fileutil.FreeSpace}
 	defer n.tempFiles.close()
 	free, err := fileutil.FreeSpace(n.tempFiles.dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if err := n.AdmitReplica(free / 4 * 3); !fileutil.IsDiskFull(err) {
 		t.Errorf("a snapshot that fits only once: %v", err)
 	}

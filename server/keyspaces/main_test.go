@@ -6,13 +6,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()

@@ -20,13 +20,7 @@ import (
 
 const chunk = snapshotstream.MinChunk
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // testNetwork is what the nodes of one test share: connections between them, which a test can cut.
 type testNetwork struct {

@@ -12,10 +12,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // patched and plain are testdata/tell, built with and without the overlay.
 var patched, plain string
+
+var must = testenv.Must
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "flotilla-clock-")
@@ -62,9 +66,7 @@ type reading struct {
 
 func newClock(t *testing.T) *Clock {
 	c, err := New(filepath.Join(t.TempDir(), "clock"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -79,16 +81,10 @@ func start(t *testing.T, program string, env ...string) *process {
 	cmd := exec.CommandContext(t.Context(), program)
 	cmd.Env, cmd.Stderr = env, os.Stderr
 	in, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	p := &process{t, in, bufio.NewReader(out)}
 	p.ask("")
@@ -234,9 +230,7 @@ func TestBadRatesAreRefused(t *testing.T) {
 func TestUnknownRuntimeIsRefused(t *testing.T) {
 	runtime := t.TempDir()
 	for _, p := range patches {
-		if err := os.WriteFile(filepath.Join(runtime, p.file), []byte("package runtime\n"), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(filepath.Join(runtime, p.file), []byte("package runtime\n"), 0o644))
 	}
 	if _, err := writeOverlay(runtime, t.TempDir()); err == nil || !strings.Contains(err.Error(), "0 times") {
 		t.Errorf("got %v", err)

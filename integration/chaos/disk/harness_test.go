@@ -89,12 +89,7 @@ func serveHung(dir string) error {
 	return syscall.Kill(os.Getpid(), syscall.SIGKILL)
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func mounted(t testing.TB, seed uint64) *Disk {
 	t.Helper()

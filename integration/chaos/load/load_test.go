@@ -27,12 +27,7 @@ var (
 	nodes  = flag.Int("nodes", 3, "nodes of a cluster; beyond three, some have no replica")
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // cluster starts real processes on loopback, and returns the Config of a load for them.
 func cluster(t *testing.T, server *rig.Program) (*rig.Cluster, Config) {

@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"flotilla/internal/admin/workload"
+	"flotilla/internal/testutil/testenv"
 )
+
+var must = testenv.Must
 
 func setFlags(t *testing.T, values map[string]string) {
 	for name, value := range values {
-		if err := flag.Set(name, value); err != nil {
-			t.Fatal(err)
-		}
+		must(t, flag.Set(name, value))
 		t.Cleanup(func() { _ = flag.Set(name, flag.Lookup(name).DefValue) })
 	}
 }
@@ -26,9 +27,7 @@ func TestFleetsAreMeasuredAndDrawn(t *testing.T) {
 		"dir": home, "json": filepath.Join(home, "json"), "fleet-svg": filepath.Join(home, "svg"),
 		"loads": "puts", "tenants": "1,3/1", "etcds": "1", "rounds": "2", "duration": "200ms", "settle": "0s", "recover": "100ms",
 	})
-	if err := fleets(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, fleets(t.Context()))
 	rows, err := readRows(*jsonFile)
 	if err != nil || len(rows) != 3 {
 		t.Fatalf("got %d rows and %v, want two of flotilla and one of etcd", len(rows), err)
@@ -39,9 +38,7 @@ func TestFleetsAreMeasuredAndDrawn(t *testing.T) {
 			t.Errorf("a figure is missing in %+v", r)
 		}
 	}
-	if err := chart(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, chart(t.Context()))
 	picture, _ := os.ReadFile(*fleetSVG)
 	for _, want := range []string{">1 keyspace<", ">1 etcd<", ">3 keyspaces<", "1 active"} {
 		if !strings.Contains(string(picture), want) {

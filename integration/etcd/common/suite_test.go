@@ -158,9 +158,4 @@ func output(t *testing.T, program string, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must

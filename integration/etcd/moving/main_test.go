@@ -10,6 +10,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/internal/testutil/testenv"
 )
 
 var (
@@ -50,9 +51,4 @@ func size[T any](small, large T) T {
 	return small
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must

@@ -7,10 +7,13 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
 )
+
+var must = testenv.Must
 
 // However the newest snapshot is corrupted, a start skips it and uses the one before.
 func TestCorruptSnapshotIsSkipped(t *testing.T) {
@@ -19,13 +22,9 @@ func TestCorruptSnapshotIsSkipped(t *testing.T) {
 		d := New()
 		opened(t, d)
 		for i := range wire.Index(3) {
-			if err := save(d, 10*(i+1)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, save(d, 10*(i+1)))
 		}
-		if err := d.Corrupt(4, 1, rng.IntN); err != nil {
-			t.Fatal(err)
-		}
+		must(t, d.Corrupt(4, 1, rng.IntN))
 		d.Crash(snapshottest.None)
 		opened(t, d)
 		for _, at := range d.Indexes(4) {
@@ -51,9 +50,7 @@ func TestPowerCutDuringSave(t *testing.T) {
 		opened(t, d)
 		var written []wire.Index
 		d.Written = func(_ wire.GroupID, s wire.Snapshot, _ []byte) { written = append(written, s.Index) }
-		if err := save(d, 10); err != nil {
-			t.Fatal(err)
-		}
+		must(t, save(d, 10))
 		d.CutAfter(n)
 		err := save(d, 20)
 		d.Crash(snapshottest.Torn(rand.New(rand.NewPCG(uint64(n), 2))))
@@ -80,9 +77,7 @@ func TestPowerCutDuringSave(t *testing.T) {
 
 func opened(t *testing.T, d *Disk) {
 	t.Helper()
-	if err := d.Open(func() bool { return false }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, d.Open(func() bool { return false }))
 }
 
 func save(d *Disk, at wire.Index) error {

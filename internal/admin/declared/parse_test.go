@@ -12,15 +12,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"flotilla/internal/admin/declared"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func pemOf(ca *etcdtest.Authority) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate.Raw}))

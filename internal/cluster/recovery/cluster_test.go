@@ -35,12 +35,7 @@ func start(t *testing.T, n, groups int) (*clustertest.Cluster, context.Context) 
 	}), ctx
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 func eventually(t *testing.T, what string, condition func() bool) {
 	t.Helper()

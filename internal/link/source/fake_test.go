@@ -16,6 +16,7 @@ import (
 
 	"flotilla/internal/link/source"
 	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/testenv"
 )
 
 const fakeClusterID = 7
@@ -110,12 +111,7 @@ func writeFiles(t *testing.T, dir string, pairs ...string) string {
 
 func errOf[T any](_ T, err error) error { return err }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var check = testenv.Must
 
 // secret is in every password of these tests, and must be in no error.
 const secret = "hunter2"

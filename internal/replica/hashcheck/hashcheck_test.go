@@ -17,12 +17,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // testCluster is three nodes that each have a replica of every group. Node 1+g%3 leads group g.
 type testCluster struct {

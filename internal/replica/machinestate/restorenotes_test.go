@@ -11,6 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+var must = testenv.Must
+
 // logStarts has the first index of each group's log.
 type logStarts map[wire.GroupID]wire.Index
 
@@ -25,9 +27,8 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 	start := func(generation wire.Generation) map[wire.GroupID]multiraft.RestoreNote {
 		t.Helper()
 		var err error
-		if f, err = OpenRestoreNotes(dir, generation, logStarts{}, slog.New(slog.DiscardHandler)); err != nil {
-			t.Fatal(err)
-		}
+		f, err = OpenRestoreNotes(dir, generation, logStarts{}, slog.New(slog.DiscardHandler))
+		must(t, err)
 		return f.notes
 	}
 	start(7)
@@ -35,9 +36,7 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 	want := map[wire.GroupID]multiraft.RestoreNote{}
 	for id := wire.GroupID(1); id <= 5; id++ {
 		want[id] = multiraft.RestoreNote{Index: wire.Index(10 * id), Term: wire.Term(id + 1), Partial: id == 3}
-		if err := f.Store(id, want[id]); err != nil {
-			t.Fatal(err)
-		}
+		must(t, f.Store(id, want[id]))
 	}
 	delete(want, 2)
 	delete(want, 4)
@@ -48,13 +47,9 @@ func TestRestoreNotesAreReadBack(t *testing.T) {
 		t.Errorf("a directory that was emptied uses %v", got)
 	}
 	b, err := os.ReadFile(f.path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	b[len(b)-2] ^= 1 // a term
-	if err := os.WriteFile(f.path, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(f.path, b, 0o600))
 	if got := start(7); len(got) != 0 {
 		t.Errorf("a damaged file gives %v", got)
 	}

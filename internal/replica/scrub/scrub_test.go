@@ -15,13 +15,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // fixture is a Scrubber over a log of two groups and a snapshot, which records its callbacks.
 type fixture struct {

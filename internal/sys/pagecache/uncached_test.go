@@ -10,17 +10,12 @@ import (
 	"testing"
 
 	"flotilla/internal/testutil/disktest"
+	"flotilla/internal/testutil/testenv"
 )
 
 const marker = "the text that rots"
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func written(t *testing.T, dir string) (*os.File, []byte) {
 	content := make([]byte, chunkBytes+3*blockBytes+77)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"testing"
 )
 
@@ -34,12 +36,21 @@ func RequireProgram(t testing.TB, name string) string {
 	return path
 }
 
-// RequireStrace returns the path of strace, after checking that it may trace a process here. So if a traced child fails, the fault is
-// the child's.
-func RequireStrace(t testing.TB) string {
+// Strace runs the calling top-level test again in a child process under strace with the given options, and returns the trace.
+// The child also gets the variables env, by which it knows its role. Strace first requires that a process may be traced here, so
+// if the child fails, the fault is the child's.
+func Strace(t testing.TB, env []string, options ...string) []byte {
 	t.Helper()
 	strace := RequireProgram(t, "strace")
 	out, err := exec.Command(strace, "-f", "-o", os.DevNull, "true").CombinedOutput()
 	Require(t, err == nil, "the right to trace processes: %v: %s", err, out)
-	return strace
+	trace := filepath.Join(t.TempDir(), "trace")
+	cmd := exec.Command(strace, slices.Concat([]string{"-f", "-o", trace}, options, []string{os.Args[0], "-test.run=^" + t.Name() + "$"})...)
+	cmd.Env = append(os.Environ(), env...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("the traced child: %v\n%s", err, out)
+	}
+	calls, err := os.ReadFile(trace)
+	Must(t, err)
+	return calls
 }

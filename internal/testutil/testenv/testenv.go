@@ -21,6 +21,14 @@ const (
 	minFree = 2 << 30
 )
 
+// Must ends the test if err is not nil. A package that calls it often gives it a short name: var must = testenv.Must.
+func Must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the directory is in memory, where a sync
 // takes no time. A killed process leaves the same files there as on a disk. The directory may forbid running programs.
 func FastDir() string {

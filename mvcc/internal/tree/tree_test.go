@@ -9,14 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 func agree(t *testing.T, m Map, want map[string]string, from string) {
 	t.Helper()

@@ -20,11 +20,11 @@ const (
 	other  = "aws_access_key_id = OTHER\naws_secret_access_key = other\naws_session_token = other\n"
 )
 
+var must = testenv.Must
+
 func save(t *testing.T, path, text string) string {
 	t.Helper()
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
 }
 
@@ -95,9 +95,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 func TestCredentialsFromAPipe(t *testing.T) {
 	testenv.Require(t, runtime.GOOS == "linux", "/dev/fd")
 	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer r.Close()
 	fmt.Fprint(w, plain)
 	w.Close()
@@ -108,9 +106,7 @@ func TestNewKeyNeedsNoRestart(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		file := save(t, filepath.Join(t.TempDir(), "key"), plain)
 		keys, err := credentialsOf(file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for _, want := range []string{"ID", "OTHER"} {
 			if key, err := keys.GetWithContext(nil); key.AccessKeyID != want {
 				t.Errorf("got %q, %v, want %s", key.AccessKeyID, err, want)

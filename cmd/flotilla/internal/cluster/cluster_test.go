@@ -6,8 +6,11 @@ import (
 
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/textutil"
 )
+
+var must = testenv.Must
 
 func TestWhatIsPrintedIsRead(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.FixedZone("", -3*3600))

@@ -22,9 +22,7 @@ func TestGroupTableDistinguishesUnknownFromZero(t *testing.T) {
 		{ID: 3, Voters: []wire.NodeID{1, 2, 4}},
 		{ID: 5, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{4}, Term: 7},
 	}).Print(&out)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, row := range []string{
 		`1 +- +- +- +- +1 2 3`, `2 +2 +- +- +- +1 2 3`, `3 +none +0 +0 +0 +1 2 4`, `5 +none +7 +0 +0 +1 2 +4`,
 	} {
@@ -49,9 +47,7 @@ func TestStatusTables(t *testing.T) {
 	shows := func(terminal bool, parts ...string) {
 		t.Helper()
 		var out strings.Builder
-		if err := printStatus(&shell.Shell{Out: &out, Terminal: terminal}, &st); err != nil {
-			t.Fatal(err)
-		}
+		must(t, printStatus(&shell.Shell{Out: &out, Terminal: terminal}, &st))
 		got := regexp.MustCompile(" +").ReplaceAllString(out.String(), " ")
 		for _, part := range parts {
 			if !strings.Contains(got, part) {

@@ -15,9 +15,7 @@ func TestStatusListsKeyspaces(t *testing.T) {
 	var st client.Status
 	printed := func(terminal bool) string {
 		var out strings.Builder
-		if err := printStatus(&shell.Shell{Out: &out, Terminal: terminal}, &st); err != nil {
-			t.Fatal(err)
-		}
+		must(t, printStatus(&shell.Shell{Out: &out, Terminal: terminal}, &st))
 		return strings.Join(strings.Fields(out.String()), " ")
 	}
 	if got := printed(false); strings.Contains(strings.ToLower(got), "keyspace") {

@@ -6,16 +6,11 @@ import (
 	"path/filepath"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
-// must ends the test if err is not nil.
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // A real cluster may be named dev too.
 func TestDevKnowsItsOwnDirectories(t *testing.T) {

@@ -27,12 +27,7 @@ const (
 
 var all = []int{1, 2, 3}
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
+var must = testenv.Must
 
 // A bench is a network with the nodes of all.
 type bench struct {

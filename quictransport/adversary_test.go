@@ -31,8 +31,7 @@ func (r *rawPeer) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, err
 // each other: an epoch that one of them has observed is still plausible to the others.
 func TestPoisonedEpochDisconnectsNoHonestNodes(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s := r.join(qc, a)
@@ -124,8 +123,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 // The fence loses no large frame either: a reply with the largest value is written again like any other.
 func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		after(50 * time.Millisecond)
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			a.fence.Apply(5) // the caller's epoch rises while the request is served

@@ -70,8 +70,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 // Close is idempotent, callers wait for the first, and work that begins after it is refused.
 func TestCloseIsIdempotentAndSeen(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -104,8 +103,7 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 // A peer that is cut off does not hold Close up.
 func TestCloseDoesNotWaitForDeadPeers(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Cut(a.addr, b.addr)
 		start := time.Now()
 		must(t, a.Close(t.Context()))

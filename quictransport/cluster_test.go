@@ -158,6 +158,14 @@ func connectAll(t testing.TB, nodes ...*node) {
 	}
 }
 
+// connectedPair starts nodes 1 and 2 with the default configuration, and connects them.
+func (w *testNetwork) connectedPair(t testing.TB) (a, b *node) {
+	t.Helper()
+	a, b = w.node(1, nil), w.node(2, nil)
+	connectAll(t, a, b)
+	return a, b
+}
+
 // received is one call of HandleMessages.
 type received struct {
 	from wire.NodeID
@@ -311,8 +319,7 @@ func onBothNetworks(t *testing.T, f func(t *testing.T, w *testNetwork)) {
 
 func TestMessagesAndForwards(t *testing.T) {
 	onBothNetworks(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, 11))
 		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 12))
 		b.rec.waitContext(t, 1, 11)

@@ -76,8 +76,7 @@ func TestHigherIDDialsAsFallback(t *testing.T) {
 // The goodbye notice arrives, also when datagrams are lost.
 func TestGoodbye(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Lose(0.3, 7)
 		must(t, b.Close(t.Context()))
 		a.rec.waitPeer(t, 2, wire.PeerDown)
@@ -115,8 +114,7 @@ func TestRestartAfterKill(t *testing.T) {
 // A cut is noticed after the silence timeout, and the healed network is used long before QUIC would.
 func TestCutAndHeal(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		for i := range 5 {
 			w.sim.Cut(a.addr, b.addr)
 			down := waitFor(t, "down", func() bool { return a.Stats().Peers == 0 && b.Stats().Peers == 0 })
@@ -137,8 +135,7 @@ func TestCutAndHeal(t *testing.T) {
 func TestOneWayCut(t *testing.T) {
 	for _, from := range []wire.NodeID{1, 2} {
 		simulated(t, func(t *testing.T, w *testNetwork) {
-			a, b := w.node(1, nil), w.node(2, nil)
-			connectAll(t, a, b)
+			a, b := w.connectedPair(t)
 			w.sim.CutOneWay(simAddr(from), simAddr(3-from))
 			took := waitFor(t, "both down", func() bool { return a.Stats().Peers == 0 && b.Stats().Peers == 0 })
 			if took > 2500*time.Millisecond {
@@ -155,8 +152,7 @@ func TestOneWayCut(t *testing.T) {
 // After a pause of the whole process it is not the peers that were silent: nothing is closed.
 func TestPausedProcessKeepsConnections(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, _ := w.connectedPair(t)
 		after(time.Second)
 		// This is the state of a process after SIGSTOP: its last tick and the last frame that it received are ten seconds old.
 		past := a.coarse.Load() - int64(10*time.Second)
@@ -175,8 +171,7 @@ func TestPausedProcessKeepsConnections(t *testing.T) {
 // Loss costs latency only: no connection is closed at 20 %.
 func TestLoss(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Lose(0.2, 11)
 		for i := range uint64(200) {
 			mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, i+1))
@@ -196,8 +191,7 @@ func TestLoss(t *testing.T) {
 // A second process with a copied identity is refused while the first one is connected.
 func TestCloneIsRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		qc := w.rawPeer(7)
 		qc.id = 1 // same certificate, same incarnation, another process
 		conn := qc.mustDial(b)
@@ -291,8 +285,7 @@ func TestGenerationIsChecked(t *testing.T) {
 // A removed node is cut off and told why, until it is set again.
 func TestRemovedPeer(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		a.RemovePeer(2)
 		b.rec.waitPeer(t, 1, wire.PeerDown)
 		waitFor(t, "the reason", func() bool {
@@ -387,8 +380,7 @@ func TestTwoClustersInOneProcess(t *testing.T) {
 func TestSlowNetwork(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		w.sim = slowNetwork(t, 120*time.Millisecond)
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, _ := w.connectedPair(t)
 		if reply, err := a.Forward(t.Context(), 2, []byte("x")); err != nil || string(reply) != "echo x" {
 			t.Fatalf("%q, %v", reply, err)
 		}

@@ -9,8 +9,7 @@ import (
 
 func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, _ := w.connectedPair(t)
 		after(50 * time.Millisecond) // between two beacons
 		before := a.Stats().Control.SentFrames
 		for n := range uint64(10) {

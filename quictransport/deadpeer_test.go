@@ -1,11 +1,11 @@
 package quictransport
 
 import (
-	"context"
 	"net/netip"
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -13,8 +13,7 @@ import (
 // One report is enough, though packets of the dead process arrive after it. A request in flight ends with the connection.
 func TestClosedPortEndsTheConnection(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 1))
 		_ = syncutil.Sleep(t.Context(), 500*time.Microsecond) // the request is in flight
 		b.Kill()
@@ -32,8 +31,7 @@ func TestClosedPortEndsTheConnection(t *testing.T) {
 
 func TestFalseReportsOfAClosedPort(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		for range 300 {
 			a.portClosed(netip.MustParseAddrPort(b.addr))
 			_ = syncutil.Sleep(t.Context(), 7*time.Millisecond)
@@ -47,8 +45,7 @@ func TestFalseReportsOfAClosedPort(t *testing.T) {
 // Silence, as of a paused process or a cut link, is no death. Nor is a report about another port.
 func TestSilenceIsNoDeath(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Cut(a.addr, b.addr)
 		a.portClosed(netip.MustParseAddrPort("127.0.0.2:7401"))
 		a.portClosed(netip.MustParseAddrPort("127.0.0.3:7400"))
@@ -69,8 +66,7 @@ func TestNewProcessRevealsPeerDeath(t *testing.T) {
 			dies.Kill()
 			next := dies.restart(nil)
 			must(t, next.SetPeer(stays.id, stays.addr))
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			defer cancel()
+			ctx := testenv.Context(t, 100*time.Millisecond)
 			if stays.id < dies.id {
 				_, _ = stays.Forward(ctx, dies.id, make([]byte, 100)) // too small a packet gets no reset
 			}

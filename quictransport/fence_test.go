@@ -14,8 +14,7 @@ import (
 // accepted again within one round trip.
 func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) { // 1 ms each way
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		after(50 * time.Millisecond) // between two beacons
 		b.fence.Apply(5)
 		start := time.Now()
@@ -54,8 +53,7 @@ func waitEpoch(t testing.TB, h *epoch.Holder, e epoch.Epoch) {
 // Append lanes are fenced alike, and one refusal does not close anything.
 func TestStaleAppendIsRefused(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		after(50 * time.Millisecond)
 		b.fence.Apply(1)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 1, []byte("x")))
@@ -71,8 +69,7 @@ func TestStaleAppendIsRefused(t *testing.T) {
 // What waited in a lane while the epoch rose leaves with the new epoch.
 func TestEpochIsStampedAtWriteTime(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Cut(a.addr, b.addr)
 		// A frame that cannot leave blocks the lane; the next one waits behind it.
 		first := append(appendOf(1, 2, 4, 1, make([]byte, 3<<20)), appendOf(1, 2, 4, 3, []byte("behind, taken with it"))...)
@@ -99,8 +96,7 @@ func TestEpochIsStampedAtWriteTime(t *testing.T) {
 // says it was not applied; then it passes.
 func TestForwardNeedsAppliedEpoch(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		served := false
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) { served = true; return nil, nil })
 		after(50 * time.Millisecond)
@@ -130,8 +126,7 @@ func TestForwardNeedsAppliedEpoch(t *testing.T) {
 // A reply in a refused frame is not lost: it is written again, with a new stamp.
 func TestRefusedReplyIsWrittenAgain(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		after(50 * time.Millisecond)
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			a.fence.Apply(5) // the caller's epoch rises while the request is served

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -18,8 +19,7 @@ import (
 // 10,000 requests that are refused early leave nothing behind; the next one passes.
 func TestManyEarlyErrors(t *testing.T) {
 	w := realNetwork(t)
-	a, b := w.node(1, nil), w.node(2, nil)
-	connectAll(t, a, b)
+	a, b := w.connectedPair(t)
 	b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 		return nil, &wire.Error{Code: wire.CodeNotLeader, Leader: 3}
 	})
@@ -155,8 +155,7 @@ func TestForwardOutcomes(t *testing.T) {
 // A nil and an empty reply differ, and a megabyte passes each way.
 func TestForwardBodies(t *testing.T) {
 	onBothNetworks(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		b.rec.setServe(func(_ context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 			if from != 1 {
 				return nil, fmt.Errorf("request from node %d", from)
@@ -185,8 +184,7 @@ func TestServingIsBounded(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, time.Second)
 		var overloaded atomic.Int64
 		var wg sync.WaitGroup
 		for range 10 {
@@ -215,8 +213,7 @@ func TestForwardBytesAreBounded(t *testing.T) {
 		}
 		a.rec.setServe(stuck)
 		b.rec.setServe(stuck)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, time.Second)
 		var overloaded, other atomic.Int64
 		ask := func(n *node, to wire.NodeID) {
 			_, err := n.Forward(ctx, to, make([]byte, 1000))
@@ -242,8 +239,7 @@ func TestForwardBytesAreBounded(t *testing.T) {
 func TestBurstOfRequestsSharesFrames(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		const requests = 100
 		var callers sync.WaitGroup
 		for range requests {

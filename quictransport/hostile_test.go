@@ -103,8 +103,7 @@ func TestHostilePeer(t *testing.T) {
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
 			simulated(t, func(t *testing.T, w *testNetwork) {
-				a, b := w.node(1, nil), w.node(2, nil)
-				connectAll(t, a, b)
+				a, b := w.connectedPair(t)
 				r := w.rawPeer(9)
 				qc := r.mustDial(a)
 				row.do(r, qc, a)

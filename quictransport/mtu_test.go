@@ -10,8 +10,7 @@ import (
 func TestNarrowPath(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		w.sim.DropAbove(1232)
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 1, make([]byte, 256<<10)))
 		b.rec.waitContext(t, 1, 1)
 	})

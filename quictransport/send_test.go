@@ -13,8 +13,7 @@ import (
 // counted, all of a batch or none of it.
 func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Cut(a.addr, b.addr)
 		start := time.Now()
 		var refusedAppends, refusedControl int
@@ -60,8 +59,7 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 // heartbeats of ten thousand groups take as long as they do alone.
 func TestControlPassesBulk(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		batch := make([]wire.Message, 10_000)
 		number := uint64(0)
 		control := func() time.Duration {
@@ -97,8 +95,7 @@ func TestControlPassesBulk(t *testing.T) {
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Limit(a.addr, rate)
 		number := uint64(0)
 		control := func() time.Duration {
@@ -152,8 +149,7 @@ func TestLanesHavePriorities(t *testing.T) {
 // The data of entries may be kept: later frames do not touch it.
 func TestEntriesMayBeKept(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		for i := range uint64(20) {
 			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, i+1, bytes.Repeat([]byte{byte(i + 1)}, 100)))
 			b.rec.waitContext(t, 1, i+1)
@@ -214,8 +210,7 @@ func TestUnreachable(t *testing.T) {
 // A batch far above a frame's size arrives whole, in order for each group.
 func TestLargeBatch(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		var batch []wire.Message
 		for i := range uint64(600) {
 			batch = append(batch, appendOf(1, 2, wire.GroupID(i%7), i+1, make([]byte, 10<<10))...)
@@ -249,8 +244,7 @@ func TestLargeBatch(t *testing.T) {
 // Ten thousand groups' heartbeats are one frame, handed over at once.
 func TestManyHeartbeatsAreOneFrame(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		before := a.Stats().Control.SentFrames
 		batch := make([]wire.Message, 10_000)
 		for i := range batch {

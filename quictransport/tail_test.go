@@ -20,8 +20,7 @@ func TestLostEndOfABurstIsResentSoon(t *testing.T) {
 
 func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Message) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, b := w.connectedPair(t)
 		w.sim.Lose(0.05, 3)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10))) // shows that the link is lossy
 		b.rec.waitContext(t, 1, 5000)
@@ -43,8 +42,7 @@ func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Mes
 
 func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
-		a, b := w.node(1, nil), w.node(2, nil)
-		connectAll(t, a, b)
+		a, _ := w.connectedPair(t)
 		const messages = 100
 		framesSent := func() uint64 {
 			sent := &a.counters.lanes[framing.LaneControl].sentFrames

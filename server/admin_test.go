@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -67,8 +67,7 @@ func TestAdministrationRefused(t *testing.T) {
 	if !errors.As(err, &e) || e.Code != "unsafe" || e.Class != protocol.ClassFenced || !strings.Contains(e.Message, "too few voters would be alive in groups 1") {
 		t.Errorf("unsafe: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
+	ctx := testenv.Context(t, time.Second)
 	if err := cl.DrainNode(ctx, 1); !errors.As(err, &e) || e.Code != "stale_epoch" || ctx.Err() == nil {
 		t.Errorf("behind: %v, %v", err, ctx.Err())
 	}

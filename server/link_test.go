@@ -47,8 +47,7 @@ func TestCommandsOfALink(t *testing.T) {
 		<-links.ended
 		wantText(t, n.newEvents(), `"keyspace compare" keyspace="a" target="" failed`)
 
-		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		impatient := testenv.Context(t, time.Second)
 		if _, err := ops.Compare.Call(impatient, admin, compare); !errors.Is(err, client.ErrOutcomeUnknown) || <-links.ended == nil {
 			t.Errorf("an interrupted command must end at the node too: %v", err)
 		}

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -323,8 +324,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 	c := newCluster(t, b, 1, defaultLimits())
 	c.nodes[0].refusal.Store(&wire.Error{Code: wire.CodeNoLeader, Detail: "not ready"})
 	cfg := client.Config{Endpoints: []string{c.nodes[0].addr}, TLS: clientTLS(t, c.ca, "test")}
-	short, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
+	short := testenv.Context(t, 100*time.Millisecond)
 	if _, err := client.Dial(short, cfg); !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("dial before ready: %v", err)
 	}
@@ -367,8 +367,7 @@ func TestForeignClientsAreRefused(t *testing.T) {
 	none.Certificates = nil
 	foreign := clientTLS(t, c.ca, "test")
 	foreign.Certificates = clientTLS(t, other, "test").Certificates
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
+	ctx := testenv.Context(t, 10*time.Second)
 	for name, conf := range map[string]client.Config{
 		"no certificate":            {TLS: none},
 		"certificate of another CA": {TLS: foreign},

@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/multiraft"
 )
 
@@ -92,8 +93,7 @@ func TestClusterGrowsAndShrinks(t *testing.T) {
 		for _, id := range []flotilla.NodeID{1, 2, 3, 4, 5} {
 			write(id)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		for _, id := range []flotilla.NodeID{4, 1} {
 			check(t, c.hosts[2].Admin().RemoveNode(ctx, id, flotilla.Gently))
 			c.awaitRemoval(id)
@@ -221,8 +221,7 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 		c.makeMetaLeader(2, 1)
 		admin := c.hosts[3].Admin()
 		eventually(t, "node 3 has observed the epoch", func() bool { return c.hosts[3].Administrable() != nil })
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		for name, do := range map[string]func() error{
 			"add": func() error { return admin.AddNode(ctx, 9, "a:1") }, "remove": func() error { return admin.RemoveNode(ctx, 1, flotilla.Force) },
 			"drain": func() error { return admin.DrainNode(ctx, 1) }, "undrain": func() error { return admin.UndrainNode(ctx, 1) },
@@ -263,8 +262,7 @@ func TestMemberFromBeforeAJoinCatchesUp(t *testing.T) {
 			g, _ := c.view(1).FindGroup(0)
 			return g.Members.IsVoter(4)
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		eventually(t, "node 4 leads group 0", func() bool { return c.hosts[1].Group(0).TransferLeader(ctx, 4) == nil })
 		c.open(2)
 		c.awaitReady(2)

@@ -3,7 +3,6 @@
 package library_test
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -67,8 +67,7 @@ func TestInitialMembersWithDifferentCAsReportIt(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, cfg.Dir+"-ca" }
 		c.open(2)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, 10*time.Second)
 		err := c.open(1).WaitReady(ctx)
 		for _, want := range []string{"same list and authority", "empty that node's data directory", "node 2: ", "not signed by this CA"} {
 			if err == nil || !strings.Contains(err.Error(), want) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 )
 
 // TestNonMembersForward: in a cluster larger than the replication factor every node takes proposals and linearizable
@@ -130,8 +131,7 @@ func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 			}
 			return false
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, 10*time.Second)
 		answer, err := c.hosts[4].Group(1).Query(ctx, nil)
 		if err != nil || binary.BigEndian.Uint64(answer) != want {
 			t.Errorf("the group answers %v, %v", answer, err)
@@ -192,8 +192,7 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 		if g.Members.Contains(4) {
 			t.Fatalf("node 4 has a replica: %v", g.Members)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		for _, to := range []flotilla.NodeID{3, 1, 2, 2} {
 			eventually(t, "the leader hands over", func() bool {
 				err := c.hosts[4].Admin().TransferLeader(ctx, 1, to)

@@ -72,8 +72,7 @@ func TestProposeWaitOutlastsAnElection(t *testing.T) {
 		c.Partition(1)
 		time.Sleep(10 * time.Second)
 		group := c.Node(1).Group(1)
-		soon, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		soon := testenv.Context(t, time.Second)
 		if _, err := group.ProposeWait(soon, []byte("1")); flotilla.CodeOf(err) != flotilla.CodeNoLeader || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("without a majority: %v", err)
 		}
@@ -96,8 +95,7 @@ func TestProposeWaitRepeatsNothingThatMayBeApplied(t *testing.T) {
 		leader := c.Leader(1)
 		add(t, c.Node(leader), 1, 1)
 		c.Partition(leader)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		if _, err := c.Node(leader).Group(1).ProposeWait(ctx, []byte("1")); flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || ctx.Err() != nil {
 			t.Errorf("a leader that was cut off: %v", err)
 		}
@@ -125,8 +123,7 @@ func TestWaitsEndWithTheNode(t *testing.T) {
 		c.Partition(1)
 		c.Restart(1)
 		node := c.Node(1)
-		soon, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		soon := testenv.Context(t, time.Second)
 		if err := node.WaitReady(soon); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a node that is cut off: %v", err)
 		}

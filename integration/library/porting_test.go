@@ -4,7 +4,6 @@ package library_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +18,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/birth"
+	"flotilla/internal/testutil/testenv"
 )
 
 // reportingCounter is a Durable machine that can tell whether it is empty.
@@ -294,8 +294,7 @@ func TestGroupIsFoundedOnce(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = withLineLog
 		c.openAll()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		for _, bad := range []func(io.Writer) error{existingState("half", io.EOF), existingState("poison", nil), func(io.Writer) error { panic("bug") }} {
 			if id, err := c.hosts[1].Admin().FoundGroup(ctx, "notes", bad); id != 0 || err == nil {
 				t.Fatalf("a bad state makes group %d, %v", id, err)
@@ -335,8 +334,7 @@ func TestFoundGroupIsRepeatedAfterAKill(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
 				c.change = withLineLog
 				c.openAll()
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
+				ctx := testenv.Context(t, time.Minute)
 				var first sync.WaitGroup
 				first.Go(func() { _, _ = c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("old", nil)) })
 				time.Sleep(after * time.Millisecond)

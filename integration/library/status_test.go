@@ -4,7 +4,6 @@ package library_test
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"log/slog"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -154,8 +154,7 @@ func TestListeningEndsWithTheNode(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		c.awaitReady(1)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := testenv.Context(t, time.Hour)
 		h := c.hosts[1]
 		events, topology := h.Events(ctx), h.Topology(ctx)
 		check(t, h.Close(t.Context()))

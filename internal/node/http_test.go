@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"context"
 	"crypto/tls"
 	"net"
 	"net/http"
@@ -15,14 +14,14 @@ import (
 
 	"flotilla"
 	"flotilla/internal/node"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
 func TestRefusedHandshakesAreAudited(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	ctx := testenv.Context(t, 20*time.Second)
 	dir := t.TempDir()
 	web, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)

@@ -32,7 +32,6 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 		var full atomic.Bool
 		var tries atomic.Int64
 		c.start(1)
-		defer c.killAll()
 		n := c.leader(1)
 		c.leader(2)
 		fullMachines(&full, &tries, n)
@@ -70,9 +69,7 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 // Commands that commit while a follower's machine has no space are applied there once it has, in order and each once.
 func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		follower := c.other(leader)
 		var full atomic.Bool
@@ -107,7 +104,6 @@ func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		n := c.leader(1)
 		var full atomic.Bool
 		var tries atomic.Int64

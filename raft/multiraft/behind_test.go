@@ -23,9 +23,7 @@ func (c *cluster) loseAppendsTo(n *node) {
 // One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not handed to that replica.
 func TestBehindByTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		lagging := c.other(leader)
 		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
@@ -50,7 +48,6 @@ func TestBehindByBytes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4*behindBytes)
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		lagging, command := c.other(leader), string(make([]byte, 1<<20))
 		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
@@ -68,9 +65,7 @@ func TestBehindByBytes(t *testing.T) {
 // A follower that has the log is behind while its machine is.
 func TestBehindInApplying(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		lagging := c.other(leader)
 		lagging.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
@@ -93,7 +88,6 @@ func TestBehindInApplying(t *testing.T) {
 func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, lagging := newLagging(t)
-		defer c.killAll()
 		leader.courier.failWith(errors.New("the link is narrow"))
 		c.net.isolate(lagging.id, false)
 		time.Sleep(3 * time.Second)
@@ -123,9 +117,7 @@ func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 // A commit is late relative to the usual commit time of its disk.
 func TestBusyFollowsTheDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		busyAtEndOf := func(commit time.Duration) (busy bool) {
 			n.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(commit); return nil })
@@ -155,7 +147,6 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1}}
 		}
 		c.start(1, 2)
-		defer c.killAll()
 		c.nodes[2].log.onCommit(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
 		e := c.leaderOf(1, 1).engine
 		mustPropose(t, e, 1, "a")
@@ -176,7 +167,6 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	for _, transfers := range []int{1, 2} {
 		inBubble(t, func(t *testing.T) {
 			c, leader, lagging := newLagging(t)
-			defer c.killAll()
 			time.Sleep(5 * time.Second)
 			leader.snaps.reportsZeroSize.Store(true)
 			leader.courier.time = 2 * time.Second
@@ -204,7 +194,6 @@ func TestBehindByCompaction(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4<<10)
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		lagging := c.other(leader)
 		held := mustPropose(t, leader.engine, 1, "a").Index

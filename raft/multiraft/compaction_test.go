@@ -17,7 +17,6 @@ func TestManyGroupsKeepShortTails(t *testing.T) {
 		}
 		c := withSnapshots(newCluster(t, 1, ids...), defaultSnapshotBytes)
 		c.startAll()
-		defer c.killAll()
 		n := c.leader(1)
 		for range 48 {
 			mustPropose(t, n.engine, 1, strings.Repeat("x", 64<<10))
@@ -31,7 +30,6 @@ func TestDropTail(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
 		c.startAll()
-		defer c.killAll()
 		n := c.leader(1)
 		for range 8 {
 			mustPropose(t, n.engine, 1, "x")

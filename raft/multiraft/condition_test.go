@@ -31,9 +31,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 	} {
 		t.Run(want.String(), func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
-				c := newCluster(t, 3, 1)
-				c.startAll()
-				defer c.killAll()
+				c := startCluster(t, 3, 1)
 				impaired, healed := c.leader(1), make(chan struct{})
 				defer close(healed)
 				impair(impaired, healed)
@@ -67,9 +65,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 	for _, takes := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
 		inBubble(t, func(t *testing.T) {
-			c := newCluster(t, 3, wire.MetadataGroup, 1)
-			c.startAll()
-			defer c.killAll()
+			c := startCluster(t, 3, wire.MetadataGroup, 1)
 			leader := c.leader(1)
 			impaired := c.other(leader)
 			impaired.log.onCommit(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
@@ -96,7 +92,6 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		var callers sync.WaitGroup
 		var done atomic.Bool
@@ -127,9 +122,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 // The stored commit index lags, so a replica that starts alone cannot apply all that it had shown.
 func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		mustPropose(t, c.leader(1).engine, 1, "old")
 		mustPropose(t, c.leader(1).engine, 1, "new")
 		time.Sleep(time.Second)
@@ -150,9 +143,7 @@ func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
 // A replica that has slept knows that its last command is committed, so it needs no leader to show it again.
 func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		mustPropose(t, c.leader(1).engine, 1, "old")
 		mustPropose(t, c.leader(1).engine, 1, "new")
 		time.Sleep(time.Minute)
@@ -184,7 +175,6 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 		c, machines := newCluster(t, 3, 1), map[wire.NodeID]*fakeFileMachine{1: {}, 2: {}, 3: {}}
 		c.machines = func(n wire.NodeID, _ wire.GroupID) StateMachine { return machines[n] }
 		c.startAll()
-		defer c.killAll()
 		impaired := c.leader(1)
 		scan := func() {
 			for range 10 {
@@ -234,7 +224,6 @@ func TestLongWorkIsNotStuck(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &slowMachine{} }
 		e := c.startSingle()
-		defer c.killAll()
 		go func() {
 			_, _ = e.Propose(timeoutCtx(time.Minute), 1, nil)
 			_, _ = e.Query(timeoutCtx(time.Minute), 1, nil)
@@ -255,7 +244,6 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 10 * time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		for _, n := range c.nodes {
 			n.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
@@ -273,7 +261,6 @@ func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		for range 300 {

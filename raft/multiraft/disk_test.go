@@ -16,9 +16,7 @@ import (
 // follows, catches up, and can lead again.
 func TestHungDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		gate := make(chan struct{})
@@ -69,9 +67,7 @@ func TestHungDisk(t *testing.T) {
 // restart of the node happens, no election is won by it.
 func TestFailedCommitHaltsTheNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, 1, 2)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 0, 1, 2)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		eio := errors.New("input/output error")
@@ -116,9 +112,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 // A leader whose log has halted sends a last MsgTimeoutNow, so nobody waits for an election timeout.
 func TestHaltedLeaderHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
 		old.log.onCommit(func([]wire.LogUpdate) error { return errors.New("input/output error") })
@@ -143,7 +137,6 @@ func TestNoSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		n := c.leader(1)
 		mustPropose(t, n.engine, 1, "before")
 		n.log.onCommit(func([]wire.LogUpdate) error { return fmt.Errorf("commit: %w", wire.ErrNoSpace) })
@@ -177,7 +170,6 @@ func TestCorruptGroupAtStart(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.nodes[1].log.mu.groups[1].state.Err = errors.New("bad crc")
 		c.start(1)
-		defer c.killAll()
 		n := c.leader(2)
 		mustPropose(t, n.engine, 2, "x")
 		_, err := n.engine.Propose(timeoutCtx(time.Second), 1, nil)
@@ -188,9 +180,7 @@ func TestCorruptGroupAtStart(t *testing.T) {
 // A halted node answers a transfer at once, and does not call its core for it.
 func TestTransferOnAHaltedNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		n := c.leader(1)
 		c.net.isolate(n.id, true)
 		n.log.onCommit(func([]wire.LogUpdate) error { return errors.New("input/output error") })
@@ -212,9 +202,7 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 		for g := range wire.GroupID(8) {
 			groups = append(groups, g+1)
 		}
-		c := newCluster(t, 3, groups...)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, groups...)
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
@@ -249,7 +237,6 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		c := newCluster(t, 3, groups...)
 		c.config = func(cfg *Config) { cfg.NodeBytes = 4 << 20 }
 		c.startAll()
-		defer c.killAll()
 		for _, g := range groups {
 			if n := c.leader(g); n.id == 3 {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
@@ -290,7 +277,6 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
-		defer c.killAll()
 		n := c.nodes[3]
 		for _, g := range c.groups {
 			if l := c.leader(g); l.id == 3 {

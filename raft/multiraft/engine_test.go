@@ -15,9 +15,7 @@ import (
 // Propose at each of three nodes, with the result.
 func TestProposeAtEachNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 0, 1)
 		c.leader(1)
 		for id, n := range c.nodes {
 			res := mustPropose(t, n.engine, 1, fmt.Sprintf("from %d", id))
@@ -52,7 +50,6 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 			c := newCluster(t, 1, ids...)
 			before := leak.Running()
 			c.start(1)
-			defer c.killAll()
 			synctest.Wait()
 			n = len(before.Since())
 		})
@@ -68,7 +65,6 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
 		c.start(1)
-		defer c.killAll()
 		time.Sleep(5 * time.Second)
 		if isClosed(c.nodes[1].engine.Ready()) {
 			t.Fatal("ready alone")

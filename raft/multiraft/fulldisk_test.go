@@ -24,7 +24,6 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
-		defer c.killAll()
 		leaders := []*node{c.leader(0), c.leader(1), c.leader(2)}
 		for _, n := range c.nodes {
 			n.log.onCommit(onlyReserve)
@@ -64,7 +63,6 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2, 3, 4, 5, 6, 7, 8)
 		c.config = func(cfg *Config) { cfg.NodeBytes = 20 << 20 }
 		c.startAll()
-		defer c.killAll()
 		for _, g := range c.groups {
 			if n := c.leader(g); n.id == 3 {
 				must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), g, 1))
@@ -102,7 +100,6 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 2 }
 		c.startAll()
-		defer c.killAll()
 		full := c.leader(1)
 		if n := c.leader(2); n == full {
 			must(t, n.engine.TransferLeader(timeoutCtx(time.Minute), 2, c.other(n).id))
@@ -124,7 +121,6 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		c := newCluster(t, 1, 0, 1)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
-		defer c.killAll()
 		c.leader(0)
 		n := c.leader(1)
 		n.log.onCommit(onlyReserve)
@@ -154,7 +150,6 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
-		defer c.killAll()
 		writer, reader := c.leader(1), c.leader(2)
 		time.Sleep(10 * time.Second)
 		for _, n := range c.nodes {
@@ -172,9 +167,7 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 
 func TestAReadOfGroupZeroDoesNotWaitForAFullDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 0)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 0)
 		leader := c.leader(0)
 		time.Sleep(time.Second)
 		full := c.other(leader)

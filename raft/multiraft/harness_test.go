@@ -264,7 +264,7 @@ func eventsOf[E Event](l *eventLog) (found []E) {
 	return found
 }
 
-// newCluster makes nodes 1 to n, each with a replica of each of groups; voters says which vote.
+// newCluster makes nodes 1 to n, each a voter in each of groups. Those that run are killed when the test ends.
 func newCluster(t testing.TB, n int, groups ...wire.GroupID) *cluster {
 	c := &cluster{t: t, net: newNetwork(), nodes: map[wire.NodeID]*node{}, groups: groups}
 	var ids []wire.NodeID
@@ -278,6 +278,14 @@ func newCluster(t testing.TB, n int, groups ...wire.GroupID) *cluster {
 		}
 		c.nodes[id] = nd
 	}
+	t.Cleanup(c.killAll)
+	return c
+}
+
+// startCluster returns a new cluster whose nodes all run.
+func startCluster(t testing.TB, n int, groups ...wire.GroupID) *cluster {
+	c := newCluster(t, n, groups...)
+	c.startAll()
 	return c
 }
 

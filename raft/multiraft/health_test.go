@@ -15,8 +15,7 @@ func withBadDisk(t *testing.T, f func(t *testing.T, leader, impaired *node, hung
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
-				c := newCluster(t, 3, 1)
-				c.startAll()
+				c := startCluster(t, 3, 1)
 				defer c.killAll()
 				leader := c.leader(1)
 				impaired, gate := c.other(leader), make(chan struct{})
@@ -85,9 +84,7 @@ func TestBadDiskIsReported(t *testing.T) {
 
 func TestBlockedWorkerIsNotAlive(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		e, gate := c.leader(1).engine, make(chan struct{})
 		defer close(gate)
 		e.workers[0].inbox.enqueueTask(func(*worker) { <-gate })

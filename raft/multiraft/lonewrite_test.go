@@ -13,7 +13,6 @@ func lightLoad(t *testing.T) (*cluster, *Engine) {
 	c := newCluster(t, 3, 1)
 	c.net.delay = 0
 	c.startAll()
-	t.Cleanup(c.killAll)
 	leader := c.leader(1).engine
 	for range 3 {
 		mustPropose(t, leader, 1, "x")

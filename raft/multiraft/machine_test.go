@@ -22,9 +22,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g)
 		}
-		c := newCluster(t, 3, groups...)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, groups...)
 		for _, n := range c.nodes {
 			n.machines[13].onApply = func(batch []Command) error {
 				if slices.ContainsFunc(batch, func(c Command) bool { return string(c.Data) == "bomb" }) {
@@ -68,9 +66,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 // on.
 func TestQuarantineOnOneNode(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 2)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1, 2)
 		leader := c.leader(1)
 		c.leader(2)
 		broken := c.other(leader)
@@ -93,9 +89,7 @@ func TestQuarantineOnOneNode(t *testing.T) {
 // A broken invariant in one group's core, provoked here by an illegal call, takes only that replica out of service.
 func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 2)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1, 2)
 		c.leader(1)
 		c.leader(2)
 		n := c.nodes[1]
@@ -121,7 +115,6 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		delete(c.nodes[3].log.mu.groups, 2)
 		c.startAll()
-		defer c.killAll()
 		for _, g := range []wire.GroupID{1, 2} {
 			leader := c.leader(g)
 			mustPropose(t, leader.engine, g, "x")
@@ -150,7 +143,6 @@ func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
 		}
 		c.net.delay = 5 * time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		c.leader(1)
 		acked := underLoad(t, c)
 		checkMachines(t, c, acked)
@@ -316,7 +308,6 @@ func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		n := c.leader(1)
 		gate := make(chan struct{})
 		w, err := n.engine.Watch(1)
@@ -354,9 +345,7 @@ func TestWatcher(t *testing.T) {
 // A slow machine delays no other group, and holds no more than its share of memory.
 func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 2, 3, 4)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1, 2, 3, 4)
 		leader := c.leader(1)
 		slow := c.other(leader)
 		gate := make(chan struct{})
@@ -397,9 +386,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 // logs of all others. If the peer has served the group in between, the next refusal is reported again.
 func TestRefusalIsReportedOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		l := c.leader(1)
 		bad := c.other(l)
 		reported := func() (n int) {

@@ -58,7 +58,6 @@ func hookedNode(t *testing.T, last wire.GroupID, hook func(wire.GroupID, string)
 	c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine {
 		return &hookedMachine{hook: func(method string) { hook(g, method) }}
 	}
-	t.Cleanup(c.killAll)
 	return c
 }
 
@@ -180,7 +179,6 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 		buffer := []byte("mine")
 		c.validate = func([]byte) error { clear(buffer); return nil } // the earliest moment at which the engine has the command
 		e := c.startSingle()
-		defer c.killAll()
 		if r, err := e.Propose(timeoutCtx(time.Second), 1, buffer); string(r.Value) != "1:mine" {
 			t.Errorf("applied %q, %v", r.Value, err)
 		}
@@ -200,7 +198,6 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 func TestMachineWithoutRestoreIsNoDamage(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
-		defer c.killAll()
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return struct{ StateMachine }{&recordingMachine{}} }
 		for _, n := range []*node{behind, leader} {
 			c.kill(n.id)
@@ -250,7 +247,6 @@ func TestStuckGroupLeavesCapacityForOthers(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.NodeBytes = maxStuckBytes + commandOverhead }
 		e := c.startSingle()
-		defer c.killAll()
 		gate := make(chan struct{})
 		defer close(gate)
 		c.nodes[1].machines[1].onApply = func([]Command) error { <-gate; return nil }
@@ -284,7 +280,6 @@ func TestQueriesBesideApply(t *testing.T) {
 			}}}
 		}
 		e := c.startSingle()
-		defer c.killAll()
 		defer close(gates["slow"])
 		ask := func(op operation, request string, want wire.Code) {
 			t.Helper()
@@ -321,7 +316,6 @@ func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
 			}}}
 		}
 		e := c.startSingle()
-		defer c.killAll()
 		time.AfterFunc(time.Second/2, func() { _, _ = e.Propose(timeoutCtx(time.Second), 1, nil) })
 		_, err := e.QueryStale(timeoutCtx(time.Minute), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
@@ -334,7 +328,6 @@ func TestGoexitLosesNoQueuedRequest(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.ApplyWorkers, cfg.MaxApplyWorkers = 1, 1 }
 		e := c.startSingle()
-		defer c.killAll()
 		c.nodes[1].machines[2].onQuery = func([]byte) { time.Sleep(time.Second) }
 		c.nodes[1].machines[1].onApply = func([]Command) error { runtime.Goexit(); return nil }
 		c.nodes[1].machines[1].onQuery = func(request []byte) {

@@ -16,7 +16,6 @@ func TestLearnersArePromoted(t *testing.T) {
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 		}
 		c.start(1, 2, 3, 4, 5)
-		defer c.killAll()
 		leader := c.leaderOf(1, 1, 2, 3)
 		for i := range 300 {
 			mustPropose(t, leader.engine, 1, fmt.Sprint(i))
@@ -54,9 +53,7 @@ func TestLearnersArePromoted(t *testing.T) {
 // same request again is refused, with its error code intact across the network, because the membership has changed.
 func TestVotersAreExchanged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 5, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 5, 1)
 		leader := c.leader(1)
 		var others []*node
 		for id := wire.NodeID(1); id <= 5; id++ {
@@ -90,9 +87,7 @@ func TestVotersAreExchanged(t *testing.T) {
 // A node that was removed while it was away gets a refusal that says so when it comes back and asks for votes.
 func TestRemovedNodeIsNotified(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 4, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 4, 1)
 		leader := c.leader(1)
 		removed := c.other(leader)
 		c.net.isolate(removed.id, true)

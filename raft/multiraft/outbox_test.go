@@ -17,7 +17,6 @@ func TestEmptyAppendsLinger(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 0
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		follower := c.other(leader).engine
 		write := func(n int) (last Result) {
@@ -57,7 +56,6 @@ func TestRedundantHeartbeatsLinger(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 0
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1).engine
 		read := func(n int) time.Duration {
 			began := time.Now()
@@ -119,8 +117,7 @@ func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g+1)
 		}
-		c := newCluster(t, 1, groups...)
-		c.startAll()
+		c := startCluster(t, 1, groups...)
 		defer c.killAll()
 		for _, g := range groups {
 			c.leader(g)

@@ -14,9 +14,7 @@ import (
 // A command that a deposed leader had in its log is answered by the new leader's first commit: not applied.
 func TestOutcomeNotApplied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		lost := make(chan error, 1)
@@ -42,9 +40,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 // The outcome is unknown if the caller cancels while the command is in progress, or if no leader ever reveals what became of it.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		_, err := old.engine.Propose(timeoutCtx(100*time.Millisecond), 1, []byte("a"))
@@ -156,7 +152,6 @@ func TestNoLeaderAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.start(1)
-		defer c.killAll()
 		began := time.Now()
 		_, err := c.nodes[1].engine.Propose(context.Background(), 1, nil)
 		wantCode(t, err, wire.CodeNoLeader)
@@ -169,9 +164,7 @@ func TestNoLeaderAtOnce(t *testing.T) {
 // A forwarded request is never forwarded again, also where two nodes take each other for the leader.
 func TestForwardOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		a, b := c.other(leader), c.other(c.other(leader))
 		for _, pair := range [][2]*node{{a, b}, {b, a}} {
@@ -197,7 +190,6 @@ func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		e := c.leader(1).engine
 		for name, tc := range map[string]struct {
 			req  forwardRequest
@@ -229,7 +221,6 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
 		c.config = func(cfg *Config) { cfg.GroupBytes, cfg.NodeBytes = 10<<10, 25<<10 }
 		c.startAll()
-		defer c.killAll()
 		for _, g := range c.groups {
 			leader := c.leader(g)
 			if leader.id != 1 {
@@ -281,9 +272,7 @@ func TestInboxIsBounded(t *testing.T) {
 
 func TestSubmitHereIsNotForwarded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		_, err := c.other(c.leader(1)).engine.SubmitHere(timeoutCtx(time.Minute), 1, []byte("x"))()
 		wantCode(t, err, wire.CodeNotLeader)
 	})
@@ -292,9 +281,7 @@ func TestSubmitHereIsNotForwarded(t *testing.T) {
 // A caller that has cancelled may reuse its slice while the change is still queued.
 func TestChangeSetIsCopied(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		mine := []wire.Change{{Kind: wire.ChangeAddLearner, Node: 2}}
 		r := &request{group: 1, op: opChange, change: &wire.ChangeSet{Changes: mine}}
 		r.begin(c.leader(1).engine, nil)

@@ -17,7 +17,6 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		follower := c.other(leader)
 		for i := range 20 {
@@ -55,7 +54,6 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		follower := c.other(leader)
 		mustPropose(t, leader.engine, 1, "x")
@@ -99,9 +97,7 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 // An old leader that was cut off never answers a linearizable read from what it holds.
 func TestNoReadFromADeposedLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		if got, err := old.engine.Query(timeoutCtx(3*time.Second), 1, nil); err == nil {
@@ -115,7 +111,6 @@ func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		e := c.leader(1).engine
 		if _, err := e.Query(timeoutCtx(time.Second), 1, []byte("fail")); err == nil || wire.CodeOf(err) != 0 {
 			t.Errorf("machine's error came as %v", err)
@@ -137,7 +132,6 @@ func TestCancelledParkedReadsArePruned(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
-		defer c.killAll()
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
 		must(t, err)

@@ -31,9 +31,7 @@ func (m *closable) Close() error {
 // on, and learn that the group is unknown here. The same group can be created again at once, repeatedly.
 func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 2)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1, 2)
 		origin := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 		machines := map[wire.NodeID]*closable{}
 		for round := range 8 {
@@ -129,7 +127,6 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		n := c.leader(1)
 		left := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
 		must(t, n.snaps.Save(9, left, func(io.Writer) error { return nil }))
@@ -143,9 +140,7 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 // RemoveGroup also drops a log from LayGroup whose replica was never started.
 func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		at := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
 		must(t, n.engine.LayGroup(timeoutCtx(time.Second), 9, at))
@@ -165,9 +160,7 @@ func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
 // A replica that is out of service can be removed too, and is then no longer counted.
 func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.engine.lookup(1).quarantine(errors.New("found out"))
 		must(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 1))
@@ -185,7 +178,6 @@ func TestMachinePanicsInClose(t *testing.T) {
 			return map[wire.GroupID]StateMachine{1: &closable{panics: true}}[g]
 		}
 		c.startAll()
-		defer c.killAll()
 		n := c.leader(1)
 		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 1); err == nil {
 			t.Error("the panic was not reported")
@@ -201,9 +193,7 @@ func TestMachinePanicsInClose(t *testing.T) {
 // that.
 func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
 		wantCode(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 1), wire.CodeTimeout)
@@ -242,9 +232,7 @@ func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 // The empty entry of a barrier is committed like any other and reaches no machine. Only the leader accepts a barrier.
 func TestBarrier(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		before := mustPropose(t, leader.engine, 1, "a").Index
 		at, err := leader.engine.Barrier(timeoutCtx(time.Second), 1)
@@ -264,9 +252,7 @@ func TestBarrier(t *testing.T) {
 // While a replica is being created, no call reports that there is none, even if the caller of CreateGroup has left.
 func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
 		cfg := GroupConfig{ID: 2, Machine: &recordingMachine{}}

@@ -28,7 +28,6 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.net.delay = 2 * time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		var (
 			writers sync.WaitGroup
 			over    atomic.Bool
@@ -81,7 +80,6 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		n, damage := c.leader(1), errors.New("a bad record")
 		proposeMany(t, n.engine, 1, 60)
 		n.reopen(t, func(int) error {
@@ -99,9 +97,7 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 
 func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		behind := c.other(leader).id
 		c.kill(behind)

@@ -22,7 +22,6 @@ func TestCloseMissesNobody(t *testing.T) {
 				c := newCluster(t, 3, 1, 2)
 				c.net.delay = time.Millisecond
 				c.startAll()
-				defer c.killAll()
 				leader := c.leader(1)
 				var callers sync.WaitGroup
 				var calls atomic.Int64
@@ -100,7 +99,6 @@ func TestCloseHandsOver(t *testing.T) {
 		c.config = func(cfg *Config) { cfg.Heartbeat = heartbeat }
 		started := time.Now()
 		c.startAll()
-		defer c.killAll()
 		for _, g := range c.groups {
 			mustPropose(t, c.leader(g).engine, g, "x")
 		}
@@ -163,7 +161,6 @@ func TestCloseInOddStates(t *testing.T) {
 			t.Errorf("before start: %v", err)
 		}
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		c.net.isolate(leader.id, true)
 		lost := make(chan error, 1)
@@ -252,7 +249,6 @@ func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.net.delay = time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		leaving := c.leader(1)
 		staying := c.other(leaving)
 		c.leader(2)

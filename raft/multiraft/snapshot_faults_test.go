@@ -58,7 +58,6 @@ func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 300)
 		behind.snaps.failWith(errors.New("no disk"))
 		_, err := behind.engine.MakeSnapshot(timeoutCtx(time.Minute), 1)
@@ -119,7 +118,6 @@ func TestFrozenThatPanics(t *testing.T) {
 				custom := &customMachine{frozen: frozen}
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 				c.startAll()
-				defer c.killAll()
 				e := c.leader(1).engine
 				mustPropose(t, e, 1, "one")
 				_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
@@ -186,7 +184,6 @@ func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 					return &recordingMachine{}
 				}
 				c.startAll()
-				defer c.killAll()
 				c.net.isolate(3, true)
 				leader := c.leaderOf(1, 1, 2)
 				proposeMany(t, leader.engine, 1, 200)
@@ -261,7 +258,6 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 		config := c.config
 		c.config = func(cfg *Config) { config(cfg); cfg.TailBytes = 8000 }
 		c.startAll()
-		defer c.killAll()
 		n := c.nodes[1]
 		c.leader(1)
 		for len(n.snaps.saved()) < 2 {
@@ -323,7 +319,6 @@ func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 			n.courier.time = time.Hour
 		}
 		c.startAll()
-		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		c.net.isolate(behind.id, false)
 		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 })
@@ -346,7 +341,6 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 		}}}
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
 		c.startAll()
-		defer c.killAll()
 		e := c.leader(1).engine
 		mustPropose(t, e, 1, "one")
 		for range maxSnapshotRequests {
@@ -390,7 +384,6 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 		}
 		c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine { return machine(int(2-g) * 90 << 20) }
 		c.startAll()
-		defer c.killAll()
 		e := c.leader(1).engine
 		c.leader(2)
 		for g := range wire.GroupID(2) {

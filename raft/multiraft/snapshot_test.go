@@ -15,7 +15,6 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		for _, n := range c.nodes {
 			w, _ := n.engine.Watch(1)
@@ -48,7 +47,6 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 func TestSnapshotToALaggingFollower(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
-		defer c.killAll()
 		last := proposeMany(t, leader.engine, 1, 100)
 		w, _ := behind.engine.Watch(1)
 		jumped := make(chan int, 1)
@@ -85,7 +83,6 @@ func TestSnapshotToANewLearner(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		victim := c.other(c.leader(1))
 		mustChange(t, c.leader(1), wire.OneChange(wire.ChangeRemove, victim.id))
 		must(t, victim.engine.RemoveGroup(timeoutCtx(time.Minute), 1))
@@ -110,7 +107,6 @@ func TestSnapshotToANewLearner(t *testing.T) {
 func TestInstallIsFinishedAtTheStart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
-		defer c.killAll()
 		c.killOnArrival(behind)
 		had := behind.snaps
 		s, _, _ := had.Newest(1)
@@ -150,7 +146,6 @@ func (c *cluster) killOnArrival(behind *node) {
 func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
-		defer c.killAll()
 		c.killOnArrival(behind)
 		tries := 0
 		full := &recordingMachine{onRestore: func(wire.Index) error {
@@ -178,7 +173,6 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		config := c.config
 		c.config = func(cfg *Config) { config(cfg); cfg.TailBytes = 16000 } // back to the one before
 		c.startAll()
-		defer c.killAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		c.waitApplied(1, last.Index)
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5 })
@@ -213,7 +207,6 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		n := c.leader(1)
 		last := proposeMany(t, n.engine, 1, 100).Index
 		var end wire.Index
@@ -242,7 +235,6 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		proposeMany(t, c.leader(1).engine, 1, 200)
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 })
 		c.kill(2)
@@ -262,7 +254,6 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c, _, behind := newLagging(t)
-				defer c.killAll()
 				tries := 0
 				behind.machines[1].onRestore = func(wire.Index) error {
 					if tries++; tries <= 2 {
@@ -290,7 +281,6 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
-		defer c.killAll()
 		before := len(leader.snaps.saved())
 		for _, n := range c.nodes {
 			n.courier.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
@@ -310,7 +300,6 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
-		defer c.killAll()
 		for _, n := range c.nodes {
 			n.courier.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
 		}
@@ -333,7 +322,6 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 			n.courier.time = time.Hour
 		}
 		c.startAll()
-		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		c.net.isolate(behind.id, false)
 		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 || c.leaderNow(1) != leader })
@@ -354,7 +342,6 @@ func TestMakeSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		c.startAll()
-		defer c.killAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 3)
 		e := c.nodes[1].engine
 		for range 2 {
@@ -400,7 +387,6 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 		n := c.nodes[1]
 		n.snaps.failWith(errors.New("no disk"))
 		c.startAll()
-		defer c.killAll()
 		proposeMany(t, c.leader(1).engine, 1, 50)
 		waitFor(t, "a try that failed", func() bool { return len(eventsOf[SnapshotFailed](n.events)) > 0 })
 		n.snaps.failWith(nil)
@@ -416,7 +402,6 @@ func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
 		n := c.nodes[1]
 		n.snaps.slow = time.Second
 		c.startAll()
-		defer c.killAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 300)
 		waitFor(t, "a snapshot of all there is", func() bool { s, _, _ := n.snaps.Newest(1); return s.Index == last.Index })
 		waitFor(t, "a short log", func() bool { return n.firstIndex(1) > last.Index-50 })

@@ -93,7 +93,6 @@ func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &carelessMachine{writeTo: tc.writeTo} }
 				e := c.startSingle()
-				defer c.killAll()
 				mustPropose(t, e, 1, "x")
 				_, err := e.MakeSnapshot(timeoutCtx(time.Minute), 1)
 				s, _ := e.GroupStatus(1)

@@ -38,7 +38,6 @@ func TestWouldRefer(t *testing.T) {
 					cfg.MayRefer = func(wire.GroupID) bool { return tc.allowed }
 				}
 				c.start(1)
-				defer c.killAll()
 				if got := c.nodes[1].engine.WouldRefer(tc.group, tc.size); got != tc.want {
 					t.Errorf("got %v", got)
 				}

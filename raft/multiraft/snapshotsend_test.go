@@ -12,7 +12,6 @@ func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.startAll()
-		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 300)
 		e := leader.engine
 		learnersAsk := func() (began int) {
@@ -40,7 +39,6 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.mayRefer = true
 		c.startAll()
-		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		time.Sleep(10 * time.Second) // of fake time, until no snapshot is being made
 		must(t, leader.snaps.Drop(1))
@@ -62,7 +60,6 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c, leader, behind := newLagging(t)
-				defer c.killAll()
 				e, g := leader.engine, leader.engine.lookup(1)
 				leader.courier.time = time.Second
 				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting

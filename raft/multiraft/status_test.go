@@ -12,9 +12,7 @@ import (
 // by other nodes, are not reported.
 func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1, 2)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1, 2)
 		leader := c.leader(1)
 		mustPropose(t, leader.engine, 1, "before")
 		var lose atomic.Bool
@@ -64,9 +62,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 // and at once if there has been none for a while.
 func TestReadsWithoutALeader(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.startAll()
-		defer c.killAll()
+		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		n := c.other(leader)
 		read := func(longest time.Duration) {

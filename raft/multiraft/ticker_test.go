@@ -12,7 +12,6 @@ func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 		t.Run(scenario, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1)
-				defer c.killAll()
 				c.config = func(cfg *Config) { cfg.NoSleep = scenario == "silence while awake" }
 				for id := range wire.NodeID(3) {
 					c.start(id + 1)

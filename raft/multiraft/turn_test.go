@@ -292,7 +292,6 @@ func TestBlackHolePeer(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.dropIf(func(from, to wire.NodeID, _ *wire.Message) bool { return from == 3 || to == 3 })
 		c.start(1, 2, 3)
-		defer c.killAll()
 		leader := c.leaderOf(1, 1, 2)
 		began := time.Now()
 		for i := range 200 {
@@ -314,7 +313,6 @@ func TestLatencyIsNoTick(t *testing.T) {
 		c.config = func(cfg *Config) { cfg.Heartbeat, cfg.ElectionTimeout = 10*time.Second, 100*time.Second }
 		c.net.delay = time.Millisecond
 		c.startAll()
-		defer c.killAll()
 		c.nodes[1].engine.lookup(1).w.inbox.enqueueTask(func(w *worker) {
 			w.withActiveCore(w.e.lookup(1), func(core *raft.Core) { core.Campaign() })
 		})

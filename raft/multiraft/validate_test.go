@@ -20,7 +20,6 @@ func TestUnreadableCommandIsRefused(t *testing.T) {
 			return nil
 		}
 		c.startAll()
-		defer c.killAll()
 		leader := c.leader(1)
 		for _, n := range []*node{leader, c.other(leader)} {
 			_, err := n.engine.Propose(timeoutCtx(10*time.Second), 1, []byte("poison"))

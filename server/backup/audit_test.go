@@ -32,8 +32,7 @@ func (c *cluster) complete(name string) time.Time {
 }
 
 func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g, quiet := c.create("busy"), c.apply(c.create("quiet"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.remove(c.files("*")...)
@@ -114,8 +113,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 }
 
 func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s := c.create("a"), c.nodes[1]
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -137,8 +135,7 @@ func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
 }
 
 func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		last := c.apply(g, put("k", "1", 0))
@@ -157,8 +154,7 @@ func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 }
 
 func TestMomentJustBeforeARestore(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		m := c.apply(g, put("k", "1", 0))
@@ -169,8 +165,7 @@ func TestMomentJustBeforeARestore(t *testing.T) {
 }
 
 func TestLostPositionsLeaveNoGap(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		c.leader(old)
 		g := c.replace(c.nodes[1], "a", old).Group
@@ -213,8 +208,7 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 }
 
 func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.wait(20 * time.Second)
@@ -228,8 +222,7 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 }
 
 func TestDamageFoundBySortingIsShippedAgain(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		m := c.apply(c.create("a"), put("k", "1", 0))
 		c.configure(catalog.Backup{})
 		pack := c.files("packs/*")[0]

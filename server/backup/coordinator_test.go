@@ -196,8 +196,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 }
 
 func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -242,8 +241,7 @@ func TestWhatCountsAsLostAtAFork(t *testing.T) {
 
 // The folder has a catalog that the first recovery has lost. The second recovery alone would take it for the cluster's own.
 func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")
 		c.configure(catalog.Backup{})
 		c.wait(2 * shipInterval)

@@ -12,8 +12,7 @@ import (
 
 // A directory without its folder for partial objects takes no Put, as a full one, but lists and deletes.
 func TestAFullBucketCanBeFreed(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{KeepSeconds: 120})
 		for i := range 14 {

@@ -19,8 +19,7 @@ import (
 )
 
 func TestRekeyingLeavesNoGap(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		var public, private []string
 		for i := range 2 {
 			key, err := age.GenerateX25519Identity()
@@ -62,8 +61,7 @@ func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 
 // Only the nodes can tell that the last objects are missing, and a restore needs that most when the majority is lost.
 func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.configure(catalog.Backup{})
@@ -77,8 +75,7 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 }
 
 func TestUsersCanChangeDuringABackup(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		check(t, c.write(c.nodes[1], g, mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))))
@@ -86,8 +83,7 @@ func TestUsersCanChangeDuringABackup(t *testing.T) {
 }
 
 func TestGapIsLoggedOnce(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old, s := c.create("a"), c.nodes[1]
 		c.configure(catalog.Backup{})
 		g := c.replace(s, "a", old).Group

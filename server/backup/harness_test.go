@@ -73,6 +73,14 @@ func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
 	})
 }
 
+// simulateRunning is simulate with all nodes started.
+func simulateRunning(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
+	simulate(t, nodes, func(t *testing.T, c *cluster) {
+		c.startAll()
+		f(t, c)
+	})
+}
+
 var check = testenv.Must
 
 func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }

@@ -32,8 +32,7 @@ func (b refusingPacks) Put(ctx context.Context, key string, content io.Reader) e
 
 // A large base is renewed beside the pack that has the changes before it. If only the base arrives, those are still to be shipped.
 func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, s := c.create("a"), c.nodes[1]
 		c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{KeepSeconds: 400})
@@ -61,8 +60,7 @@ func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 // A moment of a keyspace that the backup has lost is not answered with an earlier keyspace of that name.
 func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 	for _, how := range []string{"expired", "missing"} {
-		simulate(t, 1, func(t *testing.T, c *cluster) {
-			c.startAll()
+		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 			old := c.create("a")
 			c.configure(catalog.Backup{KeepSeconds: 60})
 			before := c.apply(old, put("k", "old", 0))
@@ -99,8 +97,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 
 // Sorting puts changes for the old key and for the new one into one object. The new key alone must open what follows the new base.
 func TestNewKeyIsEnough(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		var last recordedState
 		for _, value := range []string{"for the old key", "for the new key"} {
@@ -118,8 +115,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 }
 
 func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")
 		c.configure(catalog.Backup{})
 		early := c.files("groups/0/*")
@@ -140,8 +136,7 @@ func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
 
 // Sorting deletes the packs, so it must not pass on what it has read wrongly.
 func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		m := c.apply(c.create("a"), put("k", "1", 0))
 		c.configure(catalog.Backup{})
 		to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
@@ -167,8 +162,7 @@ func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io
 
 // A replica that gets its state as a snapshot has applied nothing, so its tracker has no backlog. As the leader it must ship all the same.
 func TestLeaderWithoutABacklogShips(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.wait(time.Minute) // the catalog stops changing

@@ -11,8 +11,7 @@ import (
 )
 
 func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("source")
 		s, ctx := c.nodes[1], t.Context()
 		var snapshot bytes.Buffer

@@ -12,8 +12,7 @@ import (
 
 // With the default retention the next audit is hours away, so only the missing marker shows the loss.
 func TestLostMarkerStartsAnAudit(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.wait(sortInterval)
@@ -45,8 +44,7 @@ func TestLatestIncarnationIsFoundAcrossClusterIDs(t *testing.T) {
 }
 
 func TestStoppedBackupForgetsItsErrors(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -62,8 +60,7 @@ func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 
 // Only the catalog shows that the disks were reverted, because the lost history had nothing but settings.
 func TestRevertedCatalogBeginsANewIncarnation(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.configure(catalog.Backup{})
 		c.killAll()
 		image := t.TempDir()

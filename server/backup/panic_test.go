@@ -16,8 +16,7 @@ func (w panicsAfterWriting) Write(b []byte) (int, error) {
 
 // Sections are found by the lengths of those before them, so a half-written one would spoil those of all later keyspaces.
 func TestAPanicLeavesThePackAsItWas(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		p := &pack{bytesLeft: maxPackBytes}
 		add := func(name string, out io.Writer) error {
 			id := c.create(name)

@@ -98,8 +98,7 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 
 // The archive has the last state of each keyspace, and names the one of which the backup has nothing.
 func TestAssemble(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.create("lost")
 		c.configure(catalog.Backup{})

@@ -50,8 +50,7 @@ func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
 }
 
 func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		old, s, stale := c.create("a"), c.nodes[1], c.nodes[3]
 		c.apply(old, put("k", "saved", 0))
 		c.lead(0, 1)
@@ -81,8 +80,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 
 // A cluster can be made from a catalog of before a restore and a keyspace's state of after it.
 func TestRetiredKeyspaceThatHasItsNameTakesWrites(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.apply(g, mvccwire.Retire(true))
 		check(t, c.write(c.nodes[1], g, put("k", "1", 0)))
@@ -96,8 +94,7 @@ func warnsOfReplaced(s *Shipper) bool {
 }
 
 func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		c.leader(old)
 		made := c.replace(c.nodes[1], "a", old)
@@ -118,8 +115,7 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 }
 
 func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
-	simulate(t, 5, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 5, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		entry, _ := c.leader(old).host.View().FindGroup(old)
 		near, far := entry.Voters[0], entry.Voters[1:]
@@ -161,8 +157,7 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 }
 
 func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		name := strings.Repeat("n", 63) // too long to be part of the name under which it is kept
 		first, s := c.create(name), c.nodes[1]
 		c.configure(catalog.Backup{})
@@ -187,8 +182,7 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 
 // Its base would carry a time at which another keyspace had the name, and be taken for that one's until that has a base.
 func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		c.apply(old, put("k", "old", 0))
 		live := c.replace(c.nodes[1], "a", old).Group

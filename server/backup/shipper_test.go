@@ -78,8 +78,7 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 
 // A node that was down applies commands long after they took effect. If it is the one to ship them, they still get their real times.
 func TestLateReplicaShipsTheRealTimes(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		late := c.leader(g).host.NodeID()
@@ -101,8 +100,7 @@ func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 }
 
 func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -117,8 +115,7 @@ func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 }
 
 func TestOutageIsReportedAndCaughtUp(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -137,8 +134,7 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 }
 
 func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		check(t, c.leader(g).Configure(t.Context(), catalog.Backup{To: c.source.URL}))
 		if f := c.nodes[1].keyspaceStatus(g); f == nil || f.BehindSeconds == 0 {
@@ -153,8 +149,7 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 
 // Neither idling nor a restart of all nodes ships a keyspace again.
 func TestIdleBackupMakesNoRequest(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.apply(c.create("a"), put("k", "1", 0))
 		c.configure(catalog.Backup{KeepSeconds: 120})
 		c.wait(2 * time.Minute)
@@ -174,8 +169,7 @@ func TestIdleBackupMakesNoRequest(t *testing.T) {
 
 // A base that is too large for a pack travels beside the changes, which continue from it.
 func TestLargeBase(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		based := c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{})
@@ -190,8 +184,7 @@ func TestLargeBase(t *testing.T) {
 }
 
 func TestRetention(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, still := c.create("a"), c.apply(c.create("still"), put("k", "1", 0))
 		gone := c.apply(c.create("gone"), put("k", "1", 0))
 		c.configure(catalog.Backup{KeepSeconds: 60})
@@ -220,8 +213,7 @@ func TestRetention(t *testing.T) {
 }
 
 func TestConfigureRefuses(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		for want, b := range map[string]catalog.Backup{
 			"neither an absolute directory": {To: "backups"},
 			"no public key of age":          {To: c.source.URL, Recipients: []string{"AGE-SECRET-KEY-1"}},
@@ -240,8 +232,7 @@ func TestConfigureRefuses(t *testing.T) {
 
 // Until its first base, the backup has nothing of a keyspace. The one that had the name before must not be restored in its place.
 func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		old := c.apply(g, put("k", "old", 0))
@@ -262,8 +253,7 @@ func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 
 // A leader with an outdated position ships commands again. A restore applies each once.
 func TestCommandsThatWereShippedTwice(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.startAll()
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, l := c.create("a"), &c.nodes[1].tracker
 		c.configure(catalog.Backup{})
 		outdated, _, _ := l.position(g)

@@ -3,7 +3,6 @@ package etcd_test
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptrace"
@@ -90,8 +89,7 @@ func TestRefusedWatchesLeaveCapacityForTheLogin(t *testing.T) {
 func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := testenv.Context(t, time.Hour)
 		both := c.ClientTLS(pki.AllRights())
 		both.NextProtos = []string{"h2", "http/1.1"}
 		conn, web, connections := c.Dial(1, "default", etcdtest.WithTLS(both)), c.HTTPClient(both), 0

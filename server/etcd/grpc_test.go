@@ -17,8 +17,7 @@ import (
 func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, 30*time.Second)
 		stream := mustValue(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
 		wantError(t, stream.SendMsg(everyKey()), nil)
 		wantError(t, stream.RecvMsg(new(pb.RangeResponse)), nil)

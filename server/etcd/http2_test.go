@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -18,8 +17,7 @@ import (
 func TestStreamsThatFillAConnectionDoNotBlockItsClient(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		both := c.ClientTLS(pki.AllRights())
 		both.NextProtos = []string{"h2", "http/1.1"}
 		conn := c.Dial(1, "default", etcdtest.WithTLS(both))

@@ -377,8 +377,7 @@ func TestLeaderWithoutAMajorityRenewsNothing(t *testing.T) {
 		c.awaitTTL(1, 60)
 		cluster.Kill(leader%3 + 1)
 		cluster.Kill((leader+1)%3 + 1)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
+		ctx := testenv.Context(t, time.Second)
 		if ttl, err := c.keepAlive(ctx, 1); err == nil {
 			t.Errorf("renewed for %d s", ttl)
 		}

@@ -3,7 +3,6 @@
 package etcd_test
 
 import (
-	"context"
 	"net/http"
 	"slices"
 	"testing"
@@ -26,8 +25,7 @@ import (
 // node that only forwards, have missed an epoch and a revocation.
 func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-		defer cancel()
+		ctx := testenv.Context(t, time.Hour)
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 6, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true },
 			Host: func(c *flotilla.Config) { c.Heartbeat, c.ElectionTimeout = time.Second, 5*time.Second }, // so that minutes cost little
@@ -100,8 +98,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 
 func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, 10*time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, Server: func(c *etcd.Config) { c.CutOffAfter = time.Hour }})
 		id := c.Create("a")
 		entry, _ := c.Node(c.Leader("a")).Host.View().FindGroup(id)

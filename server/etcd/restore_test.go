@@ -45,8 +45,7 @@ func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Wa
 
 func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
@@ -130,8 +129,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, time.Minute)
 		admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		eventuallyEquals(t, nil, func() error {

@@ -25,8 +25,7 @@ func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
 		flotilla.CodeOverloaded:     {true, rpctypes.ErrGRPCRequestTooManyRequests},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			defer cancel()
+			ctx := testenv.Context(t, time.Second)
 			calls := 0
 			_, err := retry(&call{ctx: ctx, server: &Server{ctx: t.Context()}}, time.Minute, func(context.Context) (int, error) {
 				calls++

@@ -61,8 +61,7 @@ func TestEachYieldsAnswersAsTheyArriveAndEndsTheRest(t *testing.T) {
 func TestGatherLeavesOutLateNodesAndThoseWithoutTheService(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		caller, _ := adders()
-		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
-		defer cancel()
+		ctx := testenv.Context(t, 2500*time.Millisecond)
 		if got := addService.Gather(ctx, caller, []wire.NodeID{1, 2, 3, 9}, 10); !maps.Equal(got, map[wire.NodeID]wire.GroupID{1: 11, 2: 12}) {
 			t.Errorf("got %v", got)
 		}

@@ -153,8 +153,7 @@ func TestLearnersRecoverTwice(t *testing.T) {
 // The survivor has the last acknowledged write in its log, but is killed before it can learn that the write is committed.
 func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, 3*time.Minute)
 		c := clustertest.Start(t, 3, flotilla.Config{
 			Groups: 2, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
@@ -204,8 +203,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 // Two of five replicas survive, and the node that directs the recovery has missed the last write.
 func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, 3*time.Minute)
 		c := clustertest.Start(t, 5, flotilla.Config{
 			Groups: 1, Replication: 5, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },

@@ -105,8 +105,7 @@ func TestPass(t *testing.T) {
 func TestInterval(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newFixture(t, t.TempDir())
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour+30*time.Minute)
-		defer cancel()
+		ctx := testenv.Context(t, 3*time.Hour+30*time.Minute)
 		s.Run(ctx)
 		if n := s.Stats().Passes; n != 3 {
 			t.Errorf("%d passes in three hours and a half", n)

@@ -47,8 +47,7 @@ func TestRace(t *testing.T) {
 			for i := range c.hosts {
 				addrs = append(addrs, &net.UDPAddr{Port: i})
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
-			defer cancel()
+			ctx := testenv.Context(t, 700*time.Millisecond)
 			discarded := 0
 			winner, err := Race(ctx, addrs, func(ctx context.Context, a *net.UDPAddr) (int, error) {
 				switch c.hosts[a.Port] {

@@ -4,6 +4,7 @@
 package testenv
 
 import (
+	"context"
 	"flag"
 	"os"
 	"runtime"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"flotilla/internal/sys/fileutil"
 )
@@ -27,6 +29,13 @@ func Must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// Context returns a context that ends after the timeout, or with the test.
+func Context(t testing.TB, timeout time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	t.Cleanup(cancel)
+	return ctx
 }
 
 // FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the directory is in memory, where a sync

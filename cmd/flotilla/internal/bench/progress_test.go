@@ -21,8 +21,7 @@ func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 	} {
 		var stderr strings.Builder
 		testenv.Bubble(t, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
-			defer cancel()
+			ctx := testenv.Context(t, 1500*time.Millisecond)
 			show(ctx, &shell.Shell{Err: escape.Writer{To: &stderr}, Terminal: true, ErrTerminal: true})
 		})
 		if got := stderr.String(); !strings.HasPrefix(got, "\r") || !strings.Contains(got, "0 ops/s") || strings.Contains(got, `\u`) {

@@ -125,7 +125,7 @@ var coreFaults = []Mutant{
 		Edits: []Edit{{
 			"raft/commit.go",
 			"c.lead.quorumScratch = values",
-			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { values = append(values, valueOf(f)) } }; quorum.Reached(values) /* sorts them */; values = values[len(c.membership.Learners):] }; c.lead.values = values",
+			"if FAULT { for i := range c.lead.followers { if f := &c.lead.followers[i]; f.Kind() == learner { values = append(values, valueOf(f)) } }; quorum.Reached(values) /* sorts them */; values = values[len(c.membership.Learners):] }; c.lead.quorumScratch = values",
 		}},
 	},
 	{

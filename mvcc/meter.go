@@ -46,7 +46,7 @@ func (d *draft) reserveScratch(bytes int64) bool {
 	return true
 }
 
-// requireScratch is gather for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
+// requireScratch is reserveScratch for memory that decides the outcome. A command always gets it, because all replicas must decide alike.
 func (d *draft) requireScratch(bytes int64) error {
 	if d.reserveScratch(bytes) {
 		return nil

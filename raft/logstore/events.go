@@ -16,7 +16,7 @@ type Opened struct {
 }
 
 // Rotated says that a new log file has become the active one. Here and in the other events, Generation is the number of that
-// file, its segment. It is not the wire.Generation of the data directory.
+// file (the segment). It is not the wire.Generation of the data directory.
 type Rotated struct{ Generation uint32 }
 
 // Unlinked says that a log file was removed, because it held no live entry.

@@ -222,7 +222,7 @@ type GroupRecovery struct {
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewLife says that the backup has begun a new history of the group, because it may have been ahead of Source.
+	// NewLife says that the backup has begun another incarnation, because it may have had a later state of the group than Source.
 	NewLife bool `json:"new_backup_life,omitzero"`
 }
 

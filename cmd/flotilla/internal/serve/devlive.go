@@ -25,8 +25,8 @@ func callName(arg0 string) string {
 	return escape.Word(arg0)
 }
 
-// welcome prints commands to try. unfound says why commands will not find this dev by its file, or is empty. If they will not, or
-// if the environment names a cluster, they include flags to reach this one.
+// welcome prints commands to try. notFoundReason says why commands will not find this dev by its file, or is empty. If they will not,
+// or if the environment names a cluster, they include flags to reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call, http := callName(os.Args[0]), d.nodes[0].HTTPAddr
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)

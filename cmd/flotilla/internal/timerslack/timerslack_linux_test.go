@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestWiden(t *testing.T) {
@@ -34,8 +32,9 @@ func TestWiden(t *testing.T) {
 
 // The thread that matters is the runtime's monitor, which never calls Widen.
 func TestWidenReachesOtherThreads(t *testing.T) {
-	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0)
-	testenv.Require(t, errno == 0, "a build without cgo: %v", errno)
+	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0); errno != 0 {
+		t.Fatalf("%v: this test must not link cgo, so it cannot import net, even through testenv", errno)
+	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	runtime.GOMAXPROCS(2)

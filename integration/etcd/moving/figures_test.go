@@ -24,7 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var profiles = flag.String("profiles", "", "an absolute directory for CPU profiles of the target's nodes during -figures")
+var profiles = flag.String("profiles", "", "an absolute directory for CPU profiles of the target's nodes in the TestFigures tests")
 
 const figuresRate = 1000 // puts a second at each source
 

@@ -85,7 +85,7 @@ func (r *reader) startOldEtcd() {
 
 func (r *reader) oldEtcdClient() *http.Client {
 	certificate, err := tls.LoadX509KeyPair(r.path("etcd/client.crt"), r.path("etcd/client.key"))
-	r.check(err)
+	must(r.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(r.must("cat etcd/ca.crt")))
 	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{certificate}}}}

@@ -41,24 +41,17 @@ func newReader(t *testing.T) *reader {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	r := &reader{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
 	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
-	r.check(os.Mkdir(r.path("bin"), 0o700))
-	r.check(os.Mkdir(r.path("mnt"), 0o700))
+	must(r.t, os.Mkdir(r.path("bin"), 0o700))
+	must(r.t, os.Mkdir(r.path("mnt"), 0o700))
 	program, err := testbed.Crashpoints.Path()
-	r.check(err)
-	r.check(os.Symlink(program, r.path("bin/flotilla")))
+	must(r.t, err)
+	must(r.t, os.Symlink(program, r.path("bin/flotilla")))
 	for tool := range strings.FieldsSeq(readerTools) {
 		if path, err := exec.LookPath(tool); err == nil { // otherwise the page that needs it fails
-			r.check(os.Symlink(path, r.path("bin/"+tool)))
+			must(r.t, os.Symlink(path, r.path("bin/"+tool)))
 		}
 	}
 	return r
-}
-
-func (r *reader) check(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
 }
 
 func (r *reader) path(name string) string { return filepath.Join(r.dir, name) }
@@ -68,7 +61,7 @@ func (r *reader) has(name string) bool {
 	return err == nil
 }
 
-func (r *reader) write(name, text string) { r.check(os.WriteFile(r.path(name), []byte(text), 0o600)) }
+func (r *reader) write(name, text string) { must(r.t, os.WriteFile(r.path(name), []byte(text), 0o600)) }
 
 func (r *reader) address(offset int) string { return fmt.Sprint("127.0.0.1:", r.port+offset) }
 
@@ -82,7 +75,7 @@ var (
 func (r *reader) localize(text string) string {
 	for _, m := range exampleProgram.FindAllStringSubmatch(text, -1) {
 		if !r.has("bin/" + m[1]) {
-			r.check(testenv.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
+			must(r.t, testenv.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
 		}
 	}
 	pairs := []string{
@@ -131,7 +124,7 @@ func (r *reader) start(command string) *job {
 	cmd := r.shell(ctx, "exec "+command)
 	j := &job{kill: sync.OnceFunc(func() { cancel(); _ = cmd.Wait() })}
 	cmd.Stdout, cmd.Stderr = j, j
-	r.check(cmd.Start())
+	must(r.t, cmd.Start())
 	r.t.Cleanup(func() {
 		if j.kill(); r.t.Failed() {
 			out, _ := j.output()

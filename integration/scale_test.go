@@ -74,7 +74,7 @@ func (f fleet) crash() {
 func (f fleet) restart() {
 	f.stage("stop, one by one", func() {
 		for _, id := range f.Running() {
-			f.check(f.nodes[id-1].Stop(f.t.Context()))
+			must(f.t, f.nodes[id-1].Stop(f.t.Context()))
 		}
 	})
 	f.resume("start until ready")
@@ -83,15 +83,8 @@ func (f fleet) restart() {
 func (f fleet) save() {
 	f.stage("snapshot save", func() {
 		_, err := f.Command("snapshot", "save", f.Path("saved"))
-		f.check(err)
+		must(f.t, err)
 	})
-}
-
-func (f fleet) check(err error) {
-	f.t.Helper()
-	if err != nil {
-		f.t.Fatal(err)
-	}
 }
 
 func (f fleet) stage(name string, do func()) time.Duration {
@@ -119,7 +112,7 @@ func (f fleet) create() {
 		})
 	}
 	running.Wait()
-	f.check(context.Cause(ctx))
+	must(f.t, context.Cause(ctx))
 }
 
 // await polls node id until check returns nil, and returns that status. It pauses, because a status lists all groups.
@@ -129,7 +122,7 @@ func (f fleet) await(id int, check func(*client.Status) error) client.Status {
 		var s client.Status
 		body, err := f.Get(id, "/v1/status?local")
 		if err == nil {
-			f.check(json.Unmarshal([]byte(body), &s))
+			must(f.t, json.Unmarshal([]byte(body), &s))
 			if err = check(&s); err == nil {
 				return s
 			}
@@ -206,7 +199,7 @@ func (f fleet) kill() {
 }
 
 func (f fleet) join() {
-	f.check(f.Prepare(testbed.Join))
+	must(f.t, f.Prepare(testbed.Join))
 	share := *scaleGroups * 3 / 4
 	took := f.stage("fourth node has its share", func() {
 		f.startNode(f.t, 4)
@@ -232,10 +225,10 @@ func (f fleet) memory() (sum int64) {
 func (f fleet) cpu() (sum time.Duration) {
 	for _, id := range f.Running() {
 		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", f.nodes[id-1].Pid()))
-		f.check(err)
+		must(f.t, err)
 		for _, field := range strings.Fields(string(raw))[13:15] {
 			ticks, err := strconv.Atoi(field)
-			f.check(err)
+			must(f.t, err)
 			sum += time.Duration(ticks) * 10 * time.Millisecond
 		}
 	}

@@ -176,9 +176,7 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 	must(t, err)
 	for {
 		g, err := r.Next()
-		if err != nil { // io.EOF too: it has to be there
-			t.Fatal(err)
-		}
+		must(t, err) // io.EOF too: it has to be there
 		if g.Group != group {
 			continue
 		}

@@ -59,9 +59,7 @@ func TestOneConnectionPerPair(t *testing.T) {
 func TestHigherIDDialsAsFallback(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		if err := b.SetPeer(1, a.addr); err != nil { // node 1 knows no address of node 2
-			t.Fatal(err)
-		}
+		must(t, b.SetPeer(1, a.addr)) // node 1 knows no address of node 2
 		a.rec.waitPeer(t, 2, wire.PeerUp)
 		b.rec.waitPeer(t, 1, wire.PeerUp)
 		must(t, a.SetPeer(2, b.addr))

@@ -259,9 +259,7 @@ func TestConnectionCaps(t *testing.T) {
 		simulated(t, func(t *testing.T, w *testNetwork) {
 			a := w.node(1, func(c *Config) { c.Limits.Handshakes = 2; c.Limits.UnvalidatedPerSecond = 1000 })
 			b := w.node(2, nil)
-			if err := a.SetPeer(2, b.addr); err != nil { // so that node 2 has a known address
-				t.Fatal(err)
-			}
+			must(t, a.SetPeer(2, b.addr)) // so that node 2 has a known address
 			a.rec.waitPeer(t, 2, wire.PeerUp)
 			r := w.rawPeer(9)
 			w.sim.CutOneWay(a.addr, r.addr) // its handshakes begin and never end

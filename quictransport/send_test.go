@@ -189,9 +189,7 @@ func TestStalledLaneIsCutOff(t *testing.T) {
 func TestUnreachable(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
-		if err := a.SetPeer(2, simAddr(2)); err != nil { // nobody is there
-			t.Fatal(err)
-		}
+		must(t, a.SetPeer(2, simAddr(2))) // nobody is there
 		for _, lane := range []wire.Lane{wire.LaneControl, wire.LaneAppend} {
 			if err := a.Send(2, lane, heartbeat(1, 2, 1)); wire.CodeOf(err) != wire.CodeUnreachable {
 				t.Errorf("lane %d: %v", lane, err)

@@ -15,8 +15,7 @@ import (
 // All operations run concurrently on the snapshots of two groups. Every readable snapshot is intact, only documented
 // errors occur, and the directory is clean at the end.
 func TestAllAtOnce(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	size := func(i wire.Index) int { return int(i) * 100 }
 	sources := map[wire.Index]*snapshotstream.Snapshot{}
 	for i := wire.Index(10); i < 40; i++ {

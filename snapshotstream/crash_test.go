@@ -34,8 +34,7 @@ func cutAtEachStep(t *testing.T, prepare func(*snapshotstream.Store), act func(s
 	t.Helper()
 	seen := map[string]bool{}
 	for n := 0; ; n++ {
-		disk := snapshottest.NewDisk()
-		s := open(t, disk)
+		s, disk := newStore(t)
 		prepare(s)
 		disk.CutAfter(n)
 		err := act(s)
@@ -276,8 +275,7 @@ func checkResumes(t *testing.T, step string, s *snapshotstream.Store, x *snapsho
 // A killed receiver loses nothing that it had written, checkpointed or not. A kill costs only the bytes in flight.
 func TestKillLosesNothingWritten(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk) // several chunks a window
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	for n := range 200 {
 		r, err := s.Accept(x.Header())
 		must(t, err)
@@ -297,8 +295,7 @@ func TestKillLosesNothingWritten(t *testing.T) {
 func TestCheckpointMovesBack(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	for _, first := range []uint64{0, 7, 18, 19} {
-		disk := snapshottest.NewDisk()
-		s := open(t, disk)
+		s, disk := newStore(t)
 		r, err := s.Accept(x.Header())
 		must(t, err)
 		must(t, errors.Join(feedChunks(r, x, 20), r.Close()))
@@ -320,8 +317,7 @@ func TestCheckpointMovesBack(t *testing.T) {
 // After a failed sync nothing is known of what was synced before: the part is deleted, and the transfer starts over.
 func TestFailedSync(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	r, err := s.Accept(x.Header())
 	must(t, err)
 	must(t, feedChunks(r, x, 5))
@@ -343,8 +339,7 @@ func TestFailedSync(t *testing.T) {
 
 // A start keeps foreign files and removes unusable ones of its own.
 func TestLeftovers(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	mustMake(t, s, 4, 10, crashSize)
 	id := strings.Repeat("ab", 16)
 	ours := []string{"/snap/4/00000000000000000011-00000000000000000003.snap.tmp", "/recv/4-" + id + ".part", "/recv/5-" + id + ".mark"}
@@ -373,8 +368,7 @@ func TestLeftovers(t *testing.T) {
 
 // A snapshot of a later version makes the start fail without changing anything.
 func TestLaterVersionStopsTheStart(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	h := mustMake(t, s, 4, 10, crashSize)
 	path := disk.Paths()[0]
 	f, err := disk.Open(path)

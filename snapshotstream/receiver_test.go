@@ -24,8 +24,7 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 	one, other := source(t, 4, 12, chunks*chunk-5), source(t, 4, 12, chunks*chunk-5)
 	for restart := range 2 {
 		for n := range chunks + 1 {
-			disk := snapshottest.NewDisk()
-			s := open(t, disk)
+			s, disk := newStore(t)
 			r, err := s.Accept(one.Header())
 			must(t, err)
 			must(t, errors.Join(feedChunks(r, one, n), r.Close(), r.Close()))
@@ -83,8 +82,7 @@ func TestTakenOver(t *testing.T) {
 
 // Another snapshot of the group takes the place of one that is here in part.
 func TestAnotherIsOffered(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	old, x := source(t, 4, 12, 20*chunk), source(t, 4, 15, 3*chunk)
 	r, err := s.Accept(old.Header())
 	must(t, err)
@@ -104,8 +102,7 @@ func TestAnotherIsOffered(t *testing.T) {
 
 // A newer snapshot that was made here while one came is the one that stays.
 func TestSupersededAtTheEnd(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	x := source(t, 4, 12, 3*chunk)
 	r, err := s.Accept(x.Header())
 	must(t, err)
@@ -147,8 +144,7 @@ func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 
 // Two corrupt transfers of the same snapshot quarantine it with a typed error, and do not affect another snapshot.
 func TestTwoCorruptTransfersQuarantine(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	x := source(t, 4, 12, 20*chunk)
 	for attempt := range 2 {
 		r, err := s.Accept(x.Header())
@@ -227,9 +223,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 	sendCorrupt()
 	h, err := receive(s, x)
 	must(t, err)
-	if err := s.SetAside(h); err != nil { // so that it can come again
-		t.Fatal(err)
-	}
+	must(t, s.SetAside(h)) // so that it can come again
 	sendCorrupt()
 	if _, err := receive(s, x); err != nil {
 		t.Error(err)
@@ -254,8 +248,7 @@ func TestCorruptionRecordsAreBounded(t *testing.T) {
 // Each chunk matches its checksum, but the body does not match the header's id, as with a hostile or buggy sender.
 // Nothing is installed.
 func TestWholeIsVerified(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	x := source(t, 4, 12, 3*chunk)
 	r, err := s.Accept(x.Header())
 	must(t, err)
@@ -278,8 +271,7 @@ func TestWholeIsVerified(t *testing.T) {
 // Corruption between the arrival of a chunk and the final check is the disk's fault. It is detected, and the transfer resumes at that
 // chunk.
 func TestCorruptionBeforeFinish(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	x := source(t, 4, 12, 6*chunk)
 	r, err := s.Accept(x.Header())
 	must(t, err)
@@ -324,8 +316,7 @@ func TestChunksOutOfPlace(t *testing.T) {
 
 func TestNoSpaceToReceive(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	disk.Limit(200 * chunk) // not enough for prefix and trailer
 	var low *fileutil.LowSpaceError
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) || len(disk.Paths()) != 0 {

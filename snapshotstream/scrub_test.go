@@ -23,8 +23,7 @@ func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 // 1,000 random bit flips in stored snapshots: the next scrub finds each, and sets aside that snapshot and no other.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 12))
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	for flips := range 1000 {
 		g := wire.GroupID(rng.IntN(3))
 		for _, id := range []wire.GroupID{0, 1, 2} {

@@ -47,6 +47,13 @@ func open(t testing.TB, disk *snapshottest.Disk) *snapshotstream.Store {
 	return s
 }
 
+// newStore opens a store on an empty simulated disk.
+func newStore(t testing.TB) (*snapshotstream.Store, *snapshottest.Disk) {
+	t.Helper()
+	disk := snapshottest.NewDisk()
+	return open(t, disk), disk
+}
+
 func tryMake(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (snapshotstream.Header, error) {
 	w, err := s.Create(stateAt(g, i))
 	if err != nil {
@@ -170,8 +177,7 @@ func checkStore(s *snapshotstream.Store, disk *snapshottest.Disk, g wire.GroupID
 }
 
 func TestMakeAndRead(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	size := func(i wire.Index) int { return int(i) * 300 }
 	for i := wire.Index(2); i <= 9; i++ {
 		mustMake(t, s, 4, i, size(i))
@@ -205,8 +211,7 @@ func TestMakeAndRead(t *testing.T) {
 }
 
 func TestOneIsMadeAtATime(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	w, err := s.Create(stateAt(4, 10))
 	must(t, err)
 	if _, err := s.Create(stateAt(4, 11)); !errors.Is(err, snapshotstream.ErrBusy) {
@@ -242,8 +247,7 @@ func TestEqualStatesAreOneSnapshot(t *testing.T) {
 
 // A second snapshot comes, is made and is removed while the first is being read into a machine.
 func TestSecondSnapshotDuringInstall(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	first, err := receive(s, source(t, 4, 10, 20*chunk))
 	must(t, err)
 	x := mustOpen(t, s, first)
@@ -291,8 +295,7 @@ func TestReaderWhileTheFileIsReplaced(t *testing.T) {
 }
 
 func TestDropEndsWhatIsUnderWay(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	mustMake(t, s, 4, 10, 10)
 	w, err := s.Create(stateAt(4, 11))
 	must(t, err)
@@ -331,8 +334,7 @@ func TestDamagedSnapshots(t *testing.T) {
 		"header": func(int) int { return 8 * 40 }, "trailer": func(size int) int { return 8*size - 100 },
 		"body": func(size int) int { return 8 * size / 2 },
 	} {
-		disk := snapshottest.NewDisk()
-		s := open(t, disk)
+		s, disk := newStore(t)
 		mustMake(t, s, 4, 10, 5*chunk)
 		h := mustMake(t, s, 4, 11, 5*chunk)
 		path := fmt.Sprintf("/snap/4/%020d-%020d.snap", 11, 3)
@@ -361,8 +363,7 @@ func TestDamagedSnapshots(t *testing.T) {
 }
 
 func TestNoSpaceToMake(t *testing.T) {
-	disk := snapshottest.NewDisk()
-	s := open(t, disk)
+	s, disk := newStore(t)
 	mustMake(t, s, 4, 10, 10)
 	disk.Limit(1400)
 	var low *fileutil.LowSpaceError

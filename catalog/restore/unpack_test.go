@@ -385,9 +385,7 @@ func TestCutOff(t *testing.T) {
 			}
 			must(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
 		}
-		if err := d.lock.Close(); err != nil { // as a process that dies
-			t.Fatal(err)
-		}
+		must(t, d.lock.Close()) // as a process that dies
 		if moved == len(parts) {
 			if err := Check(cfg.Dir); err != nil {
 				t.Error(err)

@@ -102,8 +102,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 // A caller that waits for a machine without space is answered when the node stops, and the engine can stop.
 func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		var full atomic.Bool
 		var tries atomic.Int64

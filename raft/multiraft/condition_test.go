@@ -259,8 +259,7 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 // A former leader may have a long tail that was never committed. If a snapshot replaces it, nothing is left to replay.
 func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
 		for range 300 {

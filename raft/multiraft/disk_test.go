@@ -135,8 +135,7 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 // restart.
 func TestNoSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		mustPropose(t, n.engine, 1, "before")
 		n.log.onCommit(func([]wire.LogUpdate) error { return fmt.Errorf("commit: %w", wire.ErrNoSpace) })

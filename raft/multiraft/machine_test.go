@@ -306,8 +306,7 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 // group is gone.
 func TestWatcher(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		gate := make(chan struct{})
 		w, err := n.engine.Watch(1)

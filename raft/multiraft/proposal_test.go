@@ -188,8 +188,7 @@ func TestForwardOnce(t *testing.T) {
 // A forwarded request is refused if it is malformed, and any request if it is too large.
 func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		for name, tc := range map[string]struct {
 			req  forwardRequest

@@ -109,8 +109,7 @@ func TestNoReadFromADeposedLeader(t *testing.T) {
 // An error of the machine's Query reaches only the caller of that query, and each read ends with its own context.
 func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		if _, err := e.Query(timeoutCtx(time.Second), 1, []byte("fail")); err == nil || wire.CodeOf(err) != 0 {
 			t.Errorf("machine's error came as %v", err)
@@ -130,8 +129,7 @@ func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 // Waiters who gave up do not pile up.
 func TestCancelledParkedReadsArePruned(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
 		must(t, err)

@@ -55,9 +55,7 @@ func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 			}
 			r := mustProposeSoon(t, leader.engine, 1)
 			w, _ := victim.engine.Watch(1)
-			if err := w.Wait(timeoutCtx(time.Minute), r.Index); err != nil { // it gets the whole log
-				t.Fatal(err)
-			}
+			must(t, w.Wait(timeoutCtx(time.Minute), r.Index)) // it gets the whole log
 			for s, _ := victim.engine.GroupStatus(1); len(s.Voters) < 3; s, _ = victim.engine.GroupStatus(1) {
 				time.Sleep(50 * time.Millisecond)
 			}

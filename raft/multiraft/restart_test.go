@@ -78,8 +78,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 // It must still keep the new one from serving.
 func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		n, damage := c.leader(1), errors.New("a bad record")
 		proposeMany(t, n.engine, 1, 60)
 		n.reopen(t, func(int) error {

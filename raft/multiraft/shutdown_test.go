@@ -131,8 +131,7 @@ func TestCloseHandsOver(t *testing.T) {
 // A caller that found the engine open, and reaches a queue only after Close has closed it, is refused and not left waiting.
 func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
 		must(t, err)
@@ -188,8 +187,7 @@ func TestCloseInOddStates(t *testing.T) {
 // A hung disk does not keep Close for ever, and it says what is stuck.
 func TestCloseWithHungDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCluster(t, 1, 1)
-		c.start(1)
+		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		gate := make(chan struct{})
 		defer close(gate)

@@ -56,8 +56,7 @@ func installSlowly(t *testing.T, usedSlots int64, asyncInstall bool) {
 // A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is recent enough.
 func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		leader, behind := c.leaveBehind(t, 300)
 		behind.snaps.failWith(errors.New("no disk"))
 		_, err := behind.engine.MakeSnapshot(timeoutCtx(time.Minute), 1)

@@ -299,6 +299,13 @@ func withSnapshots(c *cluster, interval int64) *cluster {
 	return c
 }
 
+// startSnapshotCluster starts three nodes with group 1 and a low threshold for snapshots.
+func startSnapshotCluster(t testing.TB) *cluster {
+	c := withSnapshots(newCluster(t, 3, 1), 4000)
+	c.startAll()
+	return c
+}
+
 // newLagging starts three nodes. One is cut off and lacks entries that the leader has compacted.
 func newLagging(t testing.TB) (c *cluster, leader, behind *node) {
 	t.Helper()

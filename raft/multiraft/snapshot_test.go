@@ -13,8 +13,7 @@ import (
 // All replicas make their snapshots at the same indexes, and drop the log up to there except for its tail.
 func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		for _, n := range c.nodes {
 			w, _ := n.engine.Watch(1)
@@ -81,8 +80,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 // A learner that was added after the log was compacted gets a snapshot and is promoted.
 func TestSnapshotToANewLearner(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		victim := c.other(c.leader(1))
 		mustChange(t, c.leader(1), wire.OneChange(wire.ChangeRemove, victim.id))
 		must(t, victim.engine.RemoveGroup(timeoutCtx(time.Minute), 1))
@@ -233,8 +231,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 // If the store cannot set a damaged snapshot aside, it returns the same one again and again. The start must not try it for ever.
 func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		proposeMany(t, c.leader(1).engine, 1, 200)
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 })
 		c.kill(2)

@@ -10,8 +10,7 @@ import (
 // While groups move in bulk, learners ask for every slot that becomes free. A voter that is behind must not wait for them all.
 func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withSnapshots(newCluster(t, 3, 1), 4000)
-		c.startAll()
+		c := startSnapshotCluster(t)
 		leader, behind := c.leaveBehind(t, 300)
 		e := leader.engine
 		learnersAsk := func() (began int) {

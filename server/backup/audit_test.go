@@ -136,8 +136,7 @@ func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
 
 func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		last := c.apply(g, put("k", "1", 0))
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 		stopped, unshipped := time.Now(), c.apply(g, put("k", "2", 0))
@@ -155,8 +154,7 @@ func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 
 func TestMomentJustBeforeARestore(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.replace(c.nodes[1], "a", g)
 		c.wait(2 * shipInterval)

@@ -197,8 +197,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 
 func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "v", 0))
 		c.wait(shipInterval)

@@ -76,8 +76,7 @@ func TestReplicaWithoutALeaderSaysWhatWasShipped(t *testing.T) {
 
 func TestUsersCanChangeDuringABackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		check(t, c.write(c.nodes[1], g, mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))))
 	})
 }
@@ -120,8 +119,7 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
 		c.startAll()
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		for i := range 24 {

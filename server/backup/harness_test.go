@@ -157,6 +157,14 @@ func (c *cluster) configure(b catalog.Backup) {
 	c.wait(2*shipInterval + time.Second)
 }
 
+// createBackedUp creates a keyspace, and then turns the backup on with its default settings.
+func (c *cluster) createBackedUp(name string) flotilla.GroupID {
+	c.t.Helper()
+	g := c.create(name)
+	c.configure(catalog.Backup{})
+	return g
+}
+
 // leader returns the node that leads a group, once that can serve it.
 func (c *cluster) leader(g flotilla.GroupID) (leader *Shipper) {
 	c.t.Helper()

@@ -163,8 +163,7 @@ func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io
 // A replica that gets its state as a snapshot has applied nothing, so its tracker has no backlog. As the leader it must ship all the same.
 func TestLeaderWithoutABacklogShips(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.wait(time.Minute) // the catalog stops changing
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))

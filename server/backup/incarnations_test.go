@@ -44,8 +44,7 @@ func TestRebootstrappedClusterKeepsThePreviousBackup(t *testing.T) {
 		for incarnation := range 2 {
 			c.replaceDisks("")
 			c.startAll()
-			g := c.create("a")
-			c.configure(catalog.Backup{})
+			g := c.createBackedUp("a")
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)

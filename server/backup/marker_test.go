@@ -13,8 +13,7 @@ import (
 // With the default retention the next audit is hours away, so only the missing marker shows the loss.
 func TestLostMarkerStartsAnAudit(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.wait(sortInterval)
 		c.remove(c.files("*")...)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, clustersFolder)))
@@ -45,8 +44,7 @@ func TestLatestIncarnationIsFoundAcrossClusterIDs(t *testing.T) {
 
 func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)

@@ -79,8 +79,7 @@ func TestEveryMomentCanBeRestored(t *testing.T) {
 // A node that was down applies commands long after they took effect. If it is the one to ship them, they still get their real times.
 func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		late := c.leader(g).host.NodeID()
 		c.kill(late)
 		c.setBucketUp(false)
@@ -101,8 +100,7 @@ func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 
 func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
 		c.apply(g, put("k", "2", 0))
@@ -116,8 +114,7 @@ func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 
 func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
 		c.wait(lateAfter)
@@ -233,8 +230,7 @@ func TestConfigureRefuses(t *testing.T) {
 // Until its first base, the backup has nothing of a keyspace. The one that had the name before must not be restored in its place.
 func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.create("a")
-		c.configure(catalog.Backup{})
+		g := c.createBackedUp("a")
 		old := c.apply(g, put("k", "old", 0))
 		c.wait(2 * shipInterval)
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))

@@ -1,8 +1,10 @@
 package etcd_test
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -13,7 +15,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
@@ -260,4 +264,18 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 			t.Error("a host that group 0 has never confirmed leads to default")
 		}
 	})
+}
+
+// unfinalized makes a cluster that stays at the upgrade level of version 0.3.
+type unfinalized struct{ testing.TB }
+
+func (u unfinalized) Context() context.Context {
+	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
+}
+
+// addHostNames gives a node a certificate that lists further hosts.
+func addHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
+	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
+	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
+	wantError(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())), nil)
 }

@@ -1,15 +1,15 @@
+//go:build integration
+
 package etcd_test
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -19,9 +19,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -34,6 +33,21 @@ var (
 
 	tenantNames = []string{"default", "prod", "staging"}
 )
+
+// The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
+// any influence of another keyspace fails the test. Only --move-clients may give a client another name.
+// Odd seeds run at the upgrade level of version 0.3.
+func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
+	seeds := *bindingSeeds
+	if seeds == 0 {
+		seeds = uint64(testenv.Rounds(5))
+	}
+	for seed := *firstBindingSeed; seed < *firstBindingSeed+seeds; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) { newBindingModel(t, seed).run() })
+		})
+	}
+}
 
 // modelKeyspace is what the model knows of one name.
 type modelKeyspace struct {
@@ -96,13 +110,6 @@ type bindingModel struct {
 	history        []string
 }
 
-// unfinalized makes a cluster that stays at the upgrade level of version 0.3.
-type unfinalized struct{ testing.TB }
-
-func (u unfinalized) Context() context.Context {
-	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
-}
-
 func newBindingModel(t *testing.T, seed uint64) *bindingModel {
 	w := &bindingModel{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[clientCredential]endpoint{}}
 	w.cluster = etcdtest.Simulate([]testing.TB{t, unfinalized{t}}[seed%2], etcdtest.Options{
@@ -131,13 +138,6 @@ func newBindingModel(t *testing.T, seed uint64) *bindingModel {
 		w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.boundKeyspaces[ca], namesNone: true})
 	}
 	return w
-}
-
-// addHostNames gives a node a certificate that lists further hosts.
-func addHostNames(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
-	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
-	bundle := mustValue(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
-	wantError(t, c.Node(id).Host.TLS().Swap(mustValue(bundle.Credentials())), nil)
 }
 
 func (w *bindingModel) prepare(id flotilla.NodeID) {

@@ -102,9 +102,7 @@ func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
-	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only measured
-		t.Fatal(err)
-	}
+	must(t, os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir))) // another file system, which is only measured
 	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}

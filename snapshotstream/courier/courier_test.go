@@ -334,9 +334,7 @@ func TestPartOfAnOlderOne(t *testing.T) {
 	hosts[1].make(20, state(1<<20+1))
 	must(t, hosts[1].send(20, 5))
 	hosts[2].wait(10)
-	if err := hosts[1].send(20, 11); err != nil { // from 11 on, the older one is of no use
-		t.Fatal(err)
-	}
+	must(t, hosts[1].send(20, 11)) // from 11 on, the older one is of no use
 	hosts[2].wait(20)
 }
 

@@ -19,7 +19,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says that this start makes a new cluster.
+// openCertificate returns the node's certificate from wherever the Config says. bootstrapping says that this start creates a new cluster.
 func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.Source, error) {
 	c := &h.cfg
 	switch {

@@ -59,7 +59,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	}
 	floor := g.seen.floor()
 	caughtUp := g.hasApplied(ctx, floor)
-	// A replica that serves and knows of the commits is only slow. One that does not know may be cut off from the leader.
+	// A replica that serves and knows of the commits is only slow. One that does not know may be partitioned from the leader.
 	if s, _ := g.host.engine.GroupStatus(g.id); !c.Serves() || !caughtUp && s.Commit >= floor {
 		if s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID {
 			if response, err := g.queryAt(ctx, s.Leader, request, true); !retryableElsewhere(err) {

@@ -25,7 +25,7 @@ import (
 
 // Config configures a node. A zero field takes its default, or the value stored in the data directory.
 type Config struct {
-	// Dir is the data directory; made with mode 0700. Required. Open resolves all relative paths once:
+	// Dir is the data directory; created with mode 0700. Required. Open resolves all relative paths once:
 	// the working directory may change afterwards.
 	Dir string
 	// NodeID is required on the first start from Dir; later it may be 0, and contradicting Dir is an error.
@@ -72,7 +72,7 @@ type Config struct {
 	TLS    *pki.Source
 	TLSDir string
 	// CADir replaces both: it is a directory with the cluster's CA and its key, from which the node issues and renews its own
-	// certificate. If it does not exist when a cluster is founded, it is made. Nodes on one machine can share it; for others,
+	// certificate. If it does not exist when a cluster is bootstrapped, it is created. Nodes on one machine can share it; for others,
 	// copy it before their first start. Read access to it gives all rights in the cluster.
 	CADir string
 
@@ -99,7 +99,7 @@ type Config struct {
 	// on, set it on all nodes. An hour is a good value.
 	CheckInterval time.Duration
 
-	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
+	// NewMachine creates the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
 	// It is called for each group, four by default, and must return a separate machine for each (but see Shared).
 	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
 	// After an error that may pass (see ErrReopen), the constructor is called again.
@@ -115,11 +115,11 @@ type Config struct {
 	// Apply fails on malformed commands: once in the log, such a command takes the group out of service on every node. Any
 	// goroutine may call it. It must neither block nor change the command.
 	Vet func(command []byte) error
-	// Kinds are further kinds of machines by name, for groups made by Admin.CreateGroup. All nodes need the same.
+	// Kinds are further kinds of machines by name, for groups created by Admin.CreateGroup. All nodes need the same.
 	Kinds map[string]Kind
-	// OpenKind makes the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
+	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
-	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then made only with
+	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then created only with
 	// a name, and take commands of up to MaxKeyspaceCommand bytes. Its Vet must not block. Package server/keyspaces sets it.
 	Keyspaces bool
 	// LeaveClosed names keyspaces that this node does not open, for a bug that ends the process although panics are caught. Their

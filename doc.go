@@ -70,7 +70,7 @@
 // # Status, backups and tests
 //
 // Package server opens a node that also has a status page, metrics and backups, and that the flotilla command can administer.
-// [Restore] makes a new cluster from a backup. Package integration/clustertest runs a cluster inside a test.
+// [Restore] creates a new cluster from a backup. Package integration/clustertest runs a cluster inside a test.
 //
 // # Files
 //
@@ -107,8 +107,8 @@
 // Administration, disks and repair:
 //
 //	admin.go         Admin
-//	steward.go       what the steward, which carries out placement, may do to this node
-//	load.go          measuring the work and the sizes of the replicas here, for the steward
+//	steward.go       what the reconciler (package steward), which carries out placement, may do to this node
+//	load.go          measuring the work and the sizes of the replicas here, for rebalancing
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
 //	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to this node

@@ -29,7 +29,7 @@ func (h *Host) engineEvent(e multiraft.Event) {
 	case multiraft.GroupQuarantined:
 		h.guard.RecordCaught(e.Group, "the state machine", e.Err)
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
-		if h.steward != nil { // nil while the engine is made
+		if h.steward != nil { // nil while the engine is created
 			h.steward.Wake()
 		}
 	}

@@ -29,7 +29,7 @@ var errMayBeOwn = errors.New("if this node has only lost its data directory, it 
 // where that of another machine is copied and replaced.
 type StateReporter interface {
 	Durable
-	// HasState reports whether the machine held any data when it was made. It is called after Applied has returned 0.
+	// HasState reports whether the machine held any data when it was created. It is called after Applied has returned 0.
 	HasState() bool
 }
 
@@ -42,7 +42,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	unwritten := !hasLog && !isOwner || hasLog && h.neverApplied(&log)
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	ahead := hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	restored := !isOwner && h.incarnation == 1 // at the first start, only a directory made by Restore has used logs
+	restored := !isOwner && h.incarnation == 1 // at the first start, only a directory created by Restore has used logs
 	reporter, reports := m.(StateReporter)
 	switch {
 	case shared && applied > 0 && (!hasLog || unwritten || ahead):
@@ -56,7 +56,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 	case applied > 0 && unwritten:
-		// An earlier replica on this node, whose log is lost, has ended before the group added this one.
+		// An earlier replica on this node, whose log is lost, was destroyed before the group added this one.
 		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || reports && !isOwner {
 			return h.refuseState(id, m, applied)
 		}
@@ -74,7 +74,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	return nil
 }
 
-// refuseState returns ErrForeignState with advice. It gives up ownership, so that no later replica erases the state as a leftover.
+// refuseState returns ErrForeignState with advice. It releases ownership, so that no later replica erases the state as an orphan.
 func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	err := fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
 		"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied)

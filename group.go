@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Group is one Raft group as seen from this node, whether a replica lives here or not. All methods are safe for
+// Group is one Raft group as seen from this node, whether a replica is hosted here or not. All methods are safe for
 // concurrent use; the zero value is of no use.
 type Group struct {
 	host *Host
@@ -149,7 +149,7 @@ func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) 
 	return g.queryAnywhere(ctx, request)
 }
 
-// Wait blocks until this node's replica has applied the group's log up to index. It also waits for a replica that is being made.
+// Wait blocks until this node's replica has applied the group's log up to index. It also waits for a replica that is being created.
 func (g *Group) Wait(ctx context.Context, index Index) error {
 	if err := g.awaitReplica(ctx); err != nil {
 		return err
@@ -172,13 +172,13 @@ func (g *Group) Snapshot(ctx context.Context) (Index, error) {
 	return s.Index, err
 }
 
-// local reports whether a replica of the group lives here.
+// local reports whether a replica of the group is hosted here.
 func (g *Group) local() bool {
 	_, here := g.host.engine.GroupStatus(g.id)
 	return here
 }
 
-// inService reports whether a replica of the group lives here and is not out of service.
+// inService reports whether a replica of the group is hosted here and is not out of service.
 func (g *Group) inService() bool {
 	c := g.host.engine.Condition(g.id)
 	return c != multiraft.Absent && c != multiraft.OutOfService
@@ -271,7 +271,7 @@ func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	return p
 }
 
-// awaitReplica blocks while this node is to have a replica of the group and has not made it yet.
+// awaitReplica blocks while this node is to have a replica of the group and has not created it yet.
 func (g *Group) awaitReplica(ctx context.Context) error {
 	for delay := time.Millisecond; !g.local(); delay = min(2*delay, g.host.cfg.Heartbeat) {
 		if err := g.catchUpIfUnknown(ctx); err != nil {
@@ -311,7 +311,7 @@ func (g *Group) catchUpIfUnknown(ctx context.Context) error {
 }
 
 // confirmUnknown lets CodeUnknownGroup, which is final, pass only if the cluster has no such group.
-// If the replicas are only being made or moved, it returns a retryable error. Other errors pass unchanged.
+// If the replicas are only being created or moved, it returns a retryable error. Other errors pass unchanged.
 func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err == nil || CodeOf(err) != CodeUnknownGroup {
 		return err

@@ -75,7 +75,7 @@ type Host struct {
 	removalReports birth.Verdict // counts the peers that say that this node was removed
 	engine         *multiraft.Engine
 	steward        *steward.Steward
-	changed        *multiraft.Feed // the replicas that the steward must check again
+	changed        *multiraft.Feed // the replicas that the reconciler must check again
 	scrub          *scrub.Scrubber
 	checker        *hashcheck.Checker
 	restores       *machinestate.RestoreNotes
@@ -91,10 +91,10 @@ type Host struct {
 	cancel, fail context.CancelCauseFunc
 	tasks        sync.WaitGroup
 
-	// stopSteward ends the steward, and the reopening and checking of replicas, before the node closes.
+	// stopSteward stops the reconciler, and the reopening and checking of replicas, before the node closes.
 	stopSteward context.CancelFunc
 
-	// machineTypes has the types of the machines made so far.
+	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers machineUsers
 	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
@@ -411,7 +411,7 @@ func (h *Host) openSocket(ctx context.Context) (err error) {
 	return nil
 }
 
-// openEngine makes the engine and gives it every group whose log lives here.
+// openEngine creates the engine and gives it every group whose log is stored here.
 func (h *Host) openEngine(ctx context.Context) (err error) {
 	if h.restores, err = machinestate.OpenRestoreNotes(h.cfg.Dir, h.identity.Generation, h.store, h.log); err != nil {
 		return err
@@ -435,7 +435,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Self: h.identity.NodeID, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Courier: h.courier, Calls: h.calls,
 		Peers: h.connected, Log: h.log,
 	}, h.calls)
-	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
+	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the reconciler
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.catalogGroup(g.Group))
 		if risksDataLoss(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.neverParticipated() {

@@ -20,7 +20,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkFirstStart runs the checks of a first start before the directory is made, so that a refusal leaves nothing behind.
+// checkFirstStart runs the checks of a first start before the directory is created, so that a refusal leaves nothing behind.
 func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 }
 
 // abandonDirectory fails a node that cannot go on with its data directory. If the directory never registered and the cluster knows another
-// one, it is marked, and the next Open empties it and joins. The steward ends, because no update reaches the catalog here any more:
+// one, it is marked, and the next Open empties it and joins. The reconciler stops, because no update reaches the catalog here any more:
 // it would never see a task done, and repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {

@@ -47,7 +47,7 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 // do not overlap, and run in the caller's goroutine. WhileLeader returns when ctx ends, or the node stops or fails.
 // It keeps no group awake.
 //
-// This is not a lock. A leader that is cut off learns of it only after an election timeout or two, and a paused process later
+// This is not a lock. A leader that is partitioned learns of it only after an election timeout or two, and a paused process later
 // still, so two nodes can be at work at once. If that would do harm, have work propose a command, and let the machine decide.
 func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context)) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -18,7 +18,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// StateMachine is what a group replicates. At each start it is made empty and the group's log is applied to it. Apply must be
+// StateMachine is what a group replicates. At each start it is created empty and the group's log is applied to it. Apply must be
 // deterministic: no clock, no randomness, no outside input. One method runs at a time. A plain StateMachine keeps its whole log. A
 // Snapshotter lets the log be shortened, and a Durable machine also avoids the replay. The replicas of a Comparable can check each other.
 //
@@ -63,13 +63,13 @@ type Snapshotter interface {
 // Durable is a Snapshotter that keeps its state on disk itself, so that a start does not depend on its size. The rules:
 //
 //   - The applied index is part of the state: it is stored in the same transaction as the commands' effects.
-//   - What Apply has done need not be on disk when it returns. A crash may take it back, but only from the end: what is left is
+//   - What Apply has done need not be on disk when it returns. A crash may roll it back, but only from the end: what is left is
 //     the state after some earlier batch, with its index, and the node applies the rest again. So many small batches
 //     may be made durable as one.
 //   - When Freeze returns, all of the state is durable: the log that led to it may be discarded.
 //   - Restore is one transaction with the index at, and durable when it returns.
-//   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
-//     node, and removes what it keeps; rebuilt, it begins at 0. Host.Close does not close it, and a machine may be made and never
+//   - The state lasts only as long as the replica. A machine that is an io.Closer is closed when its replica was taken away from this
+//     node, and removes what it keeps; rebuilt, it begins at 0. Host.Close does not close it, and a machine may be created and never
 //     used. So the program should own the files, and close them after Host.Close.
 //   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState and StateReporter.
 //   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrReopen,
@@ -142,7 +142,7 @@ func risksDataLoss(err error) bool {
 }
 
 // admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of c, because the engine would
-// close it when the replica ends, and so erase its state.
+// close it when the replica is destroyed, and so erase its state.
 func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachine) (err error) {
 	keyspace := h.cfg.isKeyspace(kind)
 	if keyspace {
@@ -240,7 +240,7 @@ func (h *Host) catalogGroup(id GroupID) *catalog.Group {
 }
 
 // leaveClosed ties the names of Config.LeaveClosed to the groups that have them at the start, or had them until a restore. So a
-// keyspace that is made under such a name afterwards is opened. Names that the catalog here lacks stay in the list, for groupConfig.
+// keyspace that is created under such a name afterwards is opened. Names that the catalog here lacks stay in the list, for groupConfig.
 func (h *Host) leaveClosed() {
 	h.cfg.LeaveClosed = slices.DeleteFunc(h.cfg.LeaveClosed, func(name string) (found bool) {
 		for g := range h.catalog.View().Live() {

@@ -122,7 +122,7 @@ func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
 		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayFetchState
 }
 
-// lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.
+// lacksVote reports whether g is a vote short until the replica on view's node has been created and has caught up.
 // If the node has no replica, replica is the zero value.
 func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool {
 	self := view.Identity.NodeID

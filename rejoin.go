@@ -20,7 +20,7 @@ import (
 // replaceWait bounds how long Open waits for the cluster to readmit this node, when its log cannot be opened at all.
 const replaceWait = time.Minute
 
-// replaceDisk asks the cluster to give up this node's data, then marks the directory so that the next Open empties it and joins.
+// replaceDisk asks the cluster to mark this node's data as lost, then marks the directory so that the next Open empties it and joins.
 // Nothing changes before the cluster has agreed.
 func (h *Host) replaceDisk(ctx context.Context) error {
 	j := h.joiner()
@@ -86,7 +86,7 @@ func (h *Host) closeStarts(context.Context) error {
 
 func (h *Host) logStartsError(err error) { h.log.Warn("record of starts", "error", err) }
 
-// quarantineAll takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
+// quarantineAll takes every replica out of service. It also stops the reconciler, which would create and destroy replicas by a catalog
 // that is out of date.
 func (h *Host) quarantineAll(why error) {
 	h.stopSteward()

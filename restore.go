@@ -17,10 +17,10 @@ type (
 	NotEmptyError = restore.NotEmptyError
 )
 
-// ErrUnfinished says that a Restore was cut off, and has to be run again before a node can start from its directory.
+// ErrUnfinished says that a Restore was interrupted, and has to be run again before a node can start from its directory.
 var ErrUnfinished = restore.ErrUnfinished
 
-// Restore makes the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
+// Restore creates the data directory of one node of a new cluster from an archive, atomically. Run it at each node with the same
 // archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
 // each node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {

@@ -32,7 +32,7 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 	return nil
 }
 
-// openCourier makes the courier, which sends and receives snapshots. It is idle until the transport starts.
+// openCourier creates the courier, which sends and receives snapshots. It is idle until the transport starts.
 func (h *Host) openCourier(context.Context) error {
 	var yield func() bool
 	if h.yieldToClients {

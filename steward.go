@@ -52,7 +52,7 @@ func (h *Host) incarnations() map[NodeID]wire.Incarnation {
 	return up
 }
 
-// stewardHost is the node as the steward sees it. The steward decides what is to be done and knows neither engine nor files, so that
+// stewardHost is the node as the reconciler (package steward) sees it. That decides what to do and knows neither engine nor files, so that
 // the simulator can run it too. This adapter implements its ports: steward.Engine, steward.Importer and steward.KeyspaceHost.
 type stewardHost struct{ *Host }
 
@@ -77,25 +77,25 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && repair.Damaged(s.Err), Refusing: s.Refusing,
 		Unfit: s.Unfit, Behind: s.Behind, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Stateless: errors.Is(s.Err, multiraft.ErrNoState),
-		Settled:   s.SteadyTicks > h.electionsToSettle()*h.cfg.electionTicks(),
+		Settled:   s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
 	}, here
 }
 
-// settledElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
+// stableLeaderElections is for how many election timeouts a leader must have led before it is asked to hand over: leaderships follow
 // preferences slowly, and never during an election.
-const settledElections = 3
+const stableLeaderElections = 3
 
 // startingElections is for how many election timeouts after its start a node attributes new leaders to that start.
 const startingElections = 10
 
-// electionsToSettle is settledElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it
+// electionsUntilStable is stableLeaderElections, or 1 while a large cluster starts. A node that stops first misses the last entries, so it
 // loses the first elections of the groups that prefer it. Those groups are healthy, and their leaders may hand over early.
 // One election timeout is enough for a leader to learn which followers answer.
-func (h stewardHost) electionsToSettle() int {
+func (h stewardHost) electionsUntilStable() int {
 	if placement.Large(h.catalog.View()) && time.Since(h.began) < startingElections*h.cfg.ElectionTimeout {
 		return 1
 	}
-	return settledElections
+	return stableLeaderElections
 }
 
 // Create implements steward.Engine.
@@ -112,7 +112,7 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 }
 
 // newReplicaConfig returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
-// and made again, because that state is useless without its log. A machine with any other state is refused by takeOwnership.
+// and created again, because that state is useless without its log. A machine with any other state is refused by takeOwnership.
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
@@ -227,7 +227,7 @@ const firstLeaderElections = 3
 func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 	ctx, cancel := context.WithTimeout(ctx, firstLeaderElections*h.cfg.ElectionTimeout)
 	defer cancel()
-	// A replica that is made here later would not know the leader at once.
+	// A replica that is created here later would not know the leader at once.
 	if g := h.Group(id); g.awaitReplica(ctx) == nil {
 		_, _ = g.WaitLeader(ctx) // the next request reports what is wrong
 	}

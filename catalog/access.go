@@ -78,13 +78,13 @@ func (c Distrust) Append(dst []byte) []byte { return appendChange(dst, kindDistr
 // Append implements Change.
 func (c SetOpen) Append(dst []byte) []byte { return appendChange(dst, kindSetOpen, &c) }
 
-func (c Trust) apply(s *draft, _ wire.Term) Result {
+func (c Trust) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) {
 		a.Authorities = slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Authorities, c.Authorities))))
 	})
 }
 
-func (c Distrust) apply(s *draft, _ wire.Term) Result {
+func (c Distrust) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) {
 		var kept []Authority
 		for _, ca := range a.Authorities {
@@ -96,12 +96,12 @@ func (c Distrust) apply(s *draft, _ wire.Term) Result {
 	})
 }
 
-func (c SetOpen) apply(s *draft, _ wire.Term) Result {
+func (c SetOpen) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Open = c.Open })
 }
 
 // changeAccess lets edit change a copy of a keyspace's Access, and keeps the result if it is within the limits.
-func (s *draft) changeAccess(id wire.GroupID, edit func(*Access)) Result {
+func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 	g, _ := s.FindGroup(id)
 	if g.Name == "" {
 		return Result{RefusedUnknown, uint64(id)}

@@ -27,7 +27,7 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 		if !s.Born {
 			return s, ErrUnborn
 		}
-		d := draft{table: c.mu.table}
+		d := pendingView{table: c.mu.table}
 		next, results, err = s.after(&d, through, cmds)
 		c.mu.table = d.table
 		if err == nil && next.Applied == s.Applied {
@@ -43,10 +43,10 @@ func (c *Catalog) Apply(through wire.Index, cmds []Command) ([][]byte, error) {
 
 // After returns the view and the results that Apply would produce. It changes neither s nor any file.
 func (s *View) After(through wire.Index, cmds []Command) (View, [][]byte, error) {
-	return s.after(&draft{}, through, cmds)
+	return s.after(&pendingView{}, through, cmds)
 }
 
-func (s *View) after(d *draft, through wire.Index, cmds []Command) (View, [][]byte, error) {
+func (s *View) after(d *pendingView, through wire.Index, cmds []Command) (View, [][]byte, error) {
 	next, results := *s, make([][]byte, len(cmds))
 	if through <= s.Applied {
 		return next, results, nil
@@ -71,7 +71,7 @@ func (s *View) after(d *draft, through wire.Index, cmds []Command) (View, [][]by
 }
 
 // apply raises the epoch at most once per term. A delayed bump that reaches the log in a later term is refused.
-func (c EpochBump) apply(s *draft, term wire.Term) Result {
+func (c EpochBump) apply(s *pendingView, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}
 	}

@@ -51,7 +51,7 @@ type SetBackup struct{ Backup Backup }
 // Append implements Change.
 func (c SetBackup) Append(dst []byte) []byte { return appendChange(dst, kindSetBackup, &c) }
 
-func (c SetBackup) apply(s *draft, _ wire.Term) Result {
+func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 	g, found := s.FindGroup(wire.MetadataGroup)
 	switch {
 	case !found || !s.Upgraded:

@@ -40,12 +40,12 @@ type Catalog struct {
 		db     *bbolt.DB // nil after Close
 		file   *os.File  // the file of db
 		stored stored
-		table  []Group // draft.table of the last Apply
+		table  []Group // pendingView.table of the last Apply
 		halted error   // set by the first commit that failed
 	}
 }
 
-// Open opens the catalog at path, whose directory must exist, and makes an empty one where there is none.
+// Open opens the catalog at path, whose directory must exist, and creates an empty one where there is none.
 // Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
 func Open(path string, opts Options) (*Catalog, error) {
 	if err := fileutil.MakeAbs(&path); err != nil {
@@ -65,7 +65,7 @@ func Open(path string, opts Options) (*Catalog, error) {
 		return nil, fmt.Errorf("open catalog: %w", withPath(err, path))
 	}
 	onDisk, s, err := readFile(db)
-	if err := errors.Join(err, removeLeftovers(path)); err != nil {
+	if err := errors.Join(err, removeTempFiles(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open catalog: %w", withPath(err, path)), db.Close())
 	}
 	c := &Catalog{path: path, opts: opts}
@@ -116,8 +116,7 @@ func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 // View returns what the catalog holds now, as of the last committed change. It never blocks, and works after Close.
 func (c *Catalog) View() *View { return c.view.Load() }
 
-// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses with ErrBorn if
-// there is an identity.
+// Bootstrap stores identity, settings, topology, groups and routing in one transaction. It refuses with ErrBorn if there is an identity.
 func (c *Catalog) Bootstrap(b Birth) error {
 	if err := b.Validate(); err != nil {
 		return fmt.Errorf("bootstrap catalog: %w", err)

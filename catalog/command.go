@@ -82,7 +82,7 @@ type Change interface {
 	Append(dst []byte) []byte
 	// apply changes s, replacing slices rather than writing to them. It is deterministic, and decides by s
 	// and the entry's term alone.
-	apply(s *draft, term wire.Term) Result
+	apply(s *pendingView, term wire.Term) Result
 }
 
 // EpochBump counts one acquisition of leadership of group 0. The new leader proposes it with its
@@ -110,8 +110,7 @@ func VetChange(command []byte) error {
 	return nil
 }
 
-// ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would make
-// replicas differ.
+// ParseChange reads what Append appends. Whatever it cannot read is an error: skipping it would make replicas differ.
 func ParseChange(b []byte) (Change, error) {
 	r := wire.NewReader(b)
 	fields := r.ArrayLen(maxText)

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// CreateGroup makes a group with the members that are wanted. ID 0 stands for the lowest id that never was a group's. Result.Value
+// CreateGroup creates a group with the members that are wanted. ID 0 stands for the lowest id that never was a group's. Result.Value
 // is the group's id; an id that is or was taken by another group is refused.
 type CreateGroup struct {
 	ID               wire.GroupID
@@ -65,7 +65,7 @@ func (c PlaceGroup) Append(dst []byte) []byte { return appendChange(dst, kindPla
 // Append implements Change.
 func (c ReportMembers) Append(dst []byte) []byte { return appendChange(dst, kindReportMembers, &c) }
 
-func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
+func (c ReplicaEnded) apply(s *pendingView, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
 	i, found := s.searchGroup(c.ID)
 	switch {
@@ -80,7 +80,7 @@ func (c ReplicaEnded) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(c.Index)}
 }
 
-func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
+func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if holder, taken := s.NameHolder(c.Name); taken {
 		return Result{RefusedName, uint64(holder)}
 	}
@@ -112,7 +112,7 @@ func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(id)}
 }
 
-func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
+func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	if i, found := s.FindImport(c.ID); found {
 		s.endImport(i, false)
 		return Result{Done, s.Topology.Version}
@@ -133,7 +133,7 @@ func (c DeleteGroup) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c PlaceGroup) apply(s *draft, _ wire.Term) Result {
+func (c PlaceGroup) apply(s *pendingView, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Topology.Version {
 		return Result{RefusedVersion, s.Topology.Version}
 	}
@@ -154,7 +154,7 @@ func (c PlaceGroup) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c ReportMembers) apply(s *draft, _ wire.Term) Result {
+func (c ReportMembers) apply(s *pendingView, _ wire.Term) Result {
 	i, found := s.searchGroup(c.ID)
 	switch {
 	case !found:
@@ -205,7 +205,7 @@ type AssignShards struct {
 // Append implements Change.
 func (c AssignShards) Append(dst []byte) []byte { return appendChange(dst, kindAssignShards, &c) }
 
-func (c AssignShards) apply(s *draft, _ wire.Term) Result {
+func (c AssignShards) apply(s *pendingView, _ wire.Term) Result {
 	if c.IfVersion != 0 && c.IfVersion != s.Routing.Version {
 		return Result{RefusedVersion, s.Routing.Version}
 	}

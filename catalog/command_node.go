@@ -15,7 +15,7 @@ type ListNode struct {
 // Append implements Change.
 func (c ListNode) Append(dst []byte) []byte { return appendChange(dst, kindListNode, &c) }
 
-func (c ListNode) apply(s *draft, _ wire.Term) Result {
+func (c ListNode) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.ID == wire.NoNode || !validText(c.Addr):
@@ -44,7 +44,7 @@ type RegisterNode struct {
 // Append implements Change.
 func (c RegisterNode) Append(dst []byte) []byte { return appendChange(dst, kindRegisterNode, &c) }
 
-func (c RegisterNode) apply(s *draft, _ wire.Term) Result {
+func (c RegisterNode) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
@@ -82,7 +82,7 @@ type SetNodeState struct {
 // Append implements Change.
 func (c SetNodeState) Append(dst []byte) []byte { return appendChange(dst, kindSetNodeState, &c) }
 
-func (c SetNodeState) apply(s *draft, _ wire.Term) Result {
+func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.IfVersion != 0 && c.IfVersion != s.Topology.Version:
@@ -97,7 +97,7 @@ func (c SetNodeState) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(n.State)}
 	}
 	if n.State = c.State; n.State == NodeRemoved { // it never comes back
-		s.endReplicas(n.ID)
+		s.forgetRemovedReplicas(n.ID)
 		s.endImports(n.ID)
 	}
 	s.Topology.put(n)
@@ -116,7 +116,7 @@ type AdmitNode struct {
 // Append implements Change.
 func (c AdmitNode) Append(dst []byte) []byte { return appendChange(dst, kindAdmitNode, &c) }
 
-func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
+func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case c.ID == wire.NoNode || c.Generation == 0 || !validText(c.Addr) || len(c.HTTP) > maxText || !ValidVersion(c.Version):
@@ -138,7 +138,7 @@ func (c AdmitNode) apply(s *draft, _ wire.Term) Result {
 	n.ID, n.Generation, n.Addr, n.HTTP = c.ID, c.Generation, c.Addr, c.HTTP
 	n.parseVersion(c.Version)
 	s.Topology.put(n)
-	s.endReplicas(c.ID)
+	s.forgetRemovedReplicas(c.ID)
 	s.endImports(c.ID)
 	for i, g := range s.Groups {
 		if g.Members.Contains(c.ID) {
@@ -157,7 +157,7 @@ type MoveNode struct {
 // Append implements Change.
 func (c MoveNode) Append(dst []byte) []byte { return appendChange(dst, kindMoveNode, &c) }
 
-func (c MoveNode) apply(s *draft, _ wire.Term) Result {
+func (c MoveNode) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	switch {
 	case !validText(c.Addr):
@@ -174,8 +174,8 @@ func (c MoveNode) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// endReplicas removes n from every group's Left, because its disk is gone. Afterwards s owns its groups.
-func (s *draft) endReplicas(n wire.NodeID) {
+// forgetRemovedReplicas drops n from every group's removed members (Left), because its disk is lost. Afterwards s owns its groups.
+func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {
 		if g.LeftAt(n) != 0 {

@@ -31,9 +31,9 @@
 // The commands of group 0, each with the part of the state that it changes:
 //
 //	command.go, result.go  their encoding and their results
-//	apply.go, draft.go     applying a batch to a copy of the view
+//	apply.go, pending.go   applying a batch to a copy of the view
 //	command_*.go           nodes, groups and routing; token.go: join tokens; tombstone.go: deleted groups
-//	broken.go              damaged replicas and disks; recovery.go: a lost majority of group 0
+//	corrupt.go             corrupt replicas and disks; recovery.go: a lost majority of group 0
 //	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
 //	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level

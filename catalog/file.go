@@ -21,7 +21,7 @@ import (
 // tmpInfix marks files that are being created.
 const tmpInfix = ".new-"
 
-// createFile makes an empty catalog at path unless there is one. It is written whole under a temporary name
+// createFile creates an empty catalog at path unless there is one. It is written whole under a temporary name
 // and linked into place, so no crash leaves half a file, and concurrent calls are harmless.
 func createFile(path string, format uint64) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -54,8 +54,8 @@ func createFile(path string, format uint64) error {
 	return fileutil.SyncDir(dir)
 }
 
-// removeLeftovers removes the temporary files of interrupted createFile calls. The caller holds path's lock.
-func removeLeftovers(path string) error {
+// removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds path's lock.
+func removeTempFiles(path string) error {
 	dir := filepath.Dir(path) // it may contain characters that are special in a pattern
 	found, err := fs.Glob(os.DirFS(dir), filepath.Base(path)+tmpInfix+"*")
 	for _, name := range found {
@@ -100,7 +100,7 @@ func openFile(path string, timeout time.Duration, a access) (db *bbolt.DB, file 
 	}
 	var corrupt *CorruptionError
 	switch {
-	case file != nil && errors.As(err, &corrupt): // bbolt gave up by a panic and has closed nothing
+	case file != nil && errors.As(err, &corrupt): // bbolt has panicked and has closed nothing
 		return nil, nil, errors.Join(corrupt, abandon(file))
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, nil, &InUseError{Path: path, PID: holderOf(path)}

@@ -76,7 +76,7 @@ func FuzzParseChange(f *testing.F) {
 		}
 		before := populatedView()
 		now := before
-		r := c.apply(&draft{View: &now}, 70000)
+		r := c.apply(&pendingView{View: &now}, 70000)
 		if got, err := ParseResult(r.Append(nil)); err != nil || got != r {
 			t.Fatalf("%+v read as %+v, %v", r, got, err)
 		}

@@ -21,7 +21,7 @@ type Group struct {
 	Origin wire.Membership
 	// Members are those in effect as the group's leader reported last; Origin before the first report.
 	Members wire.Membership
-	// Since has, for each member added after Origin, the index of the first reported membership that included it. Sorted by node.
+	// Since has the join index of each member added after Origin: that of the first reported membership with it. Sorted by node.
 	Since []Since `max:"members"`
 	// Lost are members whose disk is gone, sorted: they are removed before they are placed again.
 	Lost []wire.NodeID
@@ -50,7 +50,7 @@ type Group struct {
 	Recovery Recovery `record:",optional"`
 }
 
-// Since pairs a node with a log index: Node became a member (or, in Group.Left, was removed) not after Index.
+// Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed) not after Index.
 type Since struct {
 	Node  wire.NodeID
 	Index wire.Index
@@ -66,7 +66,7 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 	return !g.Deleted && g.Members.Contains(n) && !slices.Contains(g.Lost, n)
 }
 
-// SinceOf returns the index that n's replica must reach before it may stand for election or be counted; 0 for a member of Origin.
+// SinceOf returns n's join index, which its replica must reach before it may stand for election or be counted; 0 for a member of Origin.
 // For example, n is removed at index 10 and added again at 20. At index 5 its new replica would take itself for a voter of the old
 // membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
@@ -95,7 +95,7 @@ func indexOf(list []Since, n wire.NodeID) wire.Index {
 	return 0
 }
 
-// Settled reports whether the group is what placement wants, as far as is known.
+// Settled reports whether the group has converged to the members that placement wants, as far as is known.
 func (g *Group) Settled() bool {
 	return g.Deleted || len(g.Lost) == 0 && slices.Equal(g.Members.Voters, g.Voters) && slices.Equal(g.Members.Learners, g.Learners)
 }
@@ -126,14 +126,14 @@ func (g Group) withMembers(members wire.Membership) Group {
 func (g Group) withLeft(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
-			g.Left = insertSince(g.Left, Since{n, members.Index})
+			g.Left = insertNodeIndex(g.Left, Since{n, members.Index})
 		}
 	}
 	return g
 }
 
-// insertSince returns a new list that has s, too, sorted.
-func insertSince(list []Since, s Since) []Since {
+// insertNodeIndex returns a new list that has s, too, sorted.
+func insertNodeIndex(list []Since, s Since) []Since {
 	list = append(slices.Clone(list), s)
 	slices.SortFunc(list, func(a, b Since) int { return cmp.Compare(a.Node, b.Node) })
 	return list

@@ -14,7 +14,7 @@ type Import struct {
 	ID   wire.GroupID
 	Kind string `max:"kind"`
 	Node wire.NodeID
-	// Token identifies the attempt. After a restart the node no longer knows it, and ends the import.
+	// Token identifies the attempt. After a restart the node no longer knows it, and cancels the import.
 	Token uint64
 	// Name is reserved for the keyspace that is imported. It is empty for other groups.
 	Name string `max:"name" record:",optional"`
@@ -29,7 +29,7 @@ type BeginImport struct {
 	Name string `max:"name" record:",optional"`
 }
 
-// EndImport ends an import. Made says that the replica is durable and has the whole state. The group then exists, with the
+// EndImport completes or cancels an import. Made says that the replica is durable and has the whole state. The group then exists, with the
 // importing node as its only voter. Otherwise a tombstone is left. Result.Value is the topology's version.
 type EndImport struct {
 	ID    wire.GroupID
@@ -50,7 +50,7 @@ func (c BeginImport) Append(dst []byte) []byte {
 // Append implements Change.
 func (c EndImport) Append(dst []byte) []byte { return appendChange(dst, kindEndImport, &c) }
 
-func (c BeginImport) apply(s *draft, _ wire.Term) Result {
+func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.nextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
@@ -75,7 +75,7 @@ func (c BeginImport) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(id)}
 }
 
-func (c EndImport) apply(s *draft, _ wire.Term) Result {
+func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	i, found := s.FindImport(c.ID)
 	if !found || i.Token != c.Token {
 		return Result{RefusedUnknown, uint64(c.ID)}
@@ -91,8 +91,8 @@ func (c EndImport) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// endImport makes a group of i, or a tombstone.
-func (s *draft) endImport(i Import, made bool) {
+// endImport turns i into a group, or a tombstone.
+func (s *pendingView) endImport(i Import, made bool) {
 	at, _ := s.searchImport(i.ID)
 	if s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1); len(s.Imports) == 0 {
 		s.Imports = nil
@@ -105,7 +105,7 @@ func (s *draft) endImport(i Import, made bool) {
 }
 
 // endImports abandons the imports of a node that was removed or lost its disk.
-func (s *draft) endImports(n wire.NodeID) {
+func (s *pendingView) endImports(n wire.NodeID) {
 	for _, i := range s.Imports {
 		if i.Node == n {
 			s.endImport(i, false)

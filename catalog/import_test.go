@@ -84,16 +84,16 @@ func TestImportsAreBounded(t *testing.T) {
 		s.Groups = append(s.Groups, Group{ID: id, Deleted: true})
 	}
 	s.Imports = s.Imports[:200]
-	if r := (CreateGroup{Voters: nodes(1)}).apply(&draft{View: &s}, 1); r != (Result{Done, 203}) {
+	if r := (CreateGroup{Voters: nodes(1)}).apply(&pendingView{View: &s}, 1); r != (Result{Done, 203}) {
 		t.Errorf("%+v", r)
 	}
 	for len(s.Groups)+len(s.Imports) < maxGroups {
 		s.Groups = append(s.Groups, Group{ID: s.Groups[len(s.Groups)-1].ID + 1, Deleted: true})
 	}
-	if r := (CreateGroup{Voters: nodes(1)}).apply(&draft{View: &s}, 1); r != (Result{RefusedInvalid, maxGroups}) {
+	if r := (CreateGroup{Voters: nodes(1)}).apply(&pendingView{View: &s}, 1); r != (Result{RefusedInvalid, maxGroups}) {
 		t.Errorf("%+v", r)
 	}
-	if r := (BeginImport{Node: 1, Token: 1 << 60}).apply(&draft{View: &s}, 1); !r.Outcome.Refused() {
+	if r := (BeginImport{Node: 1, Token: 1 << 60}).apply(&pendingView{View: &s}, 1); !r.Outcome.Refused() {
 		t.Errorf("%+v", r)
 	}
 }

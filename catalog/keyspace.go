@@ -87,7 +87,7 @@ func namesOf(groups []Group) (names []Keyspace) {
 }
 
 // indexName updates s.Names before g is put into the table. A name changes only by a deletion or a Swap.
-func (s *draft) indexName(g *Group) {
+func (s *pendingView) indexName(g *Group) {
 	old, _ := s.FindGroup(g.ID)
 	if old.Name == g.Name {
 		return

@@ -52,7 +52,7 @@ func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(x wire.NodeID) bool { return x == n })
 }
 
-// DecidesWithout is QuorumWithout for a wiped replica. alive is not called for n.
+// DecidesWithout reports whether g has a quorum without n's replica: it is QuorumWithout with Wiped. alive is not called for n.
 func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) bool) bool {
 	return s.QuorumWithout(g, n, Wiped, alive)
 }

@@ -68,7 +68,7 @@ type Recover struct {
 // Append implements Change.
 func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecover, &c) }
 
-func (c Recover) apply(s *draft, term wire.Term) Result {
+func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	repeated := s.Recovery().Index != 0
 	for _, id := range c.Gone {
 		if _, found := s.Topology.Find(id); !found { // it joined by a change that is lost

@@ -25,11 +25,11 @@ const (
 type Revocation struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
-	// At is when it was made. Until is when its certificates have ended anyway. Both are Unix seconds.
+	// At is when it was created. Until is when its certificates have expired anyway. Both are Unix seconds.
 	At, Until uint64 `max:"number"`
 	// Node is the node whose certificate it is, if that is known.
 	Node wire.NodeID
-	// Note tells people whose certificate it is. It may be empty.
+	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
 }
 
@@ -86,7 +86,7 @@ func (s *View) accessOf(id wire.GroupID) Access {
 	return Access{}
 }
 
-// Revoke adds a revocation, and drops those that had ended a day before its At. With MaxRevocations of them, the outcome is
+// Revoke adds a revocation, and drops those that had expired a day before its At. With MaxRevocations of them, the outcome is
 // RefusedInvalid and Result.Value is that limit.
 type Revoke struct{ Revocation Revocation }
 
@@ -111,7 +111,7 @@ func (c Unrevoke) Append(dst []byte) []byte { return appendChange(dst, kindUnrev
 // Append implements Change.
 func (c SetSuspended) Append(dst []byte) []byte { return appendChange(dst, kindSetSuspended, &c) }
 
-func (c Revoke) apply(s *draft, _ wire.Term) Result {
+func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	r, a := c.Revocation, s.accessOf(wire.MetadataGroup)
 	if r.Validate() != nil {
 		return Result{RefusedInvalid, 0}
@@ -134,18 +134,18 @@ func (c Revoke) apply(s *draft, _ wire.Term) Result {
 	return s.putClusterAccess(a)
 }
 
-func (c Unrevoke) apply(s *draft, _ wire.Term) Result {
+func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
 	a := s.accessOf(wire.MetadataGroup)
 	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == c.Kind && r.Name == c.Name })
 	return s.putClusterAccess(a)
 }
 
-func (c SetSuspended) apply(s *draft, _ wire.Term) Result {
+func (c SetSuspended) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
 }
 
 // rememberTenant notes the name of a keyspace that is deleted. Below upgrade level 3 it does nothing, as older versions do.
-func (s *draft) rememberTenant(name string) {
+func (s *pendingView) rememberTenant(name string) {
 	if name == "" || !s.Upgraded {
 		return
 	}
@@ -155,7 +155,7 @@ func (s *draft) rememberTenant(name string) {
 	s.putClusterAccess(a)
 }
 
-func (s *draft) putClusterAccess(a Access) Result {
+func (s *pendingView) putClusterAccess(a Access) Result {
 	g, found := s.FindGroup(wire.MetadataGroup)
 	switch {
 	case !found || !s.Upgraded:

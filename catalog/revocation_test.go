@@ -59,7 +59,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	for i := range maxFormerNames {
 		a.Former = append(a.Former, fmt.Sprintf("%063d", i))
 	}
-	d := &draft{View: &v}
+	d := &pendingView{View: &v}
 	d.putClusterAccess(a)
 	one := Revoke{Revocation{Kind: RevokedSerial, Name: "1"}}
 	wantResults(t, []Result{one.apply(d, 1)}, Result{RefusedInvalid, MaxRevocations})

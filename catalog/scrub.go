@@ -53,7 +53,7 @@ func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
 // no other process can open the catalog in between. The caller holds c.mu.
 func (c *Catalog) replaceFile() error {
 	path := c.path + tmpInfix + "mended" // a start removes it
-	if err := removeLeftovers(c.path); err != nil {
+	if err := removeTempFiles(c.path); err != nil {
 		return err
 	}
 	fresh, err := Open(path, c.opts)

@@ -113,7 +113,7 @@ func (c SetWishes) Append(dst []byte) []byte { return appendChange(dst, kindSetW
 // Append implements Change.
 func (c SetZone) Append(dst []byte) []byte { return appendChange(dst, kindSetZone, &c) }
 
-func (c SetWishes) apply(s *draft, _ wire.Term) Result {
+func (c SetWishes) apply(s *pendingView, _ wire.Term) Result {
 	g, found := s.FindGroup(c.ID)
 	was := g.Wishes
 	switch g.Wishes = c.Wishes; {
@@ -133,7 +133,7 @@ func (c SetWishes) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-func (c SetZone) apply(s *draft, _ wire.Term) Result {
+func (c SetZone) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.ID)
 	was := n.Zone
 	switch n.Zone = c.Zone; {

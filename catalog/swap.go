@@ -11,7 +11,7 @@ import (
 // real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died. It is also suspended: its
 // users' passwords would open it otherwise, and its leases would expire and delete their keys.
 //
-// PrepareSwap gives the successor ID, which EndImport has made, the settings of the keyspace called Name, if there is one.
+// PrepareSwap gives the successor ID, which EndImport has created, the settings of the keyspace called Name, if there is one.
 type PrepareSwap struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -42,7 +42,7 @@ func (c PrepareSwap) Append(dst []byte) []byte { return appendChange(dst, kindPr
 // Append implements Change.
 func (c Swap) Append(dst []byte) []byte { return appendChange(dst, kindSwap, &c) }
 
-func (c PrepareSwap) apply(s *draft, _ wire.Term) Result {
+func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
 	switch {
 	case g.Name == "":
@@ -68,14 +68,14 @@ func (g Group) setAside(name string, until int64) Group {
 	return g
 }
 
-func (c Discard) apply(s *draft, term wire.Term) Result {
+func (c Discard) apply(s *pendingView, term wire.Term) Result {
 	if g, _ := s.FindGroup(c.ID); g.Until == 0 || g.Name != c.Name {
 		return Result{RefusedVersion, s.Topology.Version}
 	}
 	return DeleteGroup{ID: c.ID}.apply(s, term)
 }
 
-func (c Swap) apply(s *draft, _ wire.Term) Result {
+func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
 	holder, _ := s.NameHolder(c.Name)
 	old, _ := s.FindGroup(holder)

@@ -48,7 +48,7 @@ func validTokens(tokens []Token) error {
 	return nil
 }
 
-func (c PutToken) apply(s *draft, _ wire.Term) Result {
+func (c PutToken) apply(s *pendingView, _ wire.Term) Result {
 	if slices.Contains(s.Tokens, Token{Hash: c.Hash, Expires: c.Expires}) && c.Expires > c.Now {
 		return Result{Unchanged, uint64(len(s.Tokens))}
 	}
@@ -61,7 +61,7 @@ func (c PutToken) apply(s *draft, _ wire.Term) Result {
 	return Result{Done, uint64(len(s.Tokens))}
 }
 
-func (c SpendToken) apply(s *draft, _ wire.Term) Result {
+func (c SpendToken) apply(s *pendingView, _ wire.Term) Result {
 	i := slices.IndexFunc(s.Tokens, func(t Token) bool { return t.Hash == c.Hash })
 	if i < 0 || s.Tokens[i].Expires <= c.Now {
 		return Result{RefusedUnknown, uint64(c.Node)}

@@ -25,7 +25,7 @@ func (s *View) Swept(id wire.GroupID) bool {
 // group from an unknown one.
 func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
-// RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their rows.
+// RoomForGroups returns how many more groups can be created. Until the first keyspace is created, deleted groups keep their rows.
 func (s *View) RoomForGroups() int {
 	capacity := s.freeRows()
 	if s.UsesKeyspaces {
@@ -42,7 +42,7 @@ func (s *View) RoomForGroups() int {
 func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports) }
 
 // ensureCapacity reports whether the table has capacity for one more group. It garbage-collects tombstones if that helps.
-func (s *draft) ensureCapacity() bool {
+func (s *pendingView) ensureCapacity() bool {
 	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
 		s.Spent = s.nextGroupID()
 		s.ownGroups()

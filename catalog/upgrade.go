@@ -42,7 +42,7 @@ func (s *View) Require(needed Level, what string) error {
 func LevelOf(c Change) (needed Level, what string) {
 	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
 	switch c.(type) {
-	case Upgrade, RaiseLevel: // they lead to their level, so the steward checks the nodes instead
+	case Upgrade, RaiseLevel: // they lead to their level, so the reconciler checks the nodes instead
 	default:
 		needed, _ = level.OfCommand(name)
 	}
@@ -68,7 +68,7 @@ type Upgrade struct{ Seen []wire.NodeID }
 // Append implements Change.
 func (c Upgrade) Append(dst []byte) []byte { return appendChange(dst, kindUpgrade, &c) }
 
-func (c Upgrade) apply(s *draft, _ wire.Term) Result {
+func (c Upgrade) apply(s *pendingView, _ wire.Term) Result {
 	if s.Upgraded {
 		return Result{Unchanged, 0}
 	}
@@ -92,7 +92,7 @@ type RaiseLevel struct {
 // Append implements Change.
 func (c RaiseLevel) Append(dst []byte) []byte { return appendChange(dst, kindRaiseLevel, &c) }
 
-func (c RaiseLevel) apply(s *draft, _ wire.Term) Result {
+func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	switch {
 	case c.To <= level.LastAutomatic:
 		return Result{RefusedInvalid, uint64(c.To)}

@@ -79,7 +79,7 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 			return protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}, false, nil
 		}
 		return r, false, tooOld(p, q.Admin.Group)
-	case op.Has(ops.LongTry):
+	case op.Has(ops.LongTimeout):
 		q.Timeout = protocol.MaxTimeout
 	}
 	if deadline, ok := ctx.Deadline(); ok {

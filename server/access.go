@@ -45,7 +45,7 @@ func trustingText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
 
-func forgetName(ctx context.Context, t *task, q ops.EntryRequest) (ops.None, error) {
+func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, error) {
 	return ops.None{}, t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace)
 }
 

@@ -28,7 +28,7 @@ func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *fl
 	return keyspaces, g, err
 }
 
-func diagnoseKeyspace(ctx context.Context, t *task, q ops.EntryRequest) (ops.Diagnosis, error) {
+func diagnoseKeyspace(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Diagnosis, error) {
 	keyspaces, g, err := t.findKeyspace(ctx, q.Keyspace)
 	if err != nil {
 		return ops.Diagnosis{}, err

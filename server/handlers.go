@@ -59,7 +59,7 @@ var handlers = byRow(
 	streaming(ops.BackupSettings, readBackupSettings),
 	streaming(ops.ConfigureBackup, configureBackup).withAuditTarget(backupText),
 
-	command(ops.ShowEntry, showAccess, nil),
+	command(ops.ShowAccess, showAccess, nil),
 	command(ops.Describe, describeDeclared, nil),
 	command(ops.Diagnose, diagnoseKeyspace, nil),
 	command(ops.Compact, compactKeyspace, compactText),
@@ -69,7 +69,7 @@ var handlers = byRow(
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
 	command(ops.PlanTrust, planTrust, trustingText),
 	command(ops.MoveClients, moveClients, trustingText),
-	command(ops.ForgetName, forgetName, func(q ops.EntryRequest) (keyspace, target string) { return q.Keyspace, "" }),
+	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) { return q.Keyspace, "" }),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),
 	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
@@ -89,15 +89,15 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 	defer cancel()
 	_, behind := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	u := t.host().Admin().UpgradeStatus()
-	reply := ops.Upgrade{Level: u.Level, Top: u.Top, OldestVersion: u.Level.Release(), Obstacle: u.Obstacle()}
+	reply := ops.Upgrade{Level: u.Level, Top: u.Top, OldestVersion: u.Level.Release(), Blocker: u.Obstacle()}
 	if behind != nil {
-		reply.Obstacle = "group 0 does not answer, so this may be out of date: start the nodes that are down"
+		reply.Blocker = "group 0 does not answer, so this may be out of date: start the nodes that are down"
 	}
 	for _, n := range u.Nodes {
 		reply.Nodes = append(reply.Nodes, ops.UpgradeNode(n))
 	}
 	for l := u.Level + 1; l <= level.Top; l++ {
-		reply.Waiting = append(reply.Waiting, fmt.Sprintf("level %d (flotilla %s): %s", l, l.Release(), l.Summary()))
+		reply.PendingFeatures = append(reply.PendingFeatures, fmt.Sprintf("level %d (flotilla %s): %s", l, l.Release(), l.Summary()))
 	}
 	return reply, nil
 }
@@ -109,11 +109,11 @@ func finalizeUpgrade(ctx context.Context, t *task, q ops.None) (ops.Upgrade, err
 	return showUpgrade(ctx, t, q)
 }
 
-func planRecovery(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error) {
+func planRecovery(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
 	return recovery.Plan(ctx, t.host(), q.Nodes)
 }
 
-func recoverCatalog(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error) {
+func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
 	return recovery.Run(ctx, t.host(), q.Nodes)
 }
 
@@ -134,7 +134,7 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case err != nil, plan.Done:
 	case plan.Source != wire.NoNode:
 		if prepare := t.conn.server.cfg.PrepareRecovery; prepare != nil {
-			if plan.NewLife, err = prepare(ctx, q.Group, plan.KeptUpTo); err != nil {
+			if plan.NewIncarnation, err = prepare(ctx, q.Group, plan.KeptUpTo); err != nil {
 				return plan, err
 			}
 		}
@@ -156,4 +156,4 @@ func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 	return "", fmt.Sprintf("group %d", q.Group)
 }
 
-func goneText(q ops.Gone) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }
+func goneText(q ops.LostNodes) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }

@@ -8,14 +8,14 @@ import (
 )
 
 // showAccess says who gets into the keyspace of a name, or would get into a new one.
-func showAccess(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, error) {
+func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.AccessSummary, error) {
 	view := t.host().View()
 	id, found := view.Keyspace(q.Keyspace)
 	if !found {
-		return ops.Entry{NameWarning: t.host().Admin().NameWarning(q.Keyspace)}, nil
+		return ops.AccessSummary{NameWarning: t.host().Admin().NameWarning(q.Keyspace)}, nil
 	}
 	g, _ := view.FindGroup(id)
-	e := ops.Entry{Exists: true, Open: g.Access.Open}
+	e := ops.AccessSummary{Exists: true, Open: g.Access.Open}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed

@@ -45,8 +45,7 @@ func (e *ContradictionError) Error() string {
 	return fmt.Sprintf("%s %s contradicts the data directory, which says %s: %s", e.Setting, e.Given, e.Have, e.Next)
 }
 
-// UnsafeError says that starting from this data directory could break a promise of the cluster, like a vote
-// given twice.
+// UnsafeError says that starting from this data directory could break a promise of the cluster, like a vote given twice.
 type UnsafeError struct {
 	What string
 	// Next is what to do about it.

@@ -16,7 +16,7 @@ type Logs interface {
 	Commit([]wire.LogUpdate) error
 }
 
-// CreateLogs makes the logs of self's groups in one commit. Untouched logs of a bootstrap that a crash cut short are
+// CreateLogs creates the logs of self's groups in one commit. Untouched logs of a bootstrap that a crash interrupted are
 // replaced; touched ones mean that the catalog was lost, an *UnsafeError.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
@@ -36,7 +36,7 @@ func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	return replaceLogs(store, create)
 }
 
-// replaceLogs drops all logs in one commit, and makes the new ones in the next.
+// replaceLogs drops all logs in one commit, and creates the new ones in the next.
 func replaceLogs(store Logs, create []wire.LogUpdate) error {
 	var drop []wire.LogUpdate
 	for _, old := range store.Groups() {
@@ -64,7 +64,7 @@ func touched(g wire.GroupState) bool {
 // CheckLogs refuses a directory whose log was lost: an empty one would vote again in terms it has voted in.
 //
 // Only group 0's log is required. Every node writes it before its catalog and never drops it. A data group's log may be missing
-// because a crash came before it was made. The store quarantines logs that it cannot read, and package starts detects a newest
+// because a crash came before it was created. The store quarantines logs that it cannot read, and package starts detects a newest
 // file that was removed or put back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {

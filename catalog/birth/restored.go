@@ -99,7 +99,7 @@ type Base struct {
 // basesPerCommit bounds what is written at once: it is one batch, held in memory.
 const basesPerCommit = 1024
 
-// CreateBases makes one log per base in an empty store. Each begins after its base, with the group's Origin as membership.
+// CreateBases creates one log per base in an empty store. Each begins after its base, with the group's Origin as membership.
 func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	origins := map[wire.GroupID]wire.Membership{}
 	for i := range groups {
@@ -117,7 +117,7 @@ func CreateBases(store Logs, groups []catalog.Group, bases []Base) error {
 	return nil
 }
 
-// beginsAfter are the updates that make a log which begins after b.
+// beginsAfter are the updates that create a log which begins after b.
 func beginsAfter(b Base, members wire.Membership) []wire.LogUpdate {
 	return []wire.LogUpdate{
 		{Group: b.Group, Create: true, SetMembership: true},

@@ -116,7 +116,7 @@ func Unmark(dir string) error {
 	return errors.Join(err, fileutil.SyncDir(dir))
 }
 
-// CreateBase makes a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because
+// CreateBase creates a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because
 // the cluster has admitted this directory as a new one.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))

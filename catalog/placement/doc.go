@@ -8,7 +8,7 @@
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
 // members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead
-// (docs/internals/adr/0022). load.go turns the readings of the nodes into weights, and Relieve (rebalance.go) moves replicas and leaders by
+// (docs/internals/adr/0022). load.go turns the readings of the nodes into weights, and rebalance.go moves replicas and leaders by
 // them (docs/internals/adr/0023). The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:
@@ -18,5 +18,5 @@
 //   - A new voter is a learner first.
 //   - An unwanted voter is removed only when all wanted voters vote and the remaining ones have a quorum.
 //   - Once nothing moves, each group's voters are spread over the zones as evenly as the nodes allow.
-//   - Planning converges: in the end Plan returns nothing, and under a constant load neither does Relieve.
+//   - Planning converges: in the end Plan returns nothing, and under a constant load neither does rebalancing (Relieve).
 package placement

@@ -53,7 +53,7 @@ const (
 	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for
 	// garbage and a rewrite.
 	footprint = 3
-	// maxRebalanceLeaders bounds the leaderships that one Relieve moves.
+	// maxRebalanceLeaders bounds the leaderships that one round of rebalancing moves.
 	maxRebalanceLeaders = 16
 )
 

@@ -16,7 +16,7 @@ type View struct {
 	Members wire.Membership
 	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Unfit are the followers that decline the leadership, or are on probation after failures.
+	// Unfit are the followers that are ineligible to lead: they decline the leadership, or are on probation after failures.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID
@@ -107,7 +107,7 @@ func (d *stepInput) removeLost() Step {
 	return d.removeMembers(func(n wire.NodeID) bool { return slices.Contains(d.g.Lost, n) })
 }
 
-// removeDeparted removes a member whose node is gone permanently.
+// removeDeparted removes a member whose node is permanently removed.
 func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
 // removeMembers removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
@@ -209,7 +209,7 @@ func (d *stepInput) transferToPreferred() Step {
 }
 
 // handOver moves leadership away: to the preferred leader, else to a wanted voter, else to any voter. Among the wanted
-// and among the others, those that decline come last. They take over only from a leader that is unfit too.
+// and among the others, those that decline come last. They take over only from a leader that is ineligible too.
 func (d *stepInput) handOver() Step {
 	wanted := slices.Concat([]wire.NodeID{d.g.Leader}, d.g.Voters)
 	for _, n := range slices.Concat(filter(wanted, d.willLead), filter(wanted, d.canLead), filter(d.m.Voters, d.willLead), filter(d.m.Voters, d.canLead)) {

@@ -174,7 +174,7 @@ type move struct {
 	led      bool
 }
 
-// allows reports whether g may make the move m for the numbers of replicas. It must give Relieve no cause to undo it.
+// allows reports whether g may make the move m for the numbers of replicas. It must give rebalancing no cause to undo it.
 func (p *planner) allows(m move, g *plannedGroup) bool {
 	return (g.leader == m.from.id) == m.led && p.canMove(g, m.from, m.to) &&
 		(m.to.hasSpaceFor(g) || m.from.lowOnSpace && m.to.disk().with(g.Bytes).headroom() >= m.from.disk().headroom()) &&

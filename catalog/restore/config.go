@@ -21,7 +21,7 @@ const MaxBumpRevision = 1_000_000_000_000_000
 
 // Config names the archive, the new cluster and the node. Archive, Dir, NodeID and Nodes are required.
 type Config struct {
-	// Archive is the file, Dir the data directory to make. Dir may be there, with its tls in it and nothing else.
+	// Archive is the file, Dir the data directory to create. Dir may be there, with its tls in it and nothing else.
 	Archive, Dir string
 	NodeID       wire.NodeID
 	// Nodes are the members of the new cluster and their addresses, the same at each of them.
@@ -31,7 +31,7 @@ type Config struct {
 	// TLS holds the node's certificate; TLSDir (default Dir/tls) is read when it is nil. The CA is part of the cluster's id.
 	TLS    *pki.Source
 	TLSDir string
-	// CADir replaces both, as in flotilla.Config. It is made if it does not exist, and all nodes need the same.
+	// CADir replaces both, as in flotilla.Config. It is created if it does not exist, and all nodes need the same.
 	CADir string
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the same at each node. Default: the
 	// archive's plus EpochMargin.

@@ -35,7 +35,7 @@ var (
 var (
 	// ErrInUse says that another process restores to the same directory.
 	ErrInUse = errors.New("another process restores to the same directory")
-	// ErrUnfinished says that a restore was cut off.
+	// ErrUnfinished says that a restore was interrupted.
 	ErrUnfinished = errors.New("a restore to this directory was cut off and has to be run again")
 )
 
@@ -61,7 +61,7 @@ func Check(dir string) error {
 	return nil
 }
 
-// directory is a data directory that is being made.
+// directory is a data directory that is being created.
 type directory struct {
 	path, building string
 	lock           *os.File
@@ -181,7 +181,7 @@ func (d *directory) publish() error {
 	return errors.Join(fileutil.SyncDir(d.path), fileutil.SyncDir(d.building))
 }
 
-// cleanUp removes the building directory. If nothing was published, it also removes everything else that was made.
+// cleanUp removes the building directory. If nothing was published, it also removes everything else that was created.
 func (d *directory) cleanUp() error {
 	var err error
 	if !d.published {

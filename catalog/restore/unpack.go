@@ -35,7 +35,7 @@ type Restored struct {
 	Bytes uint64
 }
 
-// Run makes the data directory. After an error it removes what it made; after a crash the next Run does. Errors:
+// Run creates the data directory. After an error it removes what it wrote; after a crash the next Run does. Errors:
 // *birth.ConfigError, *NotEmptyError, ErrInUse, *pki.Error, snapshotstream.ErrCorrupt, *snapshotstream.VersionError,
 // wire.ErrNoSpace, the file system's, the cause of ctx.
 func Run(ctx context.Context, cfg Config) (Restored, error) {
@@ -109,7 +109,7 @@ func (f *progressReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// builder makes a data directory's contents.
+// builder writes a data directory's contents.
 type builder struct {
 	cfg         *Config
 	src         *archive.Reader

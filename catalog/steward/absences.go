@@ -27,7 +27,7 @@ type earlyRestart struct {
 	others []wire.NodeID
 }
 
-// Observe returns the conditions at the time now. While this node reaches no majority of group 0, it may be the one that is cut off,
+// Observe returns the conditions at the time now. While this node reaches no quorum of group 0, it may be the one that is partitioned,
 // so that time counts against nobody.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}

@@ -17,7 +17,7 @@ import (
 )
 
 // Admin administers the cluster from any node. If a method returns nil, the change is in group 0's log and takes effect even if
-// this node fails. Repeating a change is harmless, but each CreateGroup and JoinToken makes a new group or token.
+// this node fails. Repeating a change is harmless, but each CreateGroup and JoinToken creates a new group or token.
 //
 // A node that has heard of an epoch it has not applied refuses with *epoch.BehindError, which is retryable. Other errors are
 // *wire.Error.

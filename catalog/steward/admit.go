@@ -176,7 +176,7 @@ var errNoToken = &wire.Error{
 	Detail: "the token is not known, spent or out of date (an attempt whose answer was lost has spent it, too): ask for another with 'flotilla member token'",
 }
 
-// tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may just have made the token.
+// tokenKnown reports whether a token is in the catalog. It waits briefly, as another member may just have created the token.
 // Checking before proposing keeps guessed tokens out of group 0's log.
 func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, tokenWait)

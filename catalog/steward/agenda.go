@@ -10,28 +10,28 @@ import (
 
 // Agenda is the work queue of the groups that Decide examines, so that a group that is stable costs nothing. It is not safe for concurrent use.
 type Agenda struct {
-	due     []wire.GroupID // oldest first
-	isDue   map[wire.GroupID]bool
-	waiting map[wire.GroupID]bool // due at the next Tick
+	queued   []wire.GroupID // oldest first
+	isQueued map[wire.GroupID]bool
+	deferred map[wire.GroupID]bool // enqueued at the next Tick
 
 	view  *catalog.View // of the last Follow
 	alive []wire.NodeID
 }
 
-// NewAgenda returns an agenda whose first Follow makes all groups due.
+// NewAgenda returns a work queue whose first Follow enqueues all groups.
 func NewAgenda() *Agenda {
-	return &Agenda{isDue: map[wire.GroupID]bool{}, waiting: map[wire.GroupID]bool{}, view: &catalog.View{}}
+	return &Agenda{isQueued: map[wire.GroupID]bool{}, deferred: map[wire.GroupID]bool{}, view: &catalog.View{}}
 }
 
-// Touch makes a group due. Call it when its task has ended.
+// Touch enqueues a group. Call it when its task has finished.
 func (a *Agenda) Touch(id wire.GroupID) {
-	if id != wire.MetadataGroup && !a.isDue[id] {
-		a.due, a.isDue[id] = append(a.due, id), true
+	if id != wire.MetadataGroup && !a.isQueued[id] {
+		a.queued, a.isQueued[id] = append(a.queued, id), true
 	}
 }
 
-// Follow makes the groups due that have changed in the catalog, and those whose replicas have.
-// If a node has changed, come or gone, all are due.
+// Follow enqueues the groups that have changed in the catalog, and those whose replicas have.
+// If a node has changed, connected or disconnected, it enqueues all.
 func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas []wire.GroupID) {
 	for _, id := range replicas {
 		a.Touch(id)
@@ -52,33 +52,33 @@ func (a *Agenda) Follow(v *catalog.View, alive func(wire.NodeID) bool, replicas 
 	a.view, a.alive = v, up
 }
 
-// Take returns group 0 and up to n due groups, by id, for Observation.Groups.
+// Take dequeues up to n groups and returns them with group 0, by id, for Observation.Groups.
 func (a *Agenda) Take(n int) []wire.GroupID {
-	n = min(n, len(a.due))
-	ids := append([]wire.GroupID{wire.MetadataGroup}, a.due[:n]...)
-	a.due = a.due[n:]
+	n = min(n, len(a.queued))
+	ids := append([]wire.GroupID{wire.MetadataGroup}, a.queued[:n]...)
+	a.queued = a.queued[n:]
 	for _, id := range ids {
-		delete(a.isDue, id)
-		delete(a.waiting, id)
+		delete(a.isQueued, id)
+		delete(a.deferred, id)
 	}
 	slices.Sort(ids)
 	return ids
 }
 
-// Keep makes the groups that d leaves unfinished due at the next Tick.
+// Keep defers the groups that d leaves unfinished to the next Tick.
 func (a *Agenda) Keep(d *Decision) {
 	for i := range d.Tasks {
-		a.waiting[d.Tasks[i].Key.Group] = true
+		a.deferred[d.Tasks[i].Key.Group] = true
 	}
 	for _, id := range d.Waiting {
-		a.waiting[id] = true
+		a.deferred[id] = true
 	}
 }
 
-// Tick makes the kept groups due. Call it at each poll interval (LookEvery).
+// Tick enqueues the deferred groups again. Call it at each poll interval (LookEvery).
 func (a *Agenda) Tick() {
-	for _, id := range slices.Sorted(maps.Keys(a.waiting)) {
+	for _, id := range slices.Sorted(maps.Keys(a.deferred)) {
 		a.Touch(id)
 	}
-	clear(a.waiting)
+	clear(a.deferred)
 }

@@ -106,7 +106,7 @@ func (b *sharedChooser) next(v *catalog.View, c placement.Conditions, kind strin
 }
 
 // newGroup chooses the members of a new group, and refuses one that could elect no leader. If this node does not even reach a majority of
-// group 0, it may be the one that is cut off, and leaves the answer to its proposal.
+// group 0, it may be the one that is partitioned, and leaves the answer to its proposal.
 func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, error) {
 	conditions := placement.Conditions{Down: placement.Down(v, s.alive()), Full: s.fullNodes(), Tight: s.loadState.current().Tight}
 	c := s.chooser.next(v, conditions, kind)

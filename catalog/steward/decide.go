@@ -9,11 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Observation is what a node knows when its steward decides.
+// Observation is what a node knows when its reconciler (the Steward) decides what to do.
 type Observation struct {
 	Self wire.NodeID
 	View *catalog.View
-	// Groups are those to decide on, sorted; nil means all. Replicas and Strays need to cover only these.
+	// Groups are those to decide on, sorted; nil means all. Replicas and the orphans need to cover only these.
 	Groups   []wire.GroupID
 	Replicas []Replica
 	// Alive reports whether a node is connected.
@@ -42,7 +42,7 @@ type Observation struct {
 type Decision struct {
 	// Tasks are in order of priority. Of several with the same key, a Schedule starts only the first.
 	Tasks []Task
-	// Waiting are groups that may need a task later, even if nothing that an Agenda follows changes.
+	// Waiting are groups to requeue: they may need a task later, even if nothing that the work queue (Agenda) watches changes.
 	Waiting []wire.GroupID
 	// Balanced is the latest version of the topology that needed no new placements. It saves planning that version again.
 	Balanced uint64
@@ -54,20 +54,20 @@ type Decision struct {
 // Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
 	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
-	d.Waiting = placement.Leftovers(o.View, o.Strays)
+	d.Waiting = placement.Leftovers(o.View, o.Strays) // requeue the orphans of deleted groups until their files are removed
 	for i := range o.Replicas {
 		r := &o.Replicas[i]
 		if g, found := o.View.FindGroup(r.Group); r.Closed && found && !g.Deleted { // the node that closed it may have failed since
 			d.Tasks = append(d.Tasks, groupTask(r.Group, "finish the deletion", Propose{catalog.DeleteGroup{ID: r.Group}}))
 		}
-		if r.Out { // it may turn out to be damaged later
+		if r.Out { // out of service; it may turn out to be corrupt later
 			d.Waiting = append(d.Waiting, r.Group)
 		}
 		if !r.Leads || r.Out {
 			continue
 		}
 		d.Tasks = append(d.Tasks, o.leaderTasks(r)...)
-		if o.waits(r) {
+		if o.isConverging(r) {
 			d.Waiting = append(d.Waiting, r.Group)
 		}
 		if r.Group == wire.MetadataGroup && !o.Planning {
@@ -93,20 +93,20 @@ func (o *Observation) plan(d *Decision) {
 		}
 		d.Balanced = o.View.Topology.Version
 	}
-	if d.Weighed = o.Weighed; d.Weighed {
-		if relief := o.Conditions.Relieve(o.View); len(relief.Commands) > 0 {
-			placeAll("relieve nodes", Relieve{PlaceAll{o.View, relief.Commands}, &relief})
+	if d.Weighed = o.Weighed; d.Weighed { // the nodes have reported new load, so rebalance
+		if moves := o.Conditions.Relieve(o.View); len(moves.Commands) > 0 {
+			placeAll("relieve nodes", Relieve{PlaceAll{o.View, moves.Commands}, &moves})
 		}
 	}
 }
 
-// waits reports whether a group that is led here has yet to reach its wanted members or its preferred leader.
-func (o *Observation) waits(r *Replica) bool {
+// isConverging reports whether a group that is led here has yet to converge to its wanted members or its preferred leader.
+func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
 	return !g.Settled() || g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)
 }
 
-// replicaTasks create and remove this node's replicas, as placement.Replicas says.
+// replicaTasks create and destroy this node's replicas, as placement.Replicas says.
 func (o *Observation) replicaTasks() (tasks []Task) {
 	here := make([]wire.GroupID, len(o.Replicas))
 	for i := range o.Replicas {
@@ -135,16 +135,16 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	return tasks
 }
 
-// repairTasks report damaged replicas to group 0. Their groups then remove this node and add it again with an empty replica.
-// If group 0 itself is damaged, the node would hear of none of that, so its whole disk is replaced instead.
+// repairTasks report corrupt replicas to group 0. Their groups then remove this node and add it again with an empty replica.
+// If group 0 itself is corrupt, the node would hear of none of that, so its whole disk is replaced instead.
 func (o *Observation) repairTasks() (tasks []Task) {
-	var damaged []wire.GroupID
+	var corrupt []wire.GroupID
 	for i := range o.Replicas {
 		if o.Replicas[i].Damaged {
-			damaged = append(damaged, o.Replicas[i].Group)
+			corrupt = append(corrupt, o.Replicas[i].Group)
 		}
 	}
-	if slices.Contains(damaged, wire.MetadataGroup) {
+	if slices.Contains(corrupt, wire.MetadataGroup) {
 		if !o.CanReplaceDisk {
 			return nil
 		}
@@ -153,7 +153,7 @@ func (o *Observation) repairTasks() (tasks []Task) {
 			Actions: []Action{ReplaceDisk{}}, backoff: backoffAfterRefusal,
 		}}
 	}
-	for _, c := range placement.Broken(o.View, o.Self, damaged) {
+	for _, c := range placement.Broken(o.View, o.Self, corrupt) {
 		c.Generation = o.View.Identity.Generation
 		t := groupTask(c.ID, "tell that the replica here is damaged", Propose{c})
 		t.backoff = backoffAfterRefusal
@@ -174,7 +174,7 @@ func (o *Observation) importTasks() (tasks []Task) {
 		tasks = append(tasks, groupTask(c.ID, "take back an import that was cut off", Propose{c}))
 	}
 	if o.RunningImports > 0 {
-		// An import stores its snapshot first and its log second, even if the group was deleted meanwhile. Strays are found by
+		// An import stores its snapshot first and its log second, even if the group was deleted meanwhile. Orphans are found by
 		// their snapshots, so a removal between the two steps would leave a log that nothing removes.
 		return tasks
 	}

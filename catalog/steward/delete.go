@@ -20,7 +20,7 @@ func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
-// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group. Replicas that run but are cut off
+// ForceDeleteGroup is DeleteGroup for a group without a majority: it does not close the group. Replicas that run but are partitioned
 // from group 0 may go on acknowledging writes, and these are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
@@ -88,7 +88,7 @@ func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) er
 }
 
 // unlessClosed returns the error of a deletion, unless the replica here has seen an earlier one close the group. A refusal would
-// then suggest that the group lives on.
+// then suggest that the group still exists.
 func (a *Admin) unlessClosed(id wire.GroupID, err error) error {
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || ok && e.Ambiguous() && e.Group == id {
 		return err

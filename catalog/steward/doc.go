@@ -1,10 +1,10 @@
-// Package steward makes a node match the catalog (ADR 0006). On every node it creates and removes replicas and takes the next
+// Package steward reconciles a node with the catalog (ADR 0006). On every node it creates and destroys replicas and takes the next
 // membership step of each group that the node leads. On the leader of group 0 it also plans placements.
 //
-// A steward stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step
+// The reconciler stores nothing. It finds unfinished work again in the catalog and in the groups' memberships, so a crash at any step
 // only costs time. Its decisions are plain functions, which the host simulator calls too.
 //
-// Host.newSteward in the root package shows how a node makes its steward.
+// Host.newSteward in the root package shows how a node creates its reconciler.
 //
 // # Files
 //
@@ -12,7 +12,7 @@
 //
 //	steward.go, task.go  the loop, and the tasks that it runs; ports.go: what it needs of a node; limits.go
 //	decide.go            Decide lists all that a node has to do now, by the rules of package placement
-//	agenda.go            which groups Decide examines: those that changed or are unfinished
+//	agenda.go            the work queue of Decide: the groups that changed or are unfinished
 //	bulk.go              proposing the plans of a large cluster
 //	absences.go          which nodes are down, and for how long; zone.go: registering this node's zone
 //	probation.go         which nodes keep failing, and get no leaderships until they stay up

@@ -20,7 +20,7 @@ type EtcdFiles interface {
 	Export(ctx context.Context, id wire.GroupID, w io.Writer) (revision int64, err error)
 }
 
-// Imported describes a keyspace that was made from a snapshot of etcd.
+// Imported describes a keyspace that was created from a snapshot of etcd.
 type Imported struct {
 	Group    wire.GroupID
 	Revision int64

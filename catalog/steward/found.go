@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errFounded ends an import because another one has made the group meanwhile.
+// errFounded ends an import because another one has created the group meanwhile.
 var errFounded = errors.New("the group has been founded")
 
 // FoundGroup returns the group of the given kind, and first bootstraps it from an application's existing state if the cluster has none.

@@ -22,7 +22,7 @@ type Importer interface {
 	// Stage reads an export to its end and keeps its state, verified, with this node as the only member.
 	Stage(ctx context.Context, r io.Reader) (Staged, error)
 	// Make creates this node's replica of a group that is being imported. It returns when log and machine hold the state. After
-	// an error, leftovers are removed once the group has a tombstone.
+	// an error, orphaned files are removed once the group has a tombstone.
 	Make(ctx context.Context, i *catalog.Import, state Staged) error
 }
 
@@ -60,9 +60,9 @@ func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire
 	return a.importStaged(ctx, catalog.Import{Kind: kind}, 0, state, func(id wire.GroupID) error { return a.s.awaitVoters(ctx, id) })
 }
 
-// importStaged makes a group of state, with the kind and name of i, and until as in catalog.EndImport. Once the group exists, it calls await.
+// importStaged creates a group from state, with i's kind and name, and until as in catalog.EndImport. Once it exists, await is called.
 func (a *Admin) importStaged(ctx context.Context, i catalog.Import, until int64, state Staged, await func(wire.GroupID) error) (wire.GroupID, error) {
-	defer func() { _ = state.Discard() }() // the next start removes leftovers
+	defer func() { _ = state.Discard() }() // the next start removes orphaned files
 	i.Node, i.Token = a.s.cfg.Self, uint64(birth.NewGeneration())
 	a.s.setImportRunning(i.Token, true)
 	defer func() { a.s.touch(i.ID) }() // a failed import leaves files
@@ -192,7 +192,7 @@ func (s *Steward) proposeUntilDone(ctx context.Context, c catalog.Change) (r cat
 	return r, err
 }
 
-// retry repeats do while ImportRetries allows it, until ctx ends or the steward stops. It returns the last error.
+// retry repeats do while ImportRetries allows it, until ctx ends or the reconciler stops. It returns the last error.
 func (s *Steward) retry(ctx context.Context, do func() error) error {
 	backoff := time.NewTicker(ImportPause)
 	defer backoff.Stop()

@@ -69,7 +69,7 @@ type Start struct {
 	Base     Base
 }
 
-// ReadWelcome decodes and checks the reply that Welcome made for node id.
+// ReadWelcome decodes and checks the reply that Welcome built for node id.
 func ReadWelcome(reply []byte, id wire.NodeID, generation wire.Generation) (Start, error) {
 	a, err := readAdmitReply(reply)
 	if err != nil {
@@ -106,7 +106,7 @@ func (j *Joiner) certify(ctx context.Context, secret, csr []byte) (c certifyRepl
 }
 
 // try asks the members in rounds until one succeeds, or until all answers of a round are final refusals. One refusal is not
-// enough: another member may hold the CA's key, or know a token that was just made.
+// enough: another member may hold the CA's key, or know a token that was just created.
 func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 	var last error
 	reported := map[string]string{}
@@ -121,7 +121,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			// A member's answer explains more than another's silence, and a call that the end of ctx has cut off explains nothing.
+			// A member's answer explains more than another's silence, and a call that the end of ctx has interrupted explains nothing.
 			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}

@@ -134,7 +134,7 @@ func (a *Admin) administersKeyspaces() error {
 	return a.s.cfg.Administrable()
 }
 
-// admitName returns why no keyspace with that name can be made now, or nil.
+// admitName returns why no keyspace with that name can be created now, or nil.
 func (a *Admin) admitName(ctx context.Context, name string) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}

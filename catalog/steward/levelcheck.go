@@ -13,7 +13,7 @@ var errNeedsUpgrade = &wire.Error{
 	Code: wire.CodeConflict, Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
-// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the steward proposes passes through here.
+// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the reconciler proposes passes through here.
 //
 // Raising the level cannot be undone, so a command that would fail or change nothing must not cause one. For such a command
 // the result is what group 0 would answer, and there is nothing left to propose. Otherwise the result is zero.

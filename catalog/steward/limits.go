@@ -6,7 +6,7 @@ import "time"
 // tested size. It cannot exceed wire.MaxMembers, because every node is a member of group 0.
 const MaxNodes = 128
 
-// Limits and intervals of a steward.
+// Limits and intervals of a reconciler.
 const (
 	// maxTasks bounds the running tasks. Tasks that run together share commits and messages.
 	maxTasks = 512
@@ -22,11 +22,11 @@ const (
 	backoffAfterRefusal = 2 * time.Second
 	// backoffAfterTransfer is the backoff after transfers that keep failing: a leader takes no proposals while it tries.
 	backoffAfterTransfer = 10 * time.Second
-	// LookEvery is the interval at which a steward checks unfinished groups again, and at which a large cluster is planned.
+	// LookEvery is the interval at which a reconciler checks unfinished groups again, and at which a large cluster is planned.
 	LookEvery = 200 * time.Millisecond
 	// WeighEvery is the interval at which the leader of group 0 asks the nodes for their load, and so how often anything moves for that.
 	WeighEvery = 10 * time.Second
-	// batchDelayPerGroup, times the number of groups, is how long a steward of a large cluster lets changes accumulate after a pass.
+	// batchDelayPerGroup, times the number of groups, is how long a reconciler of a large cluster lets changes accumulate after a pass.
 	// Each commit of the catalog copies the table of groups, so a larger table needs larger batches.
 	batchDelayPerGroup = 4 * time.Microsecond
 

@@ -21,7 +21,7 @@ type Gauge interface {
 	Room() (freeBytes int64, sizes map[wire.GroupID]int64, err error)
 	// Ask has Steward.ServeWeighing of a node, which may be this one, answer a request.
 	Ask(ctx context.Context, node wire.NodeID, request []byte) ([]byte, error)
-	// Relieved is called with the moves that this node has proposed. It must not block.
+	// Relieved is called with the rebalancing moves that this node has proposed. It must not block.
 	Relieved(placement.Relief)
 }
 
@@ -80,7 +80,7 @@ func (s *Steward) Filling() bool {
 	return s.loadState.filling
 }
 
-// rebalance proposes the commands of a placement.Relief, and sends all nodes the shifts that result from them. It runs as the plan's task,
+// rebalance proposes one round of rebalancing moves, and sends all nodes the shifts that result from them. It runs as the plan's task,
 // so no plan sees the moves without their shifts.
 func (s *Steward) rebalance(ctx context.Context, a Relieve) error {
 	err := s.placeAll(ctx, a.PlaceAll)

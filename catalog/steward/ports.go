@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Engine is the part of the multi-Raft engine that a steward uses. It is safe for concurrent use. Errors are *wire.Error.
+// Engine is the part of the multi-Raft engine that a reconciler uses. It is safe for concurrent use. Errors are *wire.Error.
 type Engine interface {
 	// Held returns the groups that have a replica or a snapshot on this node. A group may be listed twice.
 	Held() []wire.GroupID
@@ -45,15 +45,15 @@ type Replica struct {
 	Stateless bool
 	// Refusing are the nodes that answer that they do not serve the group.
 	Refusing []wire.NodeID
-	// Unfit are the followers that decline the leadership, if this replica leads.
+	// Unfit are the followers that are ineligible to lead because they decline it, if this replica leads.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID
-	// Closed says that the group was closed through its log, as the first step of its deletion. The replica is Out then.
+	// Closed says that the group was closed through its log, as the first step of its deletion. The replica is then out of service.
 	Closed bool
 }
 
-// Meta is group 0 as a steward uses it. Steward.Vet must be the Vet of that group.
+// Meta is group 0 as a reconciler uses it. Steward.Vet must be the Vet of that group.
 type Meta interface {
 	birth.Meta
 	// CatchUp returns once this node has applied all that was committed before the call.

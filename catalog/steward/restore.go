@@ -35,7 +35,7 @@ type RestoreOptions struct {
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
 	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
-	// rises above every revision that the name has had, so every watcher is told to list again.
+	// rises above every revision that the name has had, so every watcher has to list again.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
@@ -271,7 +271,7 @@ func (s *Steward) keepExpiring(ctx context.Context) {
 }
 
 // mayHaveLaterWrites reports whether c would delete a keyspace that a restore has replaced and is not known to have retired. Its
-// majority may have been cut off, and have acknowledged writes that are nowhere else. Only an operator deletes those.
+// majority may have been partitioned, and have acknowledged writes that are nowhere else. Only an operator deletes those.
 func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
 	if !strings.HasSuffix(c.Name, replacedSuffix(c.ID)) {
 		return false

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Config configures a steward. A field is required unless its comment allows nil.
+// Config configures a reconciler. A field is required unless its comment allows nil.
 type Config struct {
 	Self   wire.NodeID
 	Engine Engine
@@ -55,7 +55,7 @@ type Config struct {
 	NodeOfSerial func(serial string) wire.NodeID
 	// EtcdFiles may be nil.
 	EtcdFiles EtcdFiles
-	// Close ends a data group through its own log, so that it acknowledges nothing more. May be nil.
+	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May be nil.
 	Close func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
@@ -75,7 +75,7 @@ type StepFailed struct {
 	Err  error
 }
 
-// Steward runs the tasks of one node. Its methods are safe for concurrent use.
+// Steward is the reconciler of one node: it runs the tasks that make the node match the catalog. Its methods are safe for concurrent use.
 type Steward struct {
 	cfg        Config
 	restorer   Restorer // nil unless cfg.EtcdFiles is one
@@ -90,22 +90,22 @@ type Steward struct {
 	balanced   uint64
 	conditions placement.Conditions
 	absences   Absences
-	// agenda and planned belong to Run too. planned says that a large cluster has had its plan for this poll interval.
-	agenda  *Agenda
+	// queue and planned belong to Run too. planned says that a large cluster has had its plan for this poll interval.
+	queue   *Agenda
 	planned bool
 
 	mu struct {
 		sync.Mutex
 		schedule *Schedule
-		touched  map[wire.GroupID]bool // not yet on the agenda
+		touched  map[wire.GroupID]bool // not yet in the work queue
 		// imports holds the tokens of the imports that this process is running.
 		imports map[uint64]bool
 	}
 }
 
-// New returns a steward that does nothing before Run.
+// New returns a reconciler that does nothing before Run.
 func New(cfg Config) *Steward {
-	s := &Steward{cfg: cfg, agenda: NewAgenda(), woken: make(chan struct{}, 1), ended: make(chan struct{})}
+	s := &Steward{cfg: cfg, queue: NewAgenda(), woken: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
@@ -114,10 +114,10 @@ func New(cfg Config) *Steward {
 	return s
 }
 
-// Wake notifies the steward that something has changed, so that it decides again soon.
+// Wake notifies the reconciler that something has changed, so that it decides again soon.
 func (s *Steward) Wake() { syncutil.Notify(s.woken) }
 
-// touch has the steward check a group soon.
+// touch has the reconciler check a group soon.
 func (s *Steward) touch(id wire.GroupID) {
 	s.mu.Lock()
 	s.mu.touched[id] = true
@@ -139,7 +139,7 @@ func (s *Steward) Run(ctx context.Context) {
 	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
 		s.startDueTasks(ctx)
-		if v := s.agenda.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
+		if v := s.queue.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*batchDelayPerGroup) != nil {
 			return
 		}
 		select {
@@ -149,7 +149,7 @@ func (s *Steward) Run(ctx context.Context) {
 		case <-interval.C:
 			interval.Advance()
 			woken = false
-			s.agenda.Tick()
+			s.queue.Tick()
 			s.planned = false
 		}
 	}
@@ -159,7 +159,7 @@ func (s *Steward) Run(ctx context.Context) {
 func (s *Steward) startDueTasks(ctx context.Context) {
 	s.mu.Lock()
 	for id := range s.mu.touched {
-		s.agenda.Touch(id)
+		s.queue.Touch(id)
 	}
 	clear(s.mu.touched)
 	s.mu.Unlock()
@@ -167,13 +167,13 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		o := s.observe()
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
-		if s.agenda.Keep(&d); d.Weighed {
+		if s.queue.Keep(&d); d.Weighed {
 			s.loadState.change(func() { s.loadState.fresh = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])
 		}
-		more = len(o.Groups) > 1 && len(s.agenda.due) > 0
+		more = len(o.Groups) > 1 && len(s.queue.queued) > 0
 	}
 }
 
@@ -184,10 +184,10 @@ func (s *Steward) observe() *Observation {
 	o.Planning = s.planned || s.mu.schedule.Running(PlanKey())
 	freeSlots := s.mu.schedule.Room()
 	s.mu.Unlock()
-	o.View = s.cfg.Meta.View()               // after Planning, so that it includes a plan that has ended
-	if o.View.Spent != s.agenda.view.Spent { // after garbage collection, the agenda may never see the tombstones of deleted groups
+	o.View = s.cfg.Meta.View()              // after Planning, so that it includes a plan that has ended
+	if o.View.Spent != s.queue.view.Spent { // after garbage collection, the queue may never see the tombstones of deleted groups
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
-			s.agenda.Touch(id)
+			s.queue.Touch(id)
 		}
 	}
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
@@ -199,8 +199,8 @@ func (s *Steward) observe() *Observation {
 		s.reportOverdue(s.conditions.Overdue, o.Conditions.Overdue)
 		s.conditions, o.Balanced = o.Conditions, 0
 	}
-	s.agenda.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
-	o.Groups = s.agenda.Take(freeSlots)
+	s.queue.Follow(o.View, o.Alive, s.cfg.Engine.Changed())
+	o.Groups = s.queue.Take(freeSlots)
 	for _, id := range o.Groups {
 		if r, here := s.cfg.Engine.Replica(id); here {
 			o.Replicas = append(o.Replicas, r)

@@ -70,7 +70,7 @@ type (
 		From     *catalog.View // what they were planned on
 		Commands []catalog.PlaceGroup
 	}
-	// Relieve is PlaceAll for the commands of a placement.Relief. Its shifts are then those of the next Conditions, whatever the outcome.
+	// Relieve is PlaceAll for one round of rebalancing. Its shifts are then those of the next Conditions, whatever the outcome.
 	Relieve struct {
 		PlaceAll
 		Relief *placement.Relief
@@ -110,7 +110,7 @@ func (s *Schedule) Begin(t *Task, now time.Time) bool {
 	return true
 }
 
-// End records that t has ended with err.
+// End records that t has finished with err.
 func (s *Schedule) End(t *Task, err error, now time.Time) {
 	delete(s.running, t.Key)
 	if err == nil {

@@ -36,7 +36,7 @@ type NodeVersion struct {
 	Up bool
 }
 
-// Obstacle returns the reason why FinalizeUpgrade would be refused now, or "".
+// Obstacle returns the blocker: the reason why FinalizeUpgrade would be refused now, or "".
 //
 // A node that is down blocks the upgrade whatever it ran last, because it may be on its way back to the older version.
 func (u UpgradeStatus) Obstacle() string {
@@ -84,7 +84,7 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
 			return nil, conflictError("%s", why)
 		}
-		return catalog.RaiseLevel{To: level.Top}, nil // this node is no obstacle, so no other knows a higher level
+		return catalog.RaiseLevel{To: level.Top}, nil // this node is no blocker, so no other knows a higher level
 	})
 }
 
@@ -192,7 +192,7 @@ func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, dec
 }
 
 // validateRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that is
-// refused. The leader asks, since the proposer may be cut off from such a node. Like that of validateLevel, the refusal is transient.
+// refused. The leader asks, since the proposer may be partitioned from such a node. Like that of validateLevel, the refusal is transient.
 func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	v := s.cfg.Meta.View()
 	if v.Level() >= to {

@@ -115,7 +115,7 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 }
 
 // Show implements ops.Links.
-func (a Admin) Show(ctx context.Context, q ops.EntryRequest) (ops.Link, error) {
+func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error) {
 	id, err := a.find(ctx, q.Keyspace)
 	if err != nil || !a.linksAllowed() {
 		return ops.Link{}, err

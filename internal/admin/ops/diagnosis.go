@@ -8,7 +8,7 @@ import (
 
 // Diagnose is the part of keyspace show that says why a keyspace is full or slow. Its reply names keys. Whoever may ask for it
 // may also export the keyspace.
-var Diagnose = NewCommand[EntryRequest, Diagnosis](Op{
+var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 	Name: "keyspace diagnose", Action: "diagnose keyspace", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
 })
 

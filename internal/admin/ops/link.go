@@ -30,7 +30,7 @@ var (
 		Name: "keyspace finish", Action: "finish", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})
 	// ShowLink may name a key. That reveals nothing new, because every role that may call it may also export the keyspace.
-	ShowLink = NewCommand[EntryRequest, Link](Op{
+	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
 		Name: "keyspace link", Action: "read the link", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
 	})
 )
@@ -43,7 +43,7 @@ type Links interface {
 	PlanSwitch(context.Context, SwitchRequest) (Switchover, error)
 	Switch(context.Context, SwitchRequest) (Switchover, error)
 	Finish(context.Context, FinishRequest) (Finished, error)
-	Show(context.Context, EntryRequest) (Link, error)
+	Show(context.Context, KeyspaceRequest) (Link, error)
 	// BeforeDelete fails if an unfinished switch may have left the keyspace's source fenced.
 	BeforeDelete(ctx context.Context, keyspace string) error
 	// BeforeSuspend fails only during a switch. A source that is out of reach must not keep an operator from locking clients out.

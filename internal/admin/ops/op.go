@@ -54,7 +54,7 @@ const (
 	StatusReaders
 )
 
-// Retry says what a client does after a try that a node may have carried out.
+// Retry says what a client does after an attempt that a node may have carried out.
 type Retry uint8
 
 const (
@@ -86,8 +86,8 @@ const (
 type Traits uint8
 
 const (
-	// LongTry gives one try the longest timeout of the protocol, for an operation that cannot be tried at another node.
-	LongTry Traits = 1 << iota
+	// LongTimeout gives one attempt the longest timeout of the protocol, for an operation that cannot be tried at another node.
+	LongTimeout Traits = 1 << iota
 	// AtNode sends a protocol.Admin to the node that it names.
 	AtNode
 	// WithValue appends Request.Value to a protocol.Keyspace.
@@ -102,7 +102,7 @@ const (
 // Has reports whether o has the trait t.
 func (o *Op) Has(t Traits) bool { return o.Traits&t != 0 }
 
-// Repeatable reports whether a try of unknown outcome may be repeated.
+// Repeatable reports whether an attempt of unknown outcome may be repeated.
 func (o *Op) Repeatable() bool { return o.Retry == Read || o.Retry == Idempotent }
 
 // AllowedIn reports whether o may be sent in a version of the client protocol. Version 0 counts as the first.

@@ -9,8 +9,7 @@ import (
 )
 
 // NewestReachableCatalog stands for group 0 in a request for an export that accepts the newest reachable catalog, if that group has no
-// leader.
-// No group gets this number, so a node before 0.4 refuses the request.
+// leader. No group gets this number, so a node before 0.4 refuses the request.
 const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 
 // The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
@@ -26,7 +25,7 @@ var (
 	CreateGroup      = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0, 1})
 	DeleteGroup      = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 1})
 	Transfer         = admin(10, Op{"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	Snapshot         = admin(11, Op{"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTry, 3})
+	Snapshot         = admin(11, Op{"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout, 3})
 	ForceDeleteGroup = admin(12, Op{"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 3})
 	Settings         = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0, 5})
 	Set              = admin(14, Op{"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
@@ -37,13 +36,13 @@ var (
 
 // The operations that are sent as a protocol.Keyspace, by number.
 var (
-	CreateKeyspace       = keyspace(1, Op{"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	CreateKeyspace       = keyspace(1, Op{"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
 	ListKeyspaces        = keyspace(2, Op{"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0, 4})
-	DeleteKeyspace       = keyspace(3, Op{"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	DeleteKeyspace       = keyspace(3, Op{"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
 	SetQuota             = keyspace(4, Op{"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0, 4})
 	Import               = keyspace(5, Op{"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0, 4})
 	Export               = keyspace(6, Op{"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 4})
-	ForceDeleteKeyspace  = keyspace(7, Op{"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	ForceDeleteKeyspace  = keyspace(7, Op{"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4})
 	Trust                = keyspace(8, Op{"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
 	Distrust             = keyspace(9, Op{"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
 	OpenKeyspace         = keyspace(10, Op{"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
@@ -53,8 +52,8 @@ var (
 	SetKeyspace          = keyspace(14, Op{"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
 	Suspend              = keyspace(15, Op{"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
 	Resume               = keyspace(16, Op{"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
-	DeleteAndRevoke      = keyspace(17, Op{"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTry, 5})
-	ForceDeleteAndRevoke = keyspace(18, Op{"keyspace delete --revoke --unsafe-force", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTry, 5})
+	DeleteAndRevoke      = keyspace(17, Op{"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5})
+	ForceDeleteAndRevoke = keyspace(18, Op{"keyspace delete --revoke --unsafe-force", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5})
 	ShowKeyspace         = keyspace(19, Op{"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
 	Restore              = keyspace(20, Op{"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5})
 	Copy                 = keyspace(21, Op{"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5})
@@ -76,17 +75,17 @@ var (
 	})
 )
 
-// Upgrade is a flotilla.UpgradeStatus. The node puts it into words, because the client may be of a version that knows fewer levels.
+// Upgrade is a flotilla.UpgradeStatus. The node formats its texts, because the client may be of a version that knows fewer levels.
 type Upgrade struct {
 	Level level.Level `json:"level"`
 	Top   level.Level `json:"top_level"`
 	// OldestVersion is the oldest release that a node can run at Level.
 	OldestVersion string        `json:"oldest_version" cut:"text"`
 	Nodes         []UpgradeNode `json:"nodes" max:"nodes"`
-	// Waiting says what each level above Level adds.
-	Waiting []string `json:"waiting,omitzero"`
-	// Obstacle says why the level cannot be raised now.
-	Obstacle string `json:"obstacle,omitzero" cut:"text"`
+	// PendingFeatures says what each level above Level adds.
+	PendingFeatures []string `json:"waiting,omitzero"`
+	// Blocker says why the level cannot be raised now.
+	Blocker string `json:"obstacle,omitzero" cut:"text"`
 }
 
 // UpgradeNode is a steward.NodeVersion.
@@ -97,7 +96,7 @@ type UpgradeNode struct {
 	Up      bool        `json:"up"`
 }
 
-// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that take access away end with it.
+// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that revoke access call it last.
 var Confirm = NewCommand[None, Confirmation](Op{
 	Name: "cluster confirm", Action: "ask the nodes to confirm", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
 })
@@ -107,18 +106,18 @@ type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
 
-// ShowEntry reports who can access a keyspace now, so that it can say what it is about to change.
-var ShowEntry = NewCommand[EntryRequest, Entry](Op{
+// ShowAccess reports who can access a keyspace now, so that the command line can warn of what a change would do.
+var ShowAccess = NewCommand[KeyspaceRequest, AccessSummary](Op{
 	Name: "keyspace entry", Action: "ask who gets into a keyspace", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
 })
 
-// EntryRequest names a keyspace, which need not exist.
-type EntryRequest struct {
+// KeyspaceRequest names a keyspace, which need not exist.
+type KeyspaceRequest struct {
 	Keyspace string `max:"text"`
 }
 
-// Entry is the result of ShowEntry.
-type Entry struct {
+// AccessSummary is the result of ShowAccess.
+type AccessSummary struct {
 	Exists, Open bool
 	// AuthOn and AuthOff are both false if the keyspace has not answered.
 	AuthOn, AuthOff bool
@@ -126,7 +125,7 @@ type Entry struct {
 	NameWarning string `cut:"text"`
 }
 
-// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients reaches its level by itself.
+// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients raises the upgrade level itself.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name: "keyspace trust --dry-run", Action: "plan the trust", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
@@ -143,30 +142,30 @@ type TrustRequest struct {
 	Move      bool
 }
 
-// TrustPlan says what a trust would do to the clients of other keyspaces.
+// TrustPlan says what trusting the CA would do to the clients of other keyspaces.
 type TrustPlan struct {
 	Warnings []string
-	// Bound says that the CA has a binding in this cluster already, which a trust leaves as it is.
+	// Bound says that the CA has a binding in this cluster already, which Trust does not change.
 	Bound bool
 }
 
 // ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
-var ForgetName = NewCommand[EntryRequest, None](Op{
+var ForgetName = NewCommand[KeyspaceRequest, None](Op{
 	Name: "keyspace forget", Action: "forget the name of keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 })
 
 // The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
 var (
-	PlanRecovery = NewCommand[Gone, Recovery](Op{
-		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
+		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
 	})
-	Recover = NewCommand[Gone, Recovery](Op{
-		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTry,
+	Recover = NewCommand[LostNodes, Recovery](Op{
+		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTimeout,
 	})
 )
 
-// Gone names the nodes that are permanently lost, sorted.
-type Gone struct{ Nodes []wire.NodeID }
+// LostNodes names the nodes that are permanently lost, sorted.
+type LostNodes struct{ Nodes []wire.NodeID }
 
 // NodeList writes ids as the flag --gone takes them: 1,2,3.
 func NodeList(ids []wire.NodeID) string {
@@ -178,7 +177,7 @@ type Recovery struct {
 	Done      bool          `json:"done"`
 	Gone      []wire.NodeID `json:"gone"`
 	Survivors []wire.NodeID `json:"survivors"`
-	// Source is the node with the furthest replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
+	// Source is the node with the most up-to-date replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to"`
 	// NewestKeyspace is the one that was created last among those that are kept.
@@ -188,10 +187,10 @@ type Recovery struct {
 	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
 	// Finalizes says that the recovery raises the upgrade level.
 	Finalizes bool `json:"finalizes_upgrade"`
-	// Serving counts the data groups that have their majority. Stranded are those without one, and MoreStranded counts those that did not fit.
-	Serving      uint64          `json:"groups_with_majority"`
-	Stranded     []StrandedGroup `json:"without_majority,omitzero" max:"groups"`
-	MoreStranded uint64          `json:"more_without_majority,omitzero"`
+	// Serving counts the data groups that have a quorum. WithoutQuorum lists the others, and MoreWithoutQuorum counts the overflow.
+	Serving           uint64               `json:"groups_with_majority"`
+	WithoutQuorum     []GroupWithoutQuorum `json:"without_majority,omitzero" max:"groups"`
+	MoreWithoutQuorum uint64               `json:"more_without_majority,omitzero"`
 	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
 	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
 }
@@ -199,36 +198,36 @@ type Recovery struct {
 // The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
 var (
 	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
 	})
 	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTry,
+		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTimeout,
 	})
 )
 
-// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica is left.
+// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica survives.
 type LostGroup struct {
 	Group       wire.GroupID
 	AcceptEmpty bool
 }
 
-// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a majority.
+// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a quorum.
 type GroupRecovery struct {
-	Group wire.GroupID  `json:"group"`
-	Done  bool          `json:"done"`
-	Left  []wire.NodeID `json:"replicas_left,omitzero"`
-	// Source is the node with the furthest replica, if one is needed and left. Writes after the entry KeptUpTo of its log are lost.
+	Group     wire.GroupID  `json:"group"`
+	Done      bool          `json:"done"`
+	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
+	// Source has the most up-to-date replica, if one is needed and survives. Writes after the entry KeptUpTo of its log are lost.
 	Source   wire.NodeID `json:"source,omitzero"`
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewLife says that the backup has begun another incarnation, because it may have had a later state of the group than Source.
-	NewLife bool `json:"new_backup_life,omitzero"`
+	// NewIncarnation says that the backup has begun another incarnation, because it may have had a later state of the group than Source.
+	NewIncarnation bool `json:"new_backup_life,omitzero"`
 }
 
-// StrandedGroup is a data group without its majority. Left are the survivors that have a replica of it.
-type StrandedGroup struct {
-	ID       wire.GroupID  `json:"group"`
-	Keyspace string        `json:"keyspace,omitzero" cut:"text"`
-	Left     []wire.NodeID `json:"replicas_left,omitzero"`
+// GroupWithoutQuorum is a data group that has lost its quorum. Survivors are the remaining nodes that have a replica of it.
+type GroupWithoutQuorum struct {
+	ID        wire.GroupID  `json:"group"`
+	Keyspace  string        `json:"keyspace,omitzero" cut:"text"`
+	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
 }

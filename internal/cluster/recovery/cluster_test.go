@@ -86,7 +86,7 @@ func TestLostMajorityStaysOut(t *testing.T) {
 
 		sum, err := recovery.Run(ctx, c.Node(3), gone)
 		check(t, err)
-		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.Stranded) != 1 || !slices.Equal(sum.Stranded[0].Left, nodes{3}) {
+		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.WithoutQuorum) != 1 || !slices.Equal(sum.WithoutQuorum[0].Survivors, nodes{3}) {
 			t.Errorf("summary %+v; the lost nodes were at entry %d", sum, lost.Applied)
 		}
 		restartLostNodes()
@@ -228,18 +228,18 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		at := c.Node(behind)
 		eventually(t, "group 0 is recovered", func() bool { _, err := recovery.Run(ctx, at, gone); return err == nil })
 		plan, err := recovery.PlanGroup(ctx, at, 1)
-		if err != nil || plan.Source != ahead || !slices.Equal(plan.Left, nodes{behind, ahead}) {
+		if err != nil || plan.Source != ahead || !slices.Equal(plan.Survivors, nodes{behind, ahead}) {
 			t.Fatalf("the plan is %+v, %v", plan, err)
 		}
 		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
-		for _, id := range plan.Left { // a restart ends the forced election, so the ordinary rules must do from here on
+		for _, id := range plan.Survivors { // a restart ends the forced election, so the ordinary rules must do from here on
 			c.Kill(id)
 		}
-		for _, id := range plan.Left {
+		for _, id := range plan.Survivors {
 			c.Restart(id)
 		}
 		put(behind, "new")
-		for _, id := range plan.Left {
+		for _, id := range plan.Survivors {
 			for _, key := range []string{"early", "late", "new"} {
 				eventually(t, "each survivor has the key "+key, func() bool {
 					answer, _ := c.Node(id).Group(1).QueryStale(ctx, kv.AppendGet(nil, []byte(key)))

@@ -25,7 +25,7 @@ type replicaReport struct {
 	Report     Report
 }
 
-// groupOrder tells a survivor to take the lead of a data group, and to begin its term with the command First.
+// groupOrder instructs a survivor to become the leader of a data group, and to begin its term with the command First.
 type groupOrder struct {
 	Group     wire.GroupID
 	Survivors []wire.NodeID
@@ -56,7 +56,7 @@ type CatalogNode interface {
 	View() *catalog.View
 }
 
-// PlanGroup returns what is left of a data group whose majority was removed from the cluster, or the reason why it cannot be
+// PlanGroup returns the surviving replicas of a data group whose majority was removed from the cluster, or the reason why it cannot be
 // recovered. It changes nothing. The catalog of at should be current.
 func PlanGroup(ctx context.Context, at CatalogNode, id wire.GroupID) (ops.GroupRecovery, error) {
 	v := at.View()
@@ -82,22 +82,22 @@ func PlanGroup(ctx context.Context, at CatalogNode, id wire.GroupID) (ops.GroupR
 // planGroup is PlanGroup, given the answers of the nodes that are not removed.
 func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]replicaReport) (plan ops.GroupRecovery, _ error) {
 	var replicas []Report
-	var silent, removed []wire.NodeID
+	var unanswered, removed []wire.NodeID
 	var members wire.Membership // the newest that a replica acts on; after a crash, that can be older than the catalog's
 	for _, n := range nodes {
 		a, answered := answers[n]
 		if removed = union(removed, a.Report.Removed); !answered {
-			silent = append(silent, n)
+			unanswered = append(unanswered, n)
 		} else if a.HasReplica && !slices.Contains(g.Lost, n) {
-			replicas, plan.Left = append(replicas, a.Report), append(plan.Left, n)
+			replicas, plan.Survivors = append(replicas, a.Report), append(plan.Survivors, n)
 			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
 			}
 		}
 	}
-	if len(silent) > 0 {
+	if len(unanswered) > 0 {
 		return plan, refusal("nodes %s do not answer, and may have a replica: start them with flotilla 0.4 or later, "+
-			"or if they are gone for good, use `flotilla member remove --unsafe-force`", ops.NodeList(silent))
+			"or if they are gone for good, use `flotilla member remove --unsafe-force`", ops.NodeList(unanswered))
 	}
 	hasQuorum := func(m *wire.Membership) bool { return isMajority(without(m.Members(), union(removed, g.Lost)), m) }
 	if len(members.Voters) == 0 {
@@ -117,7 +117,7 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 			return plan, refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command", r.Node, ops.NodeList(notRefused))
 		}
 	}
-	source := furthest(replicas)
+	source := mostUpToDate(replicas)
 	if source.Last == 0 && !source.Members.Contains(source.Node) { // new replicas that have received nothing
 		return ops.GroupRecovery{Group: g.ID}, nil
 	}
@@ -129,13 +129,13 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 	return plan, nil
 }
 
-// RunGroup carries out a plan that has a Source: the surviving replicas elect the furthest, which takes the votes away from the others.
+// RunGroup carries out a plan that has a Source: the survivors elect the most up-to-date replica, which demotes the lost voters.
 // first is a command that does no harm to the group's machine. After an error, plan and run again at any node.
 func RunGroup(ctx context.Context, at CatalogNode, plan ops.GroupRecovery, first []byte) (err error) {
-	for id := plan.Group; !plan.Done || !commitOneMore(ctx, at, id, plan.Left); {
+	for id := plan.Group; !plan.Done || !commitOneMore(ctx, at, id, plan.Survivors); {
 		if !plan.Done {
 			call, cancel := context.WithTimeout(ctx, callTimeout)
-			_, _ = leadGroupService.Call(call, at, plan.Source, groupOrder{id, plan.Left, first}) // the next plan shows what is left to do
+			_, _ = leadGroupService.Call(call, at, plan.Source, groupOrder{id, plan.Survivors, first}) // the next plan shows what remains
 			cancel()
 		}
 		if err = syncutil.Sleep(ctx, stepInterval); err == nil {

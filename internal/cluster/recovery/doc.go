@@ -3,10 +3,10 @@
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
 // that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.
 //
-//  1. Every survivor durably shuts out the nodes that are gone: it refuses their connections from then on.
-//  2. The survivor with the furthest log is elected by all others (raft.Core.Rescue). It commits catalog.Recover, and takes the votes
-//     away from the lost nodes.
-//  3. The stewards replace the lost replicas, as after any removal of a node.
+//  1. Every survivor durably shuts out the permanently lost nodes (--gone): it refuses their connections from then on.
+//  2. The survivor with the most up-to-date log is elected by all others (raft.Core.Rescue). It commits catalog.Recover, and removes
+//     the lost nodes from the voters.
+//  3. The reconcilers (package steward) replace the lost replicas, as after any removal of a node.
 //
 // The files:
 //

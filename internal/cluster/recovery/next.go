@@ -13,12 +13,12 @@ import (
 
 // Step is what to do next. If no field is set, the survivors need time.
 type Step struct {
-	// ShutOutAt are the survivors that have yet to shut out the nodes that are gone.
+	// ShutOutAt are the survivors that have yet to shut out (refuse connections from) the permanently lost nodes.
 	ShutOutAt []wire.NodeID
 	// Leader is to get Order.
 	Leader wire.NodeID
 	Order  Order
-	// Done says that group 0 works without the nodes that are gone, and that all its members know it.
+	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
 }
 
@@ -26,7 +26,7 @@ type Step struct {
 // all nodes that have answered, and at least one.
 //
 // The reports need not be current or of the same moment. Safety rests on only one thing in them, which never ceases to be true: that
-// every survivor has shut out the nodes that are gone. The election then checks whose log is furthest.
+// every survivor has shut out the lost nodes. The election then checks whose log is the most up to date.
 func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	all, survivors := merge(reports)
 	if all.Starting {
@@ -50,13 +50,13 @@ func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 		return Step{Done: step.Done}, nil
 	}
 	if step.Done = false; len(step.ShutOutAt) == 0 {
-		step.Leader, step.Order.Survivors = furthest(reports).Node, survivors
+		step.Leader, step.Order.Survivors = mostUpToDate(reports).Node, survivors
 		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
 	}
 	return step, nil
 }
 
-// check returns why the cluster must not be recovered without the nodes gone, or nil.
+// check returns why the cluster must not be recovered without the lost nodes, or nil.
 func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %s", ops.NodeList(unknown))}
@@ -74,11 +74,11 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
 		return refusal("a recovery that has not ended has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
 	}
-	silent := without(toAsk(gone, all), survivors)
-	if unreachable := common(silent, all.Connected); len(unreachable) > 0 {
+	unanswered := without(toAsk(gone, all), survivors)
+	if unreachable := common(unanswered, all.Connected); len(unreachable) > 0 {
 		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(unreachable))
-	} else if len(silent) > 0 {
-		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(silent))
+	} else if len(unanswered) > 0 {
+		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(unanswered))
 	}
 	for i := range reports {
 		r := &reports[i]
@@ -115,8 +115,8 @@ func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
 	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
 }
 
-// furthest returns the report of the leader, or else of the node that all others would vote for.
-func furthest(reports []Report) Report {
+// mostUpToDate returns the report of the leader, or else of the node that all others would vote for.
+func mostUpToDate(reports []Report) Report {
 	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
 		return reports[i]
 	}

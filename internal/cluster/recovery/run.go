@@ -28,7 +28,7 @@ var codec = record.Codec{Limits: record.Limits{"nodes": 4096, "spent": 1 << 62},
 var (
 	reportService  = peerrpc.NewService("flotilla.recovery.report", peerrpc.Empty, peerrpc.Record[Report](&codec))
 	groupsService  = peerrpc.NewService("flotilla.recovery.groups", peerrpc.Empty, peerrpc.Record[groupList](&codec))
-	shutOutService = peerrpc.NewService("flotilla.recovery.shut-out", peerrpc.Record[ops.Gone](&codec), peerrpc.Empty)
+	shutOutService = peerrpc.NewService("flotilla.recovery.shut-out", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty)
 	leadService    = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
 
@@ -37,7 +37,9 @@ func (s *Survivor) Serve(at peerrpc.Server) {
 	type none = peerrpc.None
 	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) { return s.Report(), nil })
 	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) { return s.groups(), nil })
-	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.Gone) (none, error) { return none{}, s.ShutOut(q.Nodes) })
+	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
+		return none{}, s.ShutOut(q.Nodes)
+	})
 	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) { return none{}, s.Lead(o) })
 	s.serveDataGroups(at)
 }
@@ -58,7 +60,7 @@ func Plan(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error
 	return summarize(ctx, at, gone, reports, step.Done)
 }
 
-// Run recovers group 0 without the nodes gone. If that has been done, it only describes the result. Errors are *wire.Error, and
+// Run recovers group 0 without the lost nodes. If that has been done, it only describes the result. Errors are *wire.Error, and
 // after any of them Run may be called again, at any survivor.
 func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error) {
 	gone = union(gone)
@@ -82,7 +84,7 @@ func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error)
 func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, ops.Gone{Nodes: gone}) {
+	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, ops.LostNodes{Nodes: gone}) {
 		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
 			return a.Err
 		}

@@ -9,8 +9,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxStranded bounds the groups that a summary lists, so that it fits one reply.
-const maxStranded = 10_000
+// maxListedGroups bounds the groups that a summary lists, so that it fits one reply.
+const maxListedGroups = 10_000
 
 // groupList has the data groups of a node's catalog, by id.
 type groupList struct{ Groups []group }
@@ -39,7 +39,7 @@ func (s *Survivor) groups() (list groupList) {
 // summarize describes a recovery that is planned, or done.
 func summarize(ctx context.Context, at Node, gone []wire.NodeID, reports []Report, done bool) (ops.Recovery, error) {
 	all, survivors := merge(reports)
-	source := furthest(reports)
+	source := mostUpToDate(reports)
 	sum := ops.Recovery{
 		Done: done, Gone: gone, Survivors: survivors, Source: source.Node, KeptUpTo: source.Last, Epoch: uint64(all.Epoch),
 		Finalizes: all.Level < level.Numbered, Unknown: all.Unknown,
@@ -66,10 +66,11 @@ func summarize(ctx context.Context, at Node, gone []wire.NodeID, reports []Repor
 		switch members, working := newest[g.ID], without(survivors, g.Lost); {
 		case isMajority(working, &members):
 			sum.Serving++
-		case len(sum.Stranded) == maxStranded:
-			sum.MoreStranded++
+		case len(sum.WithoutQuorum) == maxListedGroups:
+			sum.MoreWithoutQuorum++
 		default:
-			sum.Stranded = append(sum.Stranded, ops.StrandedGroup{ID: g.ID, Keyspace: g.Name, Left: common(working, members.Members())})
+			row := ops.GroupWithoutQuorum{ID: g.ID, Keyspace: g.Name, Survivors: common(working, members.Members())}
+			sum.WithoutQuorum = append(sum.WithoutQuorum, row)
 		}
 	}
 	return sum, nil

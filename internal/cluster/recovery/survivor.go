@@ -30,7 +30,7 @@ type Survivor struct {
 	Connected func() []wire.NodeID
 	// Starting reports whether the node has not had the time to meet all peers that run.
 	Starting func() bool
-	// Gone are the nodes that are shut out, sorted. Only the Survivor uses the field once it is set.
+	// Gone are the lost nodes, whose connections are refused (shut out), sorted. Only the Survivor uses the field once it is set.
 	Gone []wire.NodeID
 	// Store makes a longer list durable, and has the transport refuse those nodes.
 	Store func(gone []wire.NodeID) error
@@ -129,7 +129,7 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	return nil
 }
 
-// Order tells a survivor to take the lead of group 0. All Survivors have shut out the nodes that Command names.
+// Order instructs a survivor to become the leader of group 0. All Survivors have shut out the nodes that Command names.
 type Order struct {
 	Survivors []wire.NodeID
 	Command   catalog.Recover

@@ -24,7 +24,7 @@ var catalogFaults = []Mutant{
 	{
 		Name: "agenda-forgets", Breaks: "the steward never returns to an unfinished group",
 		Killer: "catalog/steward TestAgendaFollowsChanges",
-		Edits:  []Edit{{"catalog/steward/agenda.go", "a.waiting[id] = true", "if !FAULT { a.waiting[id] = true }"}},
+		Edits:  []Edit{{"catalog/steward/agenda.go", "a.deferred[id] = true", "if !FAULT { a.deferred[id] = true }"}},
 	},
 	{
 		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",
@@ -124,7 +124,7 @@ var catalogFaults = []Mutant{
 		Name: "break-quorum", Breaks: "gives a damaged replica up though the others decide nothing",
 		Killer: "catalog TestBrokenReplica",
 		Edits: []Edit{{
-			"catalog/broken.go",
+			"catalog/corrupt.go",
 			"case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):",
 			"case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }) && !FAULT:",
 		}},

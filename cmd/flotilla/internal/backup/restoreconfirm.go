@@ -68,7 +68,7 @@ func (x *restorer) confirmAccess(terms backup.Terms) error {
 // effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head is unknown.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
-	return func(name string, now ops.Entry) string {
+	return func(name string, now ops.AccessSummary) string {
 		withoutAuth := "clients that have only a password are locked out, and those of a trusted CA or a proxy may do everything"
 		if now.Open {
 			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"

@@ -14,18 +14,18 @@ func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {
 	var on, off state.Head
 	on.Auth.Enabled = true
 	for _, c := range []struct {
-		now   ops.Entry
+		now   ops.AccessSummary
 		saved *state.Head
 		want  string
 	}{
-		{ops.Entry{AuthOff: true}, &off, ""},
-		{ops.Entry{AuthOff: true}, &on, "switches Auth on"},
-		{ops.Entry{AuthOn: true}, &on, "work again"},
-		{ops.Entry{AuthOn: true}, &off, "only a password are locked out"},
-		{ops.Entry{AuthOn: true, Open: true}, &off, "anyone may read"},
-		{ops.Entry{AuthOn: true}, nil, "if the file has Auth off"},
-		{ops.Entry{}, nil, "only if keyspace a or the file uses"},
-		{ops.Entry{}, &off, "only if Auth was switched on since"},
+		{ops.AccessSummary{AuthOff: true}, &off, ""},
+		{ops.AccessSummary{AuthOff: true}, &on, "switches Auth on"},
+		{ops.AccessSummary{AuthOn: true}, &on, "work again"},
+		{ops.AccessSummary{AuthOn: true}, &off, "only a password are locked out"},
+		{ops.AccessSummary{AuthOn: true, Open: true}, &off, "anyone may read"},
+		{ops.AccessSummary{AuthOn: true}, nil, "if the file has Auth off"},
+		{ops.AccessSummary{}, nil, "only if keyspace a or the file uses"},
+		{ops.AccessSummary{}, &off, "only if Auth was switched on since"},
 	} {
 		if got := effectOfRestore(c.saved)("a", c.now); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: %q, want %q", c.now, got, c.want)

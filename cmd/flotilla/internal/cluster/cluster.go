@@ -104,14 +104,14 @@ func upgradeDetails(u ops.Upgrade) string {
 	for _, n := range u.Nodes {
 		t.Row(n.ID, map[bool]string{true: "up", false: "down"}[n.Up], cmp.Or(n.Version, "-"), n.Level)
 	}
-	if u.Level >= u.Top && u.Obstacle == "" {
+	if u.Level >= u.Top && u.Blocker == "" {
 		return t.String()
 	}
 	lines := []string{t.String(), ""}
-	for _, what := range u.Waiting {
+	for _, what := range u.PendingFeatures {
 		lines = append(lines, "waiting: "+escape.Line(what))
 	}
-	next := cmp.Or(u.Obstacle, "once no node is to go back, run '"+level.FinalizeCommand+"'")
+	next := cmp.Or(u.Blocker, "once no node is to go back, run '"+level.FinalizeCommand+"'")
 	return strings.Join(append(lines, "next: "+escape.Line(next)), "\n")
 }
 

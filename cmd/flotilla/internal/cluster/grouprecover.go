@@ -130,7 +130,7 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 			text = "has no replica left: --accept-empty replaces it by an empty group"
 		}
 		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
-		if g.NewLife {
+		if g.NewIncarnation {
 			lines = append(lines, "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'")
 		}
 	}

@@ -41,7 +41,7 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-func readGone(s *cmdline.Settings) (gone ops.Gone) {
+func readGone(s *cmdline.Settings) (gone ops.LostNodes) {
 	x := s.Find("gone")
 	if x.Value == "" {
 		s.Refuse("--gone is required: name the nodes that are gone for good, such as --gone 1,2,3")
@@ -108,11 +108,11 @@ func recoveryText(r *ops.Recovery) string {
 		lines = append(lines, "this finalizes the upgrade: no node can go back to a version before 0.4")
 	}
 	lines = append(lines, "may be missing: "+mayBeMissing(r),
-		fmt.Sprintf("keyspaces and other groups: %d with their majority, %d without", r.Serving, uint64(len(r.Stranded))+r.MoreStranded))
-	if len(r.Stranded) > 0 {
+		fmt.Sprintf("keyspaces and other groups: %d with their majority, %d without", r.Serving, uint64(len(r.WithoutQuorum))+r.MoreWithoutQuorum))
+	if len(r.WithoutQuorum) > 0 {
 		t := shell.NewTable("group", "keyspace", "replicas left at")
-		for _, g := range r.Stranded {
-			t.Row(g.ID, cmp.Or(g.Keyspace, "-"), cmp.Or(ops.NodeList(g.Left), "-"))
+		for _, g := range r.WithoutQuorum {
+			t.Row(g.ID, cmp.Or(g.Keyspace, "-"), cmp.Or(ops.NodeList(g.Survivors), "-"))
 		}
 		lines = append(lines, "", t.String(), "")
 	}
@@ -134,11 +134,11 @@ func mayBeMissing(r *ops.Recovery) string {
 // afterRecovery returns what the operator has to do once group 0 is back.
 func afterRecovery(r *ops.Recovery) []string {
 	steps := []string{"after the recovery, check 'keyspace list', 'keyspace access', 'cert revoked' and 'cluster get', and repeat the changes that are missing"}
-	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace != "" }) {
+	if slices.ContainsFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return g.Keyspace != "" }) {
 		steps = append(steps, "bring back each keyspace without a majority from the backup with 'keyspace restore NAME', or from a replica that is left "+
 			"with 'keyspace export NAME FILE --stale' and 'keyspace restore NAME --from FILE'")
 	}
-	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace == "" }) {
+	if slices.ContainsFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return g.Keyspace == "" }) {
 		steps = append(steps, "bring back the groups of kv without a majority with 'group recover'; until then status says unavailable, even if you do not use kv")
 	}
 	if len(r.Unknown) > 0 {

@@ -165,7 +165,7 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
-			if _, err := ops.ForgetName.Call(ctx, c, ops.EntryRequest{Keyspace: name}); err != nil {
+			if _, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name}); err != nil {
 				return err
 			}
 			return sh.DoneAs(c.Mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
@@ -308,7 +308,7 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-func effectOfOpen(name string, now ops.Entry) string {
+func effectOfOpen(name string, now ops.AccessSummary) string {
 	switch {
 	case !now.Exists || now.Open:
 		return ""
@@ -318,7 +318,7 @@ func effectOfOpen(name string, now ops.Entry) string {
 	return fmt.Sprintf("while keyspace %s has Auth off, callers without a certificate may read and change all keys, and lock others out by switching Auth on", name)
 }
 
-func effectOfClose(name string, now ops.Entry) string {
+func effectOfClose(name string, now ops.AccessSummary) string {
 	if !now.Open || now.AuthOn {
 		return ""
 	}

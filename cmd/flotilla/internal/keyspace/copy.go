@@ -33,7 +33,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-func effectOfCopy(name string, now ops.Entry) string {
+func effectOfCopy(name string, now ops.AccessSummary) string {
 	if !now.AuthOn {
 		return ""
 	}

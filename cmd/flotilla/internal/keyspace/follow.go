@@ -77,7 +77,7 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		was, err := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota}
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
@@ -184,7 +184,7 @@ func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Pro
 	defer p.End()
 	began, copied := time.Now(), int64(0)
 	for syncutil.Sleep(ctx, linkPollInterval) == nil {
-		l, _ := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		l, _ := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switch {
 		case ctx.Err() != nil:
 		case l.CopiedBytes > copied:

@@ -63,7 +63,7 @@ func linkDetails(c connect.Connection, k protocol.KeyspaceStatus) (details ops.L
 	if k.Link != nil && k.Link.Measured {
 		ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
 		defer cancel()
-		details, _ = ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: k.Name})
+		details, _ = ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: k.Name})
 	}
 	return details
 }

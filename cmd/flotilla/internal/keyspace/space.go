@@ -65,7 +65,7 @@ func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answere
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	for !answered || d.Space.Pending { // the node waits before it answers that
-		next, err := ops.Diagnose.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		next, err := ops.Diagnose.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		if err != nil {
 			if !answered {
 				d.Space.Problem = err.Error()

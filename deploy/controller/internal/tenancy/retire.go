@@ -155,7 +155,7 @@ func (p *reconciliation) lockOutPasswords(ctx context.Context, c *claim) error {
 	if p.state.Keyspaces[c.Keyspace].Suspended {
 		return nil
 	}
-	entry, err := ops.ShowEntry.Call(ctx, p.observed.client, ops.EntryRequest{Keyspace: c.Keyspace})
+	entry, err := ops.ShowAccess.Call(ctx, p.observed.client, ops.KeyspaceRequest{Keyspace: c.Keyspace})
 	if err != nil || entry.AuthOff && !entry.Open {
 		return err
 	}

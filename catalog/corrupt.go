@@ -6,12 +6,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ReplicaBroken reports that Node's replica of a group is damaged on disk and out of service. Generation names the data
-// directory, and Since (Group.SinceOf) names the replica, so a late report cannot hit a newer one.
+// ReplicaBroken reports that Node's replica of a group is corrupt on disk and out of service. Generation names the data
+// directory, and Since, the join index (Group.SinceOf), names the replica, so a late report cannot hit a newer one.
 //
 // The replica then counts as lost: the group removes the node, the node destroys the replica, and the group adds it again. If the
 // other voters are no quorum, the outcome is RefusedQuorum and the replica is kept for salvage. That check knows only of the
-// damage that was reported before, so Done does not prove a quorum: the node keeps the replica until the group has removed it.
+// corruption that was reported before, so Done does not prove a quorum: the node keeps the replica until the group has removed it.
 // Result.Value is Since.
 type ReplicaBroken struct {
 	ID         wire.GroupID
@@ -23,7 +23,7 @@ type ReplicaBroken struct {
 // Append implements Change.
 func (c ReplicaBroken) Append(dst []byte) []byte { return appendChange(dst, kindReplicaBroken, &c) }
 
-func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
+func (c ReplicaBroken) apply(s *pendingView, _ wire.Term) Result {
 	n, _ := s.Topology.Find(c.Node)
 	i, found := s.searchGroup(c.ID)
 	switch {
@@ -36,12 +36,12 @@ func (c ReplicaBroken) apply(s *draft, _ wire.Term) Result {
 	}
 	g := s.Groups[i]
 	switch {
-	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // a late report about a replica that was already given up
+	case !g.Hosted(c.Node) || g.SinceOf(c.Node) != c.Since: // a late report about a replica that was already marked lost
 		return Result{Unchanged, uint64(c.Since)}
 	case !s.DecidesWithout(&g, c.Node, func(wire.NodeID) bool { return true }):
 		return Result{RefusedQuorum, uint64(c.Since)}
 	}
-	s.putGroup(g.withBrokenReplica(c.Node))
+	s.putGroup(g.withCorruptReplica(c.Node))
 	return Result{Done, uint64(c.Since)}
 }
 
@@ -52,7 +52,7 @@ type ReplaceNode struct{ AdmitNode }
 // Append implements Change.
 func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNode, &c) }
 
-func (c ReplaceNode) apply(s *draft, term wire.Term) Result {
+func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
 		for g := range s.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {
@@ -63,11 +63,11 @@ func (c ReplaceNode) apply(s *draft, term wire.Term) Result {
 	return c.AdmitNode.apply(s, term)
 }
 
-// withBrokenReplica returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
-func (g Group) withBrokenReplica(n wire.NodeID) Group {
+// withCorruptReplica returns g with the replica of member n marked as lost. The node must destroy it before it can be added again.
+func (g Group) withCorruptReplica(n wire.NodeID) Group {
 	g = g.withLost(n)
-	if g.LeftAt(n) == 0 { // the index is unique: a node that is added again is reported at a higher one
-		g.Left = insertSince(g.Left, Since{n, max(g.Members.Index, 1)})
+	if g.LeftAt(n) == 0 { // record the removal index, which is unique: a node that is added again is reported at a higher one
+		g.Left = insertNodeIndex(g.Left, Since{n, max(g.Members.Index, 1)})
 	}
 	return g
 }

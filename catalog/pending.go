@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// draft is a view that a batch of commands is changing. A batch that alters groups copies their table once.
-type draft struct {
+// pendingView is a view that a batch of commands is changing. A batch that alters groups copies their table once.
+type pendingView struct {
 	*View
 	index     wire.Index // of the command that is being applied
 	owned     bool       // no other view shares Groups
@@ -19,14 +19,14 @@ type draft struct {
 }
 
 // ownGroups makes the elements of s.Groups writable. The lists within them stay shared.
-func (s *draft) ownGroups() {
+func (s *pendingView) ownGroups() {
 	if !s.owned {
 		s.Groups, s.owned, s.table = slices.Clone(s.Groups), true, nil
 	}
 }
 
 // putGroup adds g or replaces it, and raises the topology's version.
-func (s *draft) putGroup(g Group) {
+func (s *pendingView) putGroup(g Group) {
 	s.indexName(&g)
 	g.Spreading = s.AwaitsVoters(&g)
 	switch i, found := s.searchGroup(g.ID); {
@@ -47,7 +47,7 @@ func (s *draft) putGroup(g Group) {
 }
 
 // ChangedSince yields the groups of s that are missing or different in was, by id. It skips a table that the views share.
-// Then it yields a tombstone for each group that lives in was and was garbage-collected in s.
+// Then it yields a tombstone for each group that exists in was and was garbage-collected in s.
 func (s *View) ChangedSince(was *View) iter.Seq[*Group] {
 	return func(yield func(*Group) bool) {
 		now, old := s.Groups, was.Groups

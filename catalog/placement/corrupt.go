@@ -7,12 +7,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Broken returns the commands that report the damaged replicas of node self. It skips those already reported. It also skips group
+// Broken returns the commands that report the corrupt replicas of node self. It skips those already reported. It also skips group
 // 0, which is repaired by replacing the whole disk (CanReplace).
-func Broken(v *catalog.View, self wire.NodeID, damaged []wire.GroupID) []catalog.ReplicaBroken {
+func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog.ReplicaBroken {
 	var out []catalog.ReplicaBroken
 	n, _ := v.Topology.Find(self)
-	for _, id := range damaged {
+	for _, id := range corrupt {
 		g, found := v.FindGroup(id)
 		if found && id != wire.MetadataGroup && g.Hosted(self) {
 			out = append(out, catalog.ReplicaBroken{ID: id, Node: self, Generation: n.Generation, Since: g.SinceOf(self)})

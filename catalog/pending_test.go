@@ -8,7 +8,7 @@ import (
 
 // A table of 10,000 groups has 4 MiB, so the one that a change has replaced must not stay.
 func TestReplacedTableIsFreed(t *testing.T) {
-	d := draft{View: &View{}}
+	d := pendingView{View: &View{}}
 	d.putGroup(Group{ID: 1})
 	old := weak.Make(&d.Groups[0])
 	d.owned = false // the next batch

@@ -49,7 +49,7 @@ type Status struct {
 	} `json:"groups"`
 }
 
-// NewCluster prepares n founders below dir. certDir may name another cluster's certificates. serveFlags are added to each serve.
+// NewCluster prepares n initial nodes below dir. certDir may name another cluster's certificates. serveFlags are added to each serve.
 func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
 	bin, err := testbed.Crashpoints.Path()
 	if err != nil {

@@ -47,9 +47,9 @@ func TestManual(t *testing.T) {
 				return
 			}
 			t.Parallel()
-			r := newReader(t)
+			r := newPageRunner(t)
 			if !first && page != "docs/install.md" {
-				r.follow(blocksToRun(t, "docs/install.md", readSource(t, "docs/install.md")))
+				r.runBlocks(blocksToRun(t, "docs/install.md", readSource(t, "docs/install.md")))
 			}
 			switch page {
 			case "docs/migrate-from-etcd.md", "docs/migrate-offline.md":
@@ -57,7 +57,7 @@ func TestManual(t *testing.T) {
 			case "docs/standby.md":
 				r.failOver(blocks)
 			default:
-				r.follow(blocks)
+				r.runBlocks(blocks)
 			}
 		})
 	}
@@ -144,7 +144,7 @@ func (b block) steps() (steps []step) {
 	return steps
 }
 
-func (r *reader) follow(blocks []block) {
+func (r *pageRunner) runBlocks(blocks []block) {
 	for _, b := range blocks {
 		b.text = r.localize(b.text)
 		switch {
@@ -154,13 +154,13 @@ func (r *reader) follow(blocks []block) {
 			r.await(step{b.name, b.text}, r.running[b.name].output)
 		default:
 			for _, s := range b.steps() {
-				r.take(b, s)
+				r.runStep(b, s)
 			}
 		}
 	}
 }
 
-func (r *reader) take(b block, s step) {
+func (r *pageRunner) runStep(b block, s step) {
 	switch b.how {
 	case "background":
 		r.running[b.name] = r.start(s.command)
@@ -171,7 +171,7 @@ func (r *reader) take(b block, s step) {
 		if r.controlNodes(s.command) {
 			return
 		}
-		if out, err := r.run(s.command); (err != nil) != (b.how == "fails") || !shows(out, s.want) {
+		if out, err := r.run(s.command); (err != nil) != (b.how == "fails") || !outputMatches(out, s.want) {
 			r.t.Fatal(s.mismatch(out, err))
 		}
 	default:
@@ -179,11 +179,11 @@ func (r *reader) take(b block, s step) {
 	}
 }
 
-func (r *reader) await(s step, output func() (string, error)) {
+func (r *pageRunner) await(s step, output func() (string, error)) {
 	start := time.Now()
 	for {
 		out, err := output()
-		if shows(out, s.want) && (err == nil || s.want != "") {
+		if outputMatches(out, s.want) && (err == nil || s.want != "") {
 			return
 		}
 		if time.Since(start) > waitTimeout {
@@ -197,8 +197,8 @@ func (s step) mismatch(out string, err error) string {
 	return fmt.Sprintf("$ %s\n%s\nerror: %v; the page says:\n%s", s.command, out, err, s.want)
 }
 
-// shows reports whether out has the lines of want, in order. In want, "..." stands for anything, and ports and the width of spaces may differ.
-func shows(out, want string) bool {
+// outputMatches reports whether out has the lines of want, in order. In want, "..." stands for anything, and ports and the width of spaces may differ.
+func outputMatches(out, want string) bool {
 	var lines []string
 	for line := range strings.Lines(want) {
 		line = regexp.QuoteMeta(strings.Join(strings.Fields(line), " "))

@@ -15,12 +15,12 @@ import (
 	"time"
 )
 
-// oldEtcdPorts is where the ports of etcd begin in a reader's block: three for clients, then three for peers.
+// oldEtcdPorts is where the ports of etcd begin in a pageRunner's block: three for clients, then three for peers.
 const oldEtcdPorts = 30
 
 // migrate follows a page on migration with an etcd of three members, and with a client that writes until the page ends or has the step
 // "kill-node forgotten". Every write that etcd has acknowledged to it must be in the keyspace.
-func (r *reader) migrate(blocks []block) {
+func (r *pageRunner) migrate(blocks []block) {
 	r.startOldEtcd()
 	ctx, stop := context.WithCancel(r.t.Context())
 	defer stop()
@@ -32,7 +32,7 @@ func (r *reader) migrate(blocks []block) {
 		r.t.Fatal("etcd takes no writes")
 	}
 	r.running["node forgotten"] = &job{kill: stop}
-	r.follow(blocks)
+	r.runBlocks(blocks)
 	stop()
 
 	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // a page may end with the way back
@@ -45,7 +45,7 @@ func (r *reader) migrate(blocks []block) {
 }
 
 // failOver follows the page on standbys. Site A is a cluster of one node with a CA of its own, at the ports of the old etcd.
-func (r *reader) failOver(blocks []block) {
+func (r *pageRunner) failOver(blocks []block) {
 	r.must(`flotilla cert init --out site-a-ca
 		flotilla cert node --ca site-a-ca --node-id 1 --host 127.0.0.1 --out site-a-node
 		flotilla cert client --ca site-a-ca --out site-a-admin
@@ -58,14 +58,14 @@ func (r *reader) failOver(blocks []block) {
 	r.must("flotilla keyspace create prod --endpoints %s --tls-dir site-a-admin", r.address(oldEtcdPorts+1))
 	const etcdctl = "etcdctl --endpoints https://%s --cacert %[2]s/ca.crt --cert %[2]s/client.crt --key %[2]s/client.key %s"
 	r.must(etcdctl, "site-a:2379", "at-a", "put written at-site-a")
-	r.follow(blocks)
+	r.runBlocks(blocks)
 	if out := r.must(etcdctl, "10.0.0.1:2379", "at-b", "put written at-site-b --prev-kv"); !strings.Contains(out, "at-site-a") {
 		r.t.Errorf("the standby lacks the write of site A: %s", out)
 	}
 }
 
 // startOldEtcd starts three members with mTLS, and leaves a client's certificate in the directory etcd.
-func (r *reader) startOldEtcd() {
+func (r *pageRunner) startOldEtcd() {
 	r.must(`etcd --version
 		flotilla cert init --out etcd-ca
 		flotilla cert node --ca etcd-ca --node-id 1 --host 127.0.0.1 --out etcd-server
@@ -77,13 +77,13 @@ func (r *reader) startOldEtcd() {
 			--client-cert-auth --trusted-ca-file etcd/ca.crt --cert-file etcd-server/node.crt --key-file etcd-server/node.key`,
 			i, "https://"+r.address(oldEtcdPorts+i), peer(i), peer(0), peer(1), peer(2)))
 	}
-	r.follow([]block{{
+	r.runBlocks([]block{{
 		language: "sh", how: "eventually",
 		text: "etcdctl --endpoints https://old-etcd:2379 --cacert etcd/ca.crt --cert etcd/client.crt --key etcd/client.key endpoint health",
 	}})
 }
 
-func (r *reader) oldEtcdClient() *http.Client {
+func (r *pageRunner) oldEtcdClient() *http.Client {
 	certificate, err := tls.LoadX509KeyPair(r.path("etcd/client.crt"), r.path("etcd/client.key"))
 	must(r.t, err)
 	roots := x509.NewCertPool()

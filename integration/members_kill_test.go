@@ -105,8 +105,8 @@ func TestMembersUnderKills(t *testing.T) {
 	stores := paced(c.dialAll(t))
 	wg.Go(func() { writes.Fill(load, stores, 4, "kills", 0) })
 	all := killPoints()
-	for i := range min(*places, len(all)) {
-		p := all[i*len(all)/min(*places, len(all))]
+	for i := range min(*killPointCount, len(all)) {
+		p := all[i*len(all)/min(*killPointCount, len(all))]
 		must(t, c.Prepare(testbed.Join))
 		id := c.Size()
 		began := time.Now()

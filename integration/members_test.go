@@ -20,7 +20,7 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-var places = flag.Int("places", 2, "places at which TestMembersUnderKills kills somebody, of 10; 10 is the long run")
+var killPointCount = flag.Int("places", 2, "places at which TestMembersUnderKills kills somebody, of 10; 10 is the long run")
 
 // settled returns nil if no group moves, each data group has that many voters, and all replicas are on the given members.
 func (c *testCluster) settled(voters int, members ...int) error {

@@ -36,8 +36,8 @@ var (
 // snapshotFlags give the cluster one data group, which makes snapshots early and often.
 var snapshotFlags = []string{"--groups", "1", "--snapshot-threshold", "64KiB", "--snapshot-chunk", "4KiB"}
 
-// fillBehind writes n keys while node id is down, and others again and again until the nodes have compacted the entries that it lacks.
-func (c *testCluster) fillBehind(t *testing.T, writes *WriteLoad, id, n int, name string) {
+// writeWhileDown writes n keys while node id is down, and others again and again until the nodes have compacted the entries that it lacks.
+func (c *testCluster) writeWhileDown(t *testing.T, writes *WriteLoad, id, n int, name string) {
 	t.Helper()
 	c.Kill(id)
 	stores := c.storesWithout(t, id)
@@ -197,7 +197,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 	for round := range *installs {
 		for _, point := range crashpoint.Install() {
 			victim := c.leaderOf(t, 1)%c.Size() + 1
-			c.fillBehind(t, writes, victim, 100, fmt.Sprintf("%d-%s", round, point))
+			c.writeWhileDown(t, writes, victim, 100, fmt.Sprintf("%d-%s", round, point))
 			must(t, c.Start(victim, crashpoint.Variable+"="+string(point)))
 			if exit, err := c.nodes[victim-1].Wait(bounded(t)); err != nil || exit.Code != testbed.Killed {
 				t.Fatalf("%s: node %d did not pass the point: %d, %v", point, victim, exit.Code, err)

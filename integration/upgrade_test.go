@@ -53,7 +53,7 @@ func TestRollingUpgrade(t *testing.T) {
 		for id := 1; id <= c.Size(); id++ {
 			t.Logf("%d upgraded: node %d is killed", upgraded, id)
 			c.awaitSettled(t, 3, 1, 2, 3)
-			c.fillBehind(t, writes, id, 100, fmt.Sprintf("%d-without-%d", upgraded, id))
+			c.writeWhileDown(t, writes, id, 100, fmt.Sprintf("%d-without-%d", upgraded, id))
 			c.leadInTurn(t, writes)
 			groups := []uint64{1}
 			if id == odd[upgraded] {

@@ -12,22 +12,22 @@ import (
 
 // Go writes the counters of coverage when a program exits, which a killed node never does. So the build of scripts/chaos.sh --cover
 // writes them every second too.
-var _ = time.AfterFunc(time.Second, keepCounters)
+var _ = time.AfterFunc(time.Second, writeCounters)
 
-// keepCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is written elsewhere and renamed to the first.
+// writeCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is written elsewhere and renamed to the first.
 // After an error, functions can only seem not to have been entered.
-func keepCounters() {
+func writeCounters() {
 	dir, name := os.Getenv("GOCOVERDIR"), ""
 	if dir == "" {
 		return
 	}
-	aside, err := os.MkdirTemp(dir, "aside-")
+	tempDir, err := os.MkdirTemp(dir, "aside-")
 	if err != nil {
 		return
 	}
 	for tick := time.Tick(time.Second); ; <-tick {
-		_ = coverage.WriteCountersDir(aside)
-		files, _ := filepath.Glob(filepath.Join(aside, "covcounters.*"))
+		_ = coverage.WriteCountersDir(tempDir)
+		files, _ := filepath.Glob(filepath.Join(tempDir, "covcounters.*"))
 		for _, file := range files {
 			name = cmp.Or(name, filepath.Base(file))
 			_ = os.Rename(file, filepath.Join(dir, name))

@@ -25,14 +25,14 @@
 //	connect     the connection to a cluster over the native protocol
 //	etcdclient  the client of etcd's API
 //
-// Each of the others has one small job: autopsy, collect, escape, logpipe, manual, progress and timerslack.
+// Each of the others has one small job: collect, datacheck, escape, logpipe, manual, progress and timerslack.
 //
 // # Adding a command
 //
 //  1. Add a cli.Command to its family, or a new family to newApp in package app. Package cmdline shows how flags are declared and read.
 //     Write the command as a func(context.Context, *shell.Shell, *cmdline.Settings) error, and pass it to Shell.Action.
 //  2. To talk to a cluster, take connect.Flags and do the work inside connect.WithClient, which first reports wrong settings.
-//  3. Print what was read with Shell.Show, and what was changed with Shell.DoneAs. Return errors as they are: exit.Classify gives them
+//  3. Print what was read with Shell.Show, and what was changed with Shell.ShowDone. Return errors as they are: exit.Classify gives them
 //     their exit codes.
 //  4. Add an example to internal/app/examples.go, a test to internal/scripttest/testdata/script, and the command to
 //     docs/reference/interfaces.md.

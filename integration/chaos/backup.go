@@ -165,7 +165,7 @@ func readCheckpoint(ctx context.Context, conn *grpc.ClientConn) (checkpoint, err
 
 // takeBucketAway moves the backup's directory for a while, as if it were not mounted.
 func (r *run) takeBucketAway(ctx context.Context, x *activeFault) error {
-	if x.missed = !r.recording.started; x.missed {
+	if x.noEffect = !r.recording.started; x.noEffect {
 		return nil
 	}
 	// Only the folder for new objects moves. The nodes would recreate the others, which they cannot below a real mount.
@@ -203,7 +203,7 @@ func (r *run) shippedCheckpoints(ctx context.Context) ([]checkpoint, error) {
 }
 
 func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
-	return r.within(ctx, by, fmt.Sprintf("revision %d of %s is shipped", revision, name), func(ctx context.Context) error {
+	return r.eventually(ctx, by, fmt.Sprintf("revision %d of %s is shipped", revision, name), func(ctx context.Context) error {
 		status, err := r.survey(ctx, r.cluster.Members())
 		if err != nil {
 			return err
@@ -254,7 +254,7 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 		return err
 	}
 	r.recording.restores += restores
-	r.say("%d restores among %d recorded states, %d of them by time", restores, len(checkpoints), byTime)
+	r.printf("%d restores among %d recorded states, %d of them by time", restores, len(checkpoints), byTime)
 	return nil
 }
 
@@ -277,7 +277,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 	}
 	for _, o := range r.listBucket() {
 		if strings.HasPrefix(o.Name(), "base-") {
-			r.sizes.note(baseSize, o.Size())
+			r.sizes.observe(baseSize, o.Size())
 		}
 	}
 	return errors.Join(r.checkBulk(ctx, by, name, r.cluster.Members()[0]), r.discard(ctx, name))
@@ -285,7 +285,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 
 // restore repeats tryRestore until it succeeds.
 func (r *run) restore(ctx context.Context, by judge.Name, source string, flags ...string) (name string, _ error) {
-	err := r.within(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
+	err := r.eventually(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
 		if name, err = r.tryRestore(ctx, source, flags...); err != nil {
 			testbed.Sleep(ctx, restoreBackoff)
 		}
@@ -299,7 +299,7 @@ func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (s
 	name := "restored-" + r.tenants.newName()
 	err := r.cluster.Command(ctx, r.cluster.Members(), append([]string{"keyspace", "restore", source, "--as", name}, flags...)...)
 	if err != nil {
-		r.note("restore %s %v: %v", source, flags, err)
+		r.logf("restore %s %v: %v", source, flags, err)
 	}
 	return name, err
 }
@@ -307,7 +307,7 @@ func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (s
 // checkCheckpoint judges a restored copy of the recorded keyspace, and deletes it.
 func (r *run) checkCheckpoint(ctx context.Context, name, moment string, want checkpoint) error {
 	var got checkpoint
-	err := r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
+	err := r.eventually(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
 		return r.callAt(ctx, 0, name, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			got, err = readCheckpoint(ctx, conn)
 			return err

@@ -63,9 +63,9 @@ func (r *run) loseObjects(ctx context.Context, x *activeFault) error {
 			return err
 		}
 	}
-	x.detail, x.missed = fmt.Sprintf("%d of %d objects", len(lost), len(objects)), len(lost) == 0
+	x.detail, x.noEffect = fmt.Sprintf("%d of %d objects", len(lost), len(objects)), len(lost) == 0
 	x.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
-	x.then = func(ctx context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitRefill(ctx); err != nil {
 			return err
 		}
@@ -83,13 +83,13 @@ func (r *run) awaitRefill(ctx context.Context) error {
 	var want checkpoint
 	var name, moment string
 	loss := time.Now()
-	err := r.within(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
+	err := r.eventually(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
 		testbed.Sleep(ctx, restoreBackoff)
-		pages := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool { return !p.byPut })
-		if len(pages) == 0 {
+		checkpoints := slices.DeleteFunc(r.recording.since(loss), func(p checkpoint) bool { return !p.byPut })
+		if len(checkpoints) == 0 {
 			return errors.New("none is recorded")
 		}
-		moment, want = r.nearLoss(pages[len(pages)-1])
+		moment, want = r.nearLoss(checkpoints[len(checkpoints)-1])
 		if err := r.awaitShipping(ctx, judgeRefill, recordedName, want.revision); err != nil {
 			return err
 		}
@@ -105,12 +105,12 @@ func (r *run) awaitRefill(ctx context.Context) error {
 	if err := r.checkLatest(ctx, judgeRefill); err != nil {
 		return err
 	}
-	return r.within(ctx, judgeRefill, "a cluster can be assembled", func(ctx context.Context) error {
+	return r.eventually(ctx, judgeRefill, "a cluster can be assembled", func(ctx context.Context) error {
 		path := filepath.Join(r.dir, workDir, "assembled.snap")
 		defer os.Remove(path)
 		_, err := r.cluster.Run(ctx, "backup", "assemble", path, "--from", r.bucketPath())
 		if err != nil {
-			r.note("%v", err)
+			r.logf("%v", err)
 			testbed.Sleep(ctx, restoreBackoff)
 		}
 		return err
@@ -118,8 +118,8 @@ func (r *run) awaitRefill(ctx context.Context) error {
 }
 
 // checkLostCheckpoints tries each checkpoint once, and judges those that are not refused.
-func (r *run) checkLostCheckpoints(ctx context.Context, pages []checkpoint) error {
-	for _, p := range pages {
+func (r *run) checkLostCheckpoints(ctx context.Context, checkpoints []checkpoint) error {
+	for _, p := range checkpoints {
 		moment, want := r.nearLoss(p)
 		if name, refusal := r.tryRestore(ctx, recordedName, moment); refusal == nil {
 			if err := r.checkCheckpoint(ctx, name, moment, want); err != nil {

@@ -74,7 +74,7 @@ func (r *run) startBulk(ctx context.Context) error {
 
 // callBulk repeats call until it succeeds. After an error it goes on at the next node.
 func (r *run) callBulk(ctx context.Context, what string, call func(context.Context, *grpc.ClientConn) error) error {
-	return r.within(ctx, judgeHealing, "the large keyspace serves "+what, func(ctx context.Context) error {
+	return r.eventually(ctx, judgeHealing, "the large keyspace serves "+what, func(ctx context.Context) error {
 		if err := r.restartDue(); err != nil {
 			return err
 		}
@@ -87,12 +87,12 @@ func (r *run) callBulk(ctx context.Context, what string, call func(context.Conte
 	})
 }
 
-func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (answer *pb.TxnResponse, _ error) {
+func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (response *pb.TxnResponse, _ error) {
 	err := r.callBulk(ctx, what, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		answer, err = pb.NewKVClient(conn).Txn(ctx, txn)
+		response, err = pb.NewKVClient(conn).Txn(ctx, txn)
 		return err
 	})
-	return answer, err
+	return response, err
 }
 
 // putBulk writes the keys from first up to end in one transaction, and returns its revision.
@@ -105,13 +105,13 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 	for i := first; i < end; i++ {
 		txn.Success = append(txn.Success, putOp(put(i)))
 	}
-	answer, err := r.bulkTxn(ctx, fmt.Sprint(end-first, " puts"), &txn)
+	response, err := r.bulkTxn(ctx, fmt.Sprint(end-first, " puts"), &txn)
 	if err != nil {
 		return 0, err
 	}
-	revision := answer.Header.Revision
-	if !answer.Succeeded {
-		found := answer.Responses[0].GetResponseRange().Kvs
+	revision := response.Header.Revision
+	if !response.Succeeded {
+		found := response.Responses[0].GetResponseRange().Kvs
 		if len(found) == 0 || found[0].ModRevision <= r.bulk.written[first] {
 			r.board.Reject(judgeBulk, "the write of %s at revision %d is lost: there is %v", bulkKey(first), r.bulk.written[first], found)
 			return 0, errRejected
@@ -121,7 +121,7 @@ func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.P
 	for i := first; i < end; i++ {
 		r.bulk.written[i] = revision
 	}
-	r.sizes.note(revisionSize, int64(end-first)*bulkValueBytes)
+	r.sizes.observe(revisionSize, int64(end-first)*bulkValueBytes)
 	return revision, nil
 }
 
@@ -144,14 +144,14 @@ func (r *run) overwrite(ctx context.Context, values int) error {
 	})
 }
 
-// bulkHolders returns the members that had a replica when the cluster last healed.
-func (r *run) bulkHolders() []*cluster.Node {
+// bulkReplicas returns the members that had a replica when the cluster last healed.
+func (r *run) bulkReplicas() []*cluster.Node {
 	return slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool { return !r.observer.votes(n.ID, bulkName) })
 }
 
 // checkBulkEverywhere reads all values at each replica.
 func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
-	for _, n := range r.bulkHolders() {
+	for _, n := range r.bulkReplicas() {
 		if err := r.checkBulk(ctx, by, bulkName, n); err != nil {
 			return err
 		}
@@ -162,18 +162,18 @@ func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
 // checkBulk reads all values of the large keyspace, or of a copy, at one node. An error is tried again, and a wrong answer is not.
 func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *cluster.Node) error {
 	for first := 0; first < len(r.bulk.written); first += bulkPage {
-		var answer *pb.RangeResponse
+		var response *pb.RangeResponse
 		end := min(first+bulkPage, len(r.bulk.written))
-		err := r.within(ctx, by, fmt.Sprintf("node %d lists %s", n.ID, name), func(ctx context.Context) error {
+		err := r.eventually(ctx, by, fmt.Sprintf("node %d lists %s", n.ID, name), func(ctx context.Context) error {
 			return callNode(ctx, n, name, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				answer, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(first), RangeEnd: bulkKey(end)})
+				response, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(first), RangeEnd: bulkKey(end)})
 				return err
 			})
 		})
 		if err != nil {
 			return err
 		}
-		if err := r.bulk.compare(first, end, answer.Kvs); err != nil {
+		if err := r.bulk.compare(first, end, response.Kvs); err != nil {
 			r.board.Reject(by, "%s at node %d: %v", name, n.ID, err)
 			return errRejected
 		}

@@ -26,8 +26,8 @@ func TestOnlyTheLastWritesPassForTheLargeKeyspace(t *testing.T) {
 
 func TestTheReportMarksAThresholdThatWasNotPassed(t *testing.T) {
 	var s sizes
-	s.note(keyspaceSize, 276<<10)
-	s.note(keyspaceSize, 1)
+	s.observe(keyspaceSize, 276<<10)
+	s.observe(keyspaceSize, 1)
 	if line := s.lines()[keyspaceSize]; !strings.Contains(line, "276 KiB; above 32 KiB") || !strings.Contains(line, "NOT above 1.0 MiB") {
 		t.Error(line)
 	}

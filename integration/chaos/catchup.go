@@ -44,16 +44,16 @@ func (r *run) catchUp(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	began, writes := time.Now(), 0
-	err := r.within(ctx, judgeCatchUp, fmt.Sprintf("node %d catches up under writes", n.ID), func(ctx context.Context) error {
+	err := r.eventually(ctx, judgeCatchUp, fmt.Sprintf("node %d catches up under writes", n.ID), func(ctx context.Context) error {
 		if err := r.overwrite(ctx, bulkPuts); err != nil {
 			return err
 		}
 		writes++
 		// The wait is short, because an idle writer would let any replica catch up.
 		return callNode(ctx, n, bulkName, 500*time.Millisecond, func(ctx context.Context, conn *grpc.ClientConn) error {
-			answer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
-			if last := slices.Max(r.bulk.written); err == nil && answer.Header.Revision < last-nearRevisions {
-				err = fmt.Errorf("it has revision %d of %d", answer.Header.Revision, last)
+			response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
+			if last := slices.Max(r.bulk.written); err == nil && response.Header.Revision < last-nearRevisions {
+				err = fmt.Errorf("it has revision %d of %d", response.Header.Revision, last)
 			}
 			return err
 		})

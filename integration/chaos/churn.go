@@ -14,7 +14,7 @@ import (
 )
 
 // The judged clients write little, so that their histories stay short. The churn writer overwrites a few large values and compacts.
-// At 100 KiB a second, its keyspace is snapshotted, flushed, swept and rewritten every few seconds, and the log fills a file in minutes.
+// At 100 KiB a second, its keyspace is snapshotted, flushed, garbage-collected and rewritten every few seconds, and the log fills a file in minutes.
 const (
 	churnName     = "churn"
 	churnKeys     = 4
@@ -50,9 +50,9 @@ func (b *churnWriter) write(ctx context.Context, n *cluster.Node) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, _ = rand.Read(value) // never fails
-		answer, err := kv.Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, i%churnKeys), Value: value})
-		if err == nil && answer.Header.Revision%churnCompact == 0 {
-			_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: answer.Header.Revision})
+		response, err := kv.Put(ctx, &pb.PutRequest{Key: fmt.Append(nil, i%churnKeys), Value: value})
+		if err == nil && response.Header.Revision%churnCompact == 0 {
+			_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: response.Header.Revision})
 		}
 		return err
 	}

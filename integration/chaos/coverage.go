@@ -41,10 +41,10 @@ func (r *run) readCoverage() (never []string, _ error) {
 				never = append(never, function)
 			}
 		}
-		r.record.fact("coverage", fmt.Sprintf("%s: %d of %d functions never entered", root, len(never)-earlier, all))
+		r.record.addFact("coverage", fmt.Sprintf("%s: %d of %d functions never entered", root, len(never)-earlier, all))
 	}
 	slices.Sort(never)
 	path := filepath.Join(r.dir, "never-entered.txt")
-	r.record.fact("coverage", "they are listed in "+path)
+	r.record.addFact("coverage", "they are listed in "+path)
 	return never, os.WriteFile(path, []byte(strings.Join(never, "\n")+"\n"), 0o644)
 }

@@ -108,17 +108,17 @@ func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
 	var e exits
 	target, other := testNode(1), testNode(2)
 	e.expect(target, &activeFault{}, wipeAndJoin, exitCorrupt)
-	if _, ok := e.explain(other, exitCorrupt); ok {
+	if _, ok := e.match(other, exitCorrupt); ok {
 		t.Error("the fault of one node explains the end of another")
 	}
-	if _, ok := e.explain(target, 2); ok {
+	if _, ok := e.match(target, 2); ok {
 		t.Error("damage explains a panic")
 	}
-	if _, ok := e.explain(target, exitCorrupt); !ok || e.take(target) != wipeAndJoin || e.take(target) != 0 {
+	if _, ok := e.match(target, exitCorrupt); !ok || e.takeRemedy(target) != wipeAndJoin || e.takeRemedy(target) != 0 {
 		t.Error("the documented end does not lead to its remedy, once")
 	}
 	e.forget()
-	if _, ok := e.explain(target, exitCorrupt); ok {
+	if _, ok := e.match(target, exitCorrupt); ok {
 		t.Error("a fault that has healed explains an end")
 	}
 }

@@ -44,7 +44,7 @@ type exits struct {
 	damaged  []*cluster.Node                // these may give up their directories
 }
 
-func (e *exits) noteDamage(n *cluster.Node) {
+func (e *exits) recordDamage(n *cluster.Node) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.damaged = append(e.damaged, n)
@@ -69,8 +69,8 @@ func (e *exits) forget() {
 	e.expected, e.due, e.damaged = nil, nil, nil
 }
 
-// explain finds the expected exit that matches, and makes its remedy due.
-func (e *exits) explain(n *cluster.Node, code int) (expectedExit, bool) {
+// match finds the expected exit that matches, and makes its remedy due.
+func (e *exits) match(n *cluster.Node, code int) (expectedExit, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	i := slices.IndexFunc(e.expected, func(x expectedExit) bool { return x.node == n && x.code == code })
@@ -89,11 +89,11 @@ func (e *exits) isDue(n *cluster.Node) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	x, ok := e.due[n]
-	return ok && x.remedy != stayDown && x.fault.over.Load()
+	return ok && x.remedy != stayDown && x.fault.ended.Load()
 }
 
-// take returns the remedy that is due for n, or 0.
-func (e *exits) take(n *cluster.Node) remedy {
+// takeRemedy returns the remedy that is due for n, or 0.
+func (e *exits) takeRemedy(n *cluster.Node) remedy {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	defer delete(e.due, n)
@@ -102,28 +102,28 @@ func (e *exits) take(n *cluster.Node) remedy {
 
 // exited judges a node that has ended by itself.
 func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
-	x, ok := r.exits.explain(n, exit.Code)
+	x, ok := r.exits.match(n, exit.Code)
 	if !ok {
 		r.board.Reject(judgeExits, "node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
 		r.fail() // at once, so that nobody starts the node again
 		return
 	}
 	r.board.Count(judgeExits, 1)
-	r.note("node %d ended with code %d, which %s explains", n.ID, exit.Code, x.fault.Name())
+	r.logf("node %d ended with code %d, which %s explains", n.ID, exit.Code, x.fault.Name())
 }
 
 // restartIfDown starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
 func (r *run) restartIfDown(n *cluster.Node) error {
-	r.reviving.Lock()
-	defer r.reviving.Unlock()
+	r.restartMu.Lock()
+	defer r.restartMu.Unlock()
 	if n.Running() {
 		return nil
 	}
 	if len(r.board.Violations()) > 0 {
 		return fmt.Errorf("node %d is down", n.ID)
 	}
-	if r.exits.take(n) == wipeAndJoin {
-		r.say("node %d has a damaged catalog, so it gets an empty directory and joins", n.ID)
+	if r.exits.takeRemedy(n) == wipeAndJoin {
+		r.printf("node %d has a damaged catalog, so it gets an empty directory and joins", n.ID)
 		if err := r.wipe(n); err != nil {
 			return err
 		}

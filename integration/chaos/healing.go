@@ -31,15 +31,15 @@ func (r *run) awaitHealing(ctx context.Context) error {
 			errs = append(errs, r.searchLog(n), r.restartIfDown(n))
 		}
 		for _, n := range r.cluster.Members() {
-			errs = append(errs, n.Ready(ctx), n.Whole(ctx))
+			errs = append(errs, n.Ready(ctx), n.RollingRestartSafe(ctx))
 		}
 		return errors.Join(append(errs, r.observer.servedSince(since))...)
 	}
-	if err := r.within(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil || r.cluster.IsEtcd() {
+	if err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil || r.cluster.IsEtcd() {
 		return err
 	}
 	var status *protocol.Status
-	err := r.within(ctx, judgeTruth, "a cluster that serves is reported healthy", func(ctx context.Context) (err error) {
+	err := r.eventually(ctx, judgeStatus, "a cluster that serves is reported healthy", func(ctx context.Context) (err error) {
 		if err := serves(ctx); err != nil { // a node may have found its damage only now
 			return err
 		}
@@ -51,9 +51,9 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.observer.learn(status)
+	r.observer.updateGroups(status)
 	for _, k := range status.Keyspaces {
-		r.sizes.note(keyspaceSize, k.SizeBytes)
+		r.sizes.observe(keyspaceSize, k.SizeBytes)
 	}
 	return ctx.Err()
 }
@@ -125,7 +125,7 @@ func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
 		return nil // nothing may be written there
 	}
-	limit := max(reportTimeout, r.heal/3)
+	limit := max(reportTimeout, r.healTimeout/3)
 	err := retry(ctx, limit, func(ctx context.Context) error {
 		if x.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
@@ -141,10 +141,10 @@ func (r *run) awaitReport(ctx context.Context, x *activeFault) error {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		r.board.Reject(judgeTruth, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, limit, err)
+		r.board.Reject(judgeStatus, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, limit, err)
 		return errRejected
 	}
-	r.board.Count(judgeTruth, 1)
+	r.board.Count(judgeStatus, 1)
 	return err
 }
 
@@ -160,11 +160,11 @@ func reports(status *protocol.Status, codes []string, id int) bool {
 	})
 }
 
-// givingUp finds the lines with which a node says that its directory lacks what it has stored.
-var givingUp = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is given up`)
+// dataLossLine finds the lines with which a node says that its directory lacks what it has stored.
+var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is given up`)
 
-// differing finds the lines with which a node reports that logs or hashes differ, be it in one round only.
-var differing = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
+// divergenceLine finds the lines with which a node reports that logs or hashes differ, be it in one round only.
+var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
 // caughtPanic is in the line with which a node reports a panic that it has survived.
 const caughtPanic = "a bug has made work fail"
@@ -180,7 +180,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 	if _, err := log.Seek(r.logsRead[n.ID], io.SeekStart); err != nil {
 		return err
 	}
-	r.board.Count(judgeKept, 1)
+	r.board.Count(judgeDataKept, 1)
 	r.board.Count(judgePanics, 1)
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
@@ -191,14 +191,14 @@ func (r *run) searchLog(n *cluster.Node) error {
 		}
 		r.logsRead[n.ID] += int64(len(line))
 		switch line = strings.TrimSpace(line); {
-		case differing.MatchString(line):
+		case divergenceLine.MatchString(line):
 			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, line)
 			return errRejected
 		case strings.Contains(line, caughtPanic):
 			r.board.Reject(judgePanics, "node %d logged: %s", n.ID, line)
 			return errRejected
-		case givingUp.MatchString(line) && !r.exits.isDamaged(n):
-			r.board.Reject(judgeKept, "node %d logged: %s", n.ID, line)
+		case dataLossLine.MatchString(line) && !r.exits.isDamaged(n):
+			r.board.Reject(judgeDataKept, "node %d logged: %s", n.ID, line)
 			return errRejected
 		}
 	}
@@ -210,7 +210,7 @@ func (r *run) countChecks(ctx context.Context) error {
 	if r.oldVersion() != "" {
 		return nil
 	}
-	return r.within(ctx, judgeDiverged, "replicas compare their hashes", func(ctx context.Context) error {
+	return r.eventually(ctx, judgeDiverged, "replicas compare their hashes", func(ctx context.Context) error {
 		agreed := 0.0
 		for _, n := range r.cluster.Members() {
 			count, err := n.Metric(ctx, `flotilla_checks_total{outcome="agreed"}`)
@@ -249,7 +249,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.countChecks(ctx); err != nil {
 		return err
 	}
-	r.say("stopping the nodes, and verifying their files")
+	r.printf("stopping the nodes, and verifying their files")
 	var stopping errgroup.Group
 	for _, n := range r.cluster.Members() {
 		stopping.Go(func() error { return r.stop(ctx, n) })

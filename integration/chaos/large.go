@@ -14,7 +14,7 @@ import (
 
 // writeLarge makes a write that takes the paths for large data, while the other faults of the step are in force.
 func (r *run) writeLarge(ctx context.Context, x *activeFault) (err error) {
-	x.then = func(ctx context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitHealing(ctx); err != nil {
 			return err
 		}
@@ -68,16 +68,16 @@ func watchRevision(ctx context.Context, conn *grpc.ClientConn, watch *pb.WatchCr
 		return nil, err
 	}
 	for {
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err != nil {
 			return nil, err
-		} else if answer.Canceled {
-			return nil, fmt.Errorf("the watch is canceled: %s", answer.CancelReason)
+		} else if response.Canceled {
+			return nil, fmt.Errorf("the watch is canceled: %s", response.CancelReason)
 		}
-		for _, e := range answer.Events {
+		for _, e := range response.Events {
 			got = append(got, e.Kv)
 		}
-		if len(got) > 0 && !answer.Fragment {
+		if len(got) > 0 && !response.Fragment {
 			return got, nil
 		}
 	}
@@ -119,7 +119,7 @@ func (r *run) writeManyKeys(ctx context.Context) error {
 		return err
 	}
 	r.bulk.manyKeysRounds++
-	r.sizes.note(manyKeysSize, int64(keys)*longKeyBytes)
+	r.sizes.observe(manyKeysSize, int64(keys)*longKeyBytes)
 	return r.countKeys(ctx, 0, newest)
 }
 
@@ -129,12 +129,12 @@ func rangeOp(get *pb.RangeRequest) *pb.RequestOp {
 
 // countKeys judges how many keys some ranges have together.
 func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) error {
-	answer, err := r.bulkTxn(ctx, "reads of many keys", &pb.TxnRequest{Success: ranges})
+	response, err := r.bulkTxn(ctx, "reads of many keys", &pb.TxnRequest{Success: ranges})
 	if err != nil {
 		return err
 	}
 	got := 0
-	for _, one := range answer.Responses {
+	for _, one := range response.Responses {
 		got += int(one.GetResponseRange().GetCount())
 	}
 	if r.board.Count(judgeBulk, 1); got != want {

@@ -30,7 +30,7 @@ var gauges = []struct {
 	{"MiB of memory", 24, func(u cluster.Usage) float64 { return u.MemoryMiB }},
 }
 
-func (o *observer) noteUsage(node int, at time.Duration, u cluster.Usage) {
+func (o *observer) recordUsage(node int, at time.Duration, u cluster.Usage) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.usage == nil {
@@ -52,13 +52,13 @@ func (r *run) judgeLeaks() {
 		judged = true
 		summary, flat := trend(samples)
 		summary = fmt.Sprintf("node %d in %v: %s", process.node, uptime.Round(time.Second), summary)
-		r.record.fact("soak", summary)
+		r.record.addFact("soak", summary)
 		if r.board.Count(judgeLeaks, len(samples)); !flat {
 			r.board.Reject(judgeLeaks, "%s", summary)
 		}
 	}
 	if !judged {
-		r.record.fact("soak", fmt.Sprintf("not judged, because no process lived for %v; see --spare", soakTime))
+		r.record.addFact("soak", fmt.Sprintf("not judged, because no process lived for %v; see --spare", soakTime))
 	}
 }
 

@@ -20,9 +20,9 @@ func (r *run) injectNetworkFault(ctx context.Context, x *activeFault) error {
 	if err != nil {
 		return err
 	}
-	err = r.hold(ctx, x)
+	err = r.holdFault(ctx, x)
 	after := r.network.Counts()
-	x.missed = after.Seen == before.Seen
+	x.noEffect = after.Seen == before.Seen
 	x.detail = fmt.Sprintf("%s; meanwhile %d packets were dropped, %d delayed and %d doubled",
 		description(fault), after.Dropped-before.Dropped, after.Delayed-before.Delayed, after.Duplicated-before.Duplicated)
 	return errors.Join(err, heal())
@@ -46,7 +46,7 @@ func description(f network.Fault) string {
 
 // pauseCut makes a leader that has been replaced and cannot know it. A cut alone does not, because a leader that hears nobody steps
 // down before its successor begins. So the leader is paused with its clock, like a suspended virtual machine. Afterwards only its
-// question to a majority keeps its reads fresh. In a run without faults of clocks, it sees that time has passed.
+// quorum check keeps its reads fresh. In a run without faults of clocks, it sees that time has passed.
 func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
 	heal, err := r.network.Inject(linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others)))
 	if err != nil {

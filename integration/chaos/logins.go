@@ -54,14 +54,14 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 		clients = append(clients, c)
 	}
 	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
-		err := r.within(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
+		err := r.eventually(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
 			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		defer time.AfterFunc(r.heal, func() { _ = c.Watcher.Close() }).Stop() // Watch waits for the node's answer
+		defer time.AfterFunc(r.healTimeout, func() { _ = c.Watcher.Close() }).Stop() // Watch waits for the node's answer
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
 		return r.checkClient(try, c)
 	})
@@ -84,7 +84,7 @@ func (r *run) restartUnderLogins(ctx context.Context, x *activeFault) error {
 
 // enableAuth can repeat each of its steps after an unknown outcome.
 func (r *run) enableAuth(ctx context.Context, name string) error {
-	return r.within(ctx, judgeHealing, "Auth is switched on in "+name, func(ctx context.Context) error {
+	return r.eventually(ctx, judgeHealing, "Auth is switched on in "+name, func(ctx context.Context) error {
 		c, err := r.cluster.Connect(r.cluster.Members()[:1], name, loginUser, loginPassword)
 		if err != nil {
 			return err
@@ -104,7 +104,7 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 // checkClient demands that c can put a value, and that its watch brings it. An answer that a program takes as final is rejected at once.
 func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 	value := rand.Text()
-	return r.within(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {
+	return r.eventually(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {
 		bounded, cancel := context.WithTimeout(bounded, loginTimeout)
 		defer cancel()
 		_, err := c.Put(bounded, c.key, value)

@@ -18,14 +18,14 @@ func (r *run) slowDisk(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	before := d.Stats()
-	err := r.hold(ctx, x)
-	x.noteAffected(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
+	err := r.holdFault(ctx, x)
+	x.recordAffected(d.Stats().Delayed-before.Delayed, fmt.Sprint("were delayed by ", delay))
 	return errors.Join(err, d.Slow(0))
 }
 
-// noteAffected records how many calls a fault of a disk has affected. One that affected none has missed.
-func (x *activeFault) noteAffected(calls int64, how string) {
-	x.detail, x.missed = fmt.Sprintf("%d calls %s", calls, how), calls == 0
+// recordAffected records how many calls a fault of a disk has affected. One that affected none is marked noEffect.
+func (x *activeFault) recordAffected(calls int64, how string) {
+	x.detail, x.noEffect = fmt.Sprintf("%d calls %s", calls, how), calls == 0
 }
 
 func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
@@ -35,8 +35,8 @@ func (r *run) hangDisk(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	defer d.Heal()
-	err := r.hold(ctx, x)
-	x.noteAffected(d.Stats().Hung-before.Hung, "hung")
+	err := r.holdFault(ctx, x)
+	x.recordAffected(d.Stats().Hung-before.Hung, "hung")
 	return err
 }
 
@@ -52,7 +52,7 @@ func (r *run) fillDisk(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	defer n.Disk.Heal()
-	err := r.hold(ctx, x)
+	err := r.holdFault(ctx, x)
 	x.detail = fmt.Sprintf("%d MiB were left, and %d calls got ENOSPC", leave>>20, n.Disk.Stats().Refused-before.Refused)
 	return err
 }
@@ -67,8 +67,8 @@ func (r *run) failDisk(ctx context.Context, x *activeFault) error {
 	if err := n.Disk.Fail(calls); err != nil {
 		return err
 	}
-	err := r.hold(ctx, x)
-	x.noteAffected(n.Disk.Stats().Failed-before.Failed, "failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i])
+	err := r.holdFault(ctx, x)
+	x.recordAffected(n.Disk.Stats().Failed-before.Failed, "failed: "+[]string{"syncs", "writes", "reads", "of all kinds"}[i])
 	return err
 }
 
@@ -101,15 +101,15 @@ func (r *run) damage(ctx context.Context, x *activeFault) error {
 			return err
 		}
 		damages, scrubs[n] = append(damages, fmt.Sprintf("node %d: %s", n.ID, description)), 1
-		r.exits.noteDamage(n)
-		x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
+		r.exits.recordDamage(n)
+		x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID)) // it may give up its directory
 		if running {
 			passes, _ := n.Metric(ctx, scrubPasses) // without an answer, two passes since its start will have to do
 			scrubs[n] = passes + 2
 		}
 	}
-	x.detail, x.missed = strings.Join(damages, "; "), len(damages) == 0
-	x.then = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
+	x.detail, x.noEffect = strings.Join(damages, "; "), len(damages) == 0
+	x.afterStep = func(ctx context.Context) error { return r.awaitScrubs(ctx, scrubs) }
 	return r.restartLater(ctx, x)
 }
 
@@ -117,9 +117,9 @@ const scrubPasses = "flotilla_scrub_passes_total"
 
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
 	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace in a file, a snapshot and the log.
-	limit := r.heal + time.Duration(r.sizeMiB)*12*time.Second
+	limit := r.healTimeout + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
-		err := r.withinLimit(ctx, limit, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
+		err := r.eventuallyWithin(ctx, limit, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
 			if err := r.restartIfDown(n); err != nil {
 				return err
 			}
@@ -146,10 +146,10 @@ func (r *run) jumpClock(ctx context.Context, x *activeFault) error {
 		by = -by
 		r.exits.expect(n, x, restart, exitAuth)
 	}
-	x.detail, x.missed = fmt.Sprint("by ", by), n.Clock.Processes() == 0
+	x.detail, x.noEffect = fmt.Sprint("by ", by), n.Clock.Processes() == 0
 	n.Clock.Jump(by)
 	defer n.Clock.Heal()
-	return r.hold(ctx, x)
+	return r.holdFault(ctx, x)
 }
 
 func (r *run) driftClock(ctx context.Context, x *activeFault) error {
@@ -159,10 +159,10 @@ func (r *run) driftClock(ctx context.Context, x *activeFault) error {
 	} else {
 		defer r.load.FastClock(rate)() // leases end sooner by that clock
 	}
-	x.detail, x.missed = fmt.Sprintf("at %.2f times the rate", rate), n.Clock.Processes() == 0
+	x.detail, x.noEffect = fmt.Sprintf("at %.2f times the rate", rate), n.Clock.Processes() == 0
 	if err := n.Clock.Drift(rate); err != nil {
 		return err
 	}
 	defer n.Clock.Heal()
-	return r.hold(ctx, x)
+	return r.holdFault(ctx, x)
 }

@@ -41,11 +41,11 @@ func (r *run) makeCanaries(ctx context.Context, x *activeFault, count int) (name
 		}
 		names = append(names, name)
 	}
-	x.then = func(ctx context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
 		return each(ctx, names, r.discard)
 	}
 	return names, each(ctx, names, func(ctx context.Context, name string) error {
-		return r.within(ctx, judgeHealing, "keyspace "+name+" is in its place", func(ctx context.Context) error {
+		return r.eventually(ctx, judgeHealing, "keyspace "+name+" is in its place", func(ctx context.Context) error {
 			groups, err := r.cluster.Members()[0].Groups(ctx)
 			if g := groups[name]; err != nil || g.Moving || len(g.Voters) != 3 {
 				return errors.Join(err, fmt.Errorf("its voters are %v", g.Voters))
@@ -69,7 +69,7 @@ func each[T any](ctx context.Context, items []T, do func(context.Context, T) err
 
 // groupsAt asks n for the groups, until it names the keyspaces.
 func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (groups map[string]protocol.GroupStatus, _ error) {
-	err := r.within(ctx, judgeTruth, fmt.Sprintf("node %d gives its status", n.ID), func(ctx context.Context) (err error) {
+	err := r.eventually(ctx, judgeStatus, fmt.Sprintf("node %d gives its status", n.ID), func(ctx context.Context) (err error) {
 		if groups, err = n.Groups(ctx); err == nil && slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
 			err = fmt.Errorf("it lacks the voters of one of %v", names)
 		}
@@ -79,7 +79,7 @@ func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (gr
 }
 
 // checkMajorities judges those of the named keyspaces and the churn writer that have a majority among the working nodes. If there is
-// none, x has missed. The caller keeps its fault in force meanwhile. So a slow machine has all the time for healing, and a cluster
+// none, x is marked noEffect. The caller keeps its fault in force meanwhile. So a slow machine has all the time for healing, and a cluster
 // that needs the fault to end never passes.
 func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cluster.Node, names []string) error {
 	began := time.Now()
@@ -90,7 +90,7 @@ func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cl
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return !cluster.HaveMajority(working, groups[name]) })
 	err = each(ctx, names, func(ctx context.Context, name string) error { return r.checkMajority(ctx, x, working, groups[name]) })
-	x.missed = x.missed || len(names) == 0
+	x.noEffect = x.noEffect || len(names) == 0
 	x.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s", len(names), cluster.IDs(working), time.Since(began).Seconds())
 	return err
 }
@@ -100,7 +100,7 @@ func (r *run) checkMajorities(ctx context.Context, x *activeFault, working []*cl
 func (r *run) checkMajority(ctx context.Context, x *activeFault, working []*cluster.Node, g protocol.GroupStatus) error {
 	name := g.Keyspace
 	require := func(what string, try func(context.Context) error) error {
-		return r.within(ctx, judgeMajority, fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what), try)
+		return r.eventually(ctx, judgeMajority, fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what), try)
 	}
 	var last written
 	for _, n := range working {
@@ -161,12 +161,12 @@ func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
 		}
 		create := &pb.WatchCreateRequest{Key: key, StartRevision: w.revision}
 		err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
-		var news *pb.WatchResponse
-		for err == nil && len(news.GetEvents()) == 0 && !news.GetCanceled() {
-			news, err = watch.Recv()
+		var response *pb.WatchResponse
+		for err == nil && len(response.GetEvents()) == 0 && !response.GetCanceled() {
+			response, err = watch.Recv()
 		}
-		if err != nil || news.Canceled || string(news.Events[0].Kv.Value) != w.value {
-			return errors.Join(fmt.Errorf("a watch gives %v", news), err)
+		if err != nil || response.Canceled || string(response.Events[0].Kv.Value) != w.value {
+			return errors.Join(fmt.Errorf("a watch gives %v", response), err)
 		}
 		return nil
 	})

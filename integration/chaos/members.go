@@ -26,7 +26,7 @@ func (r *run) drain(ctx context.Context, x *activeFault) error {
 	if err := r.retryCommand(ctx, "member", "drain", id, "--wait"); err != nil {
 		return err
 	}
-	if err := r.hold(ctx, x); err != nil {
+	if err := r.holdFault(ctx, x); err != nil {
 		return err
 	}
 	return r.retryCommand(ctx, "member", "drain", id, "--undo")
@@ -36,8 +36,8 @@ func (r *run) drain(ctx context.Context, x *activeFault) error {
 func (r *run) leave(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
 	r.exits.expect(n, x, stayDown, exitRemoved)
-	x.then = func(ctx context.Context) error {
-		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d ends after its removal", n.ID), func(context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
+		err := r.eventually(ctx, judgeHealing, fmt.Sprintf("node %d ends after its removal", n.ID), func(context.Context) error {
 			if n.Running() {
 				return errors.New("it runs")
 			}
@@ -61,7 +61,7 @@ func (r *run) loseDisk(ctx context.Context, x *activeFault) error {
 
 func (r *run) wipe(n *cluster.Node) error {
 	r.load.NewDisk(n.ID)
-	r.exits.noteDamage(n)
+	r.exits.recordDamage(n)
 	return n.Wipe()
 }
 
@@ -69,7 +69,7 @@ func (r *run) wipe(n *cluster.Node) error {
 // outcome, "exists already" and "not found" count as success.
 func (r *run) retryCommand(ctx context.Context, args ...string) error {
 	unknown := false
-	return r.within(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
+	return r.eventually(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
 		if err := r.restartDue(); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ import (
 const (
 	// pollInterval is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
 	pollInterval = 400 * time.Millisecond
-	// usageInterval is the pause between two samples of what the processes hold.
+	// usageInterval is the pause between two samples of the resource usage of the processes.
 	usageInterval = 10 * time.Second
 )
 
@@ -49,11 +49,11 @@ type observer struct {
 func (r *run) observe(ctx context.Context) {
 	for sampled := time.Now(); testbed.Sleep(ctx, pollInterval); {
 		members := r.cluster.Members()
-		claims := make([]map[uint64]uint64, len(members))
+		termsByNode := make([]map[uint64]uint64, len(members))
 		sample := time.Since(sampled) >= usageInterval
 		if sample {
 			sampled = time.Now()
-			r.observer.noteLoadAverage()
+			r.observer.recordLoadAverage()
 		}
 		var asking sync.WaitGroup
 		for i, n := range members {
@@ -63,23 +63,23 @@ func (r *run) observe(ctx context.Context) {
 			asking.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, pollInterval)
 				defer cancel()
-				claims[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
-				r.sizes.noteFiles(n.Disk)
+				termsByNode[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
+				r.sizes.observeFiles(n.Disk)
 				if !sample {
 					return
 				}
 				if u, err := n.Usage(ctx); err == nil {
-					r.observer.noteUsage(n.ID, time.Since(r.began), u)
+					r.observer.recordUsage(n.ID, time.Since(r.began), u)
 					r.judgeMemory(n, u)
 				}
 			})
 		}
 		asking.Wait()
-		r.observer.noteLeaders(time.Since(r.began), members, claims, r.cluster.IsEtcd())
+		r.observer.recordLeaders(time.Since(r.began), members, termsByNode, r.cluster.IsEtcd())
 	}
 }
 
-func (o *observer) noteLoadAverage() {
+func (o *observer) recordLoadAverage() {
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) == nil {
 		o.mu.Lock()
@@ -99,14 +99,14 @@ func (o *observer) machine() string {
 	return text
 }
 
-// noteLeaders takes for each group the claim with the highest term.
-func (o *observer) noteLeaders(at time.Duration, members []*cluster.Node, claims []map[uint64]uint64, isEtcd bool) {
+// recordLeaders takes for each group the node that reports itself as leader with the highest term.
+func (o *observer) recordLeaders(at time.Duration, members []*cluster.Node, termsByNode []map[uint64]uint64, isEtcd bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.leaders = map[string]int{}
 	terms := map[string]uint64{}
-	for i, claim := range claims {
-		for group, term := range claim {
+	for i, led := range termsByNode {
+		for group, term := range led {
 			name := o.names[group]
 			if isEtcd {
 				name = rig.Default
@@ -127,8 +127,8 @@ func (o *observer) noteLeaders(at time.Duration, members []*cluster.Node, claims
 	}
 }
 
-// learn takes the names and voters of the groups from the status of a healed cluster.
-func (o *observer) learn(status *protocol.Status) {
+// updateGroups takes the names and voters of the groups from the status of a healed cluster.
+func (o *observer) updateGroups(status *protocol.Status) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.names, o.voters = map[uint64]string{}, map[string][]wire.NodeID{}
@@ -185,8 +185,8 @@ func (o *observer) votesInSteadyGroup(id int) bool {
 	return slices.ContainsFunc(o.steadyGroups(), func(group string) bool { return o.votes(id, group) })
 }
 
-// noteWrite takes a write of a steady writer.
-func (o *observer) noteWrite(s load.Sample) {
+// recordWrite takes a write of a steady writer.
+func (o *observer) recordWrite(s load.Sample) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, known := o.written[s.Group]; !known || s.Outcome == history.OK {

@@ -61,7 +61,7 @@ type options struct {
 	program                      string
 	cover                        bool
 	rate, sizeMiB                int
-	heal                         time.Duration
+	healTimeout                  time.Duration
 	// source is the root of the repository, which scripts/chaos.sh passes.
 	source, out string
 	plan        bool
@@ -106,7 +106,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	flags.StringVar(&o.program, "program", "", "")
 	flags.StringVar(&o.plant, "plant", "", "")
 	flags.IntVar(&o.rate, "rate", 100, "")
-	flags.DurationVar(&o.heal, "heal", time.Minute, "")
+	flags.DurationVar(&o.healTimeout, "heal", time.Minute, "")
 	flags.IntVar(&o.sizeMiB, "size", 0, "")
 	flags.BoolVar(&o.cover, "cover", false, "")
 	flags.StringVar(&o.out, "out", os.TempDir(), "")
@@ -174,7 +174,7 @@ func (o *options) validate() error {
 		}
 	}
 	isEtcd := o.subject == cluster.Etcd
-	refuse(o.Time <= 0 || o.heal <= 0 || o.rate < 0, "--time and --heal must be above 0, and --rate not below it")
+	refuse(o.Time <= 0 || o.healTimeout <= 0 || o.rate < 0, "--time and --heal must be above 0, and --rate not below it")
 	refuse(o.faults != "none" && !slices.ContainsFunc(o.Kinds, func(k schedule.Kind) bool { return k != schedule.Sleep }),
 		"--faults leaves no fault to inject; to run without any, say none")
 	refuse(o.Time > 30*24*time.Hour, "--time is 720h at most")
@@ -194,7 +194,7 @@ func (o *options) validate() error {
 
 func (o *options) has(k schedule.Kind) bool { return slices.Contains(o.Kinds, k) }
 
-// leaveOut takes the kinds that match out of the run, and notes why.
+// leaveOut takes the kinds that match out of the run, and records why.
 func (o *options) leaveOut(why string, matches func(schedule.Kind) bool) {
 	var left []string
 	o.Kinds = slices.DeleteFunc(slices.Clone(o.Kinds), func(k schedule.Kind) bool {
@@ -225,7 +225,7 @@ func (o *options) command() string {
 	add(o.program != "", "program "+o.program)
 	add(o.plant != "", "plant "+o.plant)
 	add(o.rate != 100, fmt.Sprint("rate ", o.rate))
-	add(o.heal != time.Minute, fmt.Sprint("heal ", o.heal))
+	add(o.healTimeout != time.Minute, fmt.Sprint("heal ", o.healTimeout))
 	add(o.sizeMiB != o.defaultSize(), fmt.Sprint("size ", o.sizeMiB))
 	add(o.cover, "cover")
 	return line

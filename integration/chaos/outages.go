@@ -31,7 +31,7 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 	for i := 0; i < len(names) && x.nodes == nil; i++ {
 		x.nodes = victims(x.others, r.killable(x.others), groups[cluster.Catalog], groups[names[i]])
 	}
-	if x.missed = x.nodes == nil; x.missed {
+	if x.noEffect = x.nodes == nil; x.noEffect {
 		x.detail = "no keyspace would keep its majority"
 		return nil
 	}
@@ -53,12 +53,12 @@ func (r *run) takeCatalogDown(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	if leader := r.observer.leader(cluster.Catalog); leader != 0 { // its voters have changed at the last moment
-		x.missed, x.detail = true, fmt.Sprintf("node %d leads group 0", leader)
+		x.noEffect, x.detail = true, fmt.Sprintf("node %d leads group 0", leader)
 	}
 	return end()
 }
 
-// victims chooses nodes among mortal without which the members have a majority of keep, and none of lose. It returns nil if there
+// victims chooses nodes among killable without which the members have a majority of keep, and none of lose. It returns nil if there
 // are no such nodes.
 func victims(members, killable []*cluster.Node, lose, keep protocol.GroupStatus) (chosen []*cluster.Node) {
 	for _, n := range cluster.Among(killable, lose.Voters) {
@@ -101,7 +101,7 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	if x.Variant == schedule.FirstServer {
 		var heal func() error
 		if heal, err = r.isolate(x.nodes); err == nil {
-			err = errors.Join(r.hold(ctx, x), heal())
+			err = errors.Join(r.holdFault(ctx, x), heal())
 		}
 	} else {
 		err = r.kill(ctx, x)
@@ -111,7 +111,7 @@ func (r *run) silenceNameServers(ctx context.Context, x *activeFault) error {
 	}
 	err = r.checkMajorities(ctx, x, r.cluster.Members(), names)
 	dropped := dead[0].Dropped.Load()
-	x.missed = x.missed || dropped == 0
+	x.noEffect = x.noEffect || dropped == 0
 	x.detail += fmt.Sprintf("; the first server dropped %d questions", dropped)
 	return err
 }
@@ -172,7 +172,7 @@ func (r *run) crashInLoop(ctx context.Context, x *activeFault) error {
 // checkExpiry demands that a lease ends which nobody renews.
 func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) error {
 	var lease *pb.LeaseGrantResponse
-	return r.within(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {
+	return r.eventually(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {
 		testbed.Sleep(ctx, time.Second)
 		return callNode(ctx, n, name, probeTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			leases := pb.NewLeaseClient(conn)

@@ -32,7 +32,7 @@ func (r *run) killZone(ctx context.Context, x *activeFault) error {
 
 func (r *run) awaitWrites(ctx context.Context, when string) error {
 	since := time.Now()
-	return r.within(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error { return r.observer.servedSince(since) })
+	return r.eventually(ctx, judgePlacement, "all groups take writes "+when, func(context.Context) error { return r.observer.servedSince(since) })
 }
 
 // killForLong keeps a node down until all data groups have their voters again without it. No command tells the cluster of its death.
@@ -42,7 +42,7 @@ func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 		return err
 	}
 	cluster.Kill(x.nodes...)
-	err := r.within(ctx, judgePlacement, fmt.Sprintf("the dead node %d is replaced", dead), func(ctx context.Context) error {
+	err := r.eventually(ctx, judgePlacement, fmt.Sprintf("the dead node %d is replaced", dead), func(ctx context.Context) error {
 		status, err := r.survey(ctx, x.others)
 		if err != nil {
 			return err
@@ -60,6 +60,6 @@ func (r *run) killForLong(ctx context.Context, x *activeFault) error {
 	if err := r.awaitWrites(ctx, fmt.Sprint("without node ", dead)); err != nil {
 		return err
 	}
-	x.then = func(ctx context.Context) error { return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m") }
+	x.afterStep = func(ctx context.Context) error { return r.retryCommand(ctx, "cluster", "set", "replace-after", "15m") }
 	return r.restartLater(ctx, x)
 }

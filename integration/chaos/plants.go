@@ -29,7 +29,7 @@ var plants = map[string]struct {
 	finders []judge.Name
 }{
 	"no-fsync": {"journal-unsynced", []judge.Name{
-		judge.NothingLost, judge.Fresh, judge.Linearizable, judge.KVLinearizable, judgeKept, judgeDiverged,
+		judge.NothingLost, judge.Fresh, judge.Linearizable, judge.KVLinearizable, judgeDataKept, judgeDiverged,
 	}},
 	"read-without-quorum": {"read-asks-nobody", []judge.Name{judge.Fresh, judge.Linearizable, judge.KVLinearizable}},
 	"watch-drops-event":   {"keyspace-watch-drops-event", []judge.Name{judge.Watches}},
@@ -68,11 +68,11 @@ func (r *run) diverge(ctx context.Context) error {
 			return err
 		}
 	}
-	r.say("node %d stores a wrong value in keyspace %s", divergingNode, name)
+	r.printf("node %d stores a wrong value in keyspace %s", divergingNode, name)
 	if err := r.fill(ctx, name); err != nil { // the planted fault acts at the 50th put of a key that exists
 		return err
 	}
-	err := r.within(ctx, judgeDiverged, "the replica is reported and rebuilt", func(ctx context.Context) error {
+	err := r.eventually(ctx, judgeDiverged, "the replica is reported and rebuilt", func(ctx context.Context) error {
 		status, err := r.cluster.Members()[1].Survey(ctx)
 		if err != nil {
 			return err
@@ -80,16 +80,16 @@ func (r *run) diverge(ctx context.Context) error {
 		if !slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == "replica_diverged" && f.Node == divergingNode }) {
 			return errors.New(describe(status))
 		}
-		return errors.Join(r.settled(status), r.holdsItsKeys(ctx, name))
+		return errors.Join(r.settled(status), r.checkReplicaKeys(ctx, name))
 	})
 	if err == nil {
-		r.say("status reports the replica, and its successor has the right values")
+		r.printf("status reports the replica, and its successor has the right values")
 	}
 	return err
 }
 
-// holdsItsKeys returns nil if the replica on divergingNode has exactly the keys of a tenant.
-func (r *run) holdsItsKeys(ctx context.Context, name string) error {
+// checkReplicaKeys returns nil if the replica on divergingNode has exactly the keys of a tenant.
+func (r *run) checkReplicaKeys(ctx context.Context, name string) error {
 	conn, err := r.cluster.Members()[divergingNode-1].Dial(name)
 	if err != nil {
 		return err
@@ -97,11 +97,11 @@ func (r *run) holdsItsKeys(ctx context.Context, name string) error {
 	defer conn.Close()
 	for i := range tenantKeys {
 		key, value := tenantPair(i)
-		answer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Serializable: true})
+		response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key, Serializable: true})
 		if err != nil {
 			return err
 		}
-		if len(answer.Kvs) != 1 || !bytes.Equal(answer.Kvs[0].Value, value) {
+		if len(response.Kvs) != 1 || !bytes.Equal(response.Kvs[0].Value, value) {
 			return fmt.Errorf("node %d has a wrong value for %s", divergingNode, key)
 		}
 	}

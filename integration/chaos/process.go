@@ -20,7 +20,7 @@ func (r *run) kill(ctx context.Context, x *activeFault) error {
 
 // restartLater keeps the nodes of x down for its time, and starts them.
 func (r *run) restartLater(ctx context.Context, x *activeFault) error {
-	if err := r.hold(ctx, x); err != nil {
+	if err := r.holdFault(ctx, x); err != nil {
 		return err
 	}
 	return cluster.Start(x.nodes...)
@@ -28,7 +28,7 @@ func (r *run) restartLater(ctx context.Context, x *activeFault) error {
 
 func (r *run) pause(ctx context.Context, x *activeFault) error {
 	n := x.nodes[0]
-	return errors.Join(n.Signal(syscall.SIGSTOP), r.hold(ctx, x), n.Signal(syscall.SIGCONT))
+	return errors.Join(n.Signal(syscall.SIGSTOP), r.holdFault(ctx, x), n.Signal(syscall.SIGCONT))
 }
 
 // upgrade replaces one node's program as docs/upgrading.md says.
@@ -44,7 +44,7 @@ func (r *run) upgrade(ctx context.Context, x *activeFault) error {
 
 // stop ends n with SIGTERM, and judges how it ends.
 func (r *run) stop(ctx context.Context, n *cluster.Node) error {
-	bounded, cancel := context.WithTimeout(ctx, r.heal)
+	bounded, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
 	err := n.Stop(bounded)
 	if err != nil && ctx.Err() == nil {
@@ -67,14 +67,14 @@ func (r *run) crash(ctx context.Context, x *activeFault) error {
 	if x.Kind == schedule.CrashImport {
 		r.importAt(ctx, x.nodes)
 	}
-	x.missed = nil != retry(ctx, crashTimeout, func(context.Context) error {
+	x.noEffect = nil != retry(ctx, crashTimeout, func(context.Context) error {
 		if n.Running() {
 			return errors.New("it runs")
 		}
 		return nil
 	})
 	switch {
-	case x.missed:
+	case x.noEffect:
 		x.detail = "the node did not pass the point"
 		return n.CrashAt("")
 	case n.Disk.Mounted() && x.rand.IntN(2) == 0:

@@ -19,12 +19,12 @@ import (
 
 // record is what the run has done so far.
 type record struct {
-	mu             sync.Mutex
-	planned        int
-	faults         []report.Fault
-	struck, missed map[schedule.Kind]int
-	healings       []time.Duration
-	facts          []report.Fact
+	mu               sync.Mutex
+	planned          int
+	faults           []report.Fault
+	injected, missed map[schedule.Kind]int
+	healings         []time.Duration
+	facts            []report.Fact
 }
 
 var colours = map[string]report.Family{
@@ -34,8 +34,8 @@ var colours = map[string]report.Family{
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
 func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
-	c.count(x.Kind, x.missed)
-	if x.missed {
+	c.count(x.Kind, x.noEffect)
+	if x.noEffect {
 		return
 	}
 	kind := string(x.Kind)
@@ -57,13 +57,13 @@ func (c *record) add(x *activeFault, leads bool, start, end time.Duration) {
 func (c *record) count(k schedule.Kind, missed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.struck == nil {
-		c.struck, c.missed = map[schedule.Kind]int{}, map[schedule.Kind]int{}
+	if c.injected == nil {
+		c.injected, c.missed = map[schedule.Kind]int{}, map[schedule.Kind]int{}
 	}
 	if missed {
 		c.missed[k]++
 	} else {
-		c.struck[k]++
+		c.injected[k]++
 	}
 }
 
@@ -72,7 +72,7 @@ func (c *record) neverInjected(kinds []schedule.Kind) (names []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range kinds {
-		if c.struck[k] == 0 {
+		if c.injected[k] == 0 {
 			names = append(names, string(k))
 		}
 	}
@@ -85,7 +85,7 @@ func (c *record) healed(after time.Duration) {
 	c.healings = append(c.healings, after)
 }
 
-func (c *record) fact(name, value string) {
+func (c *record) addFact(name, value string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.facts = append(c.facts, report.Fact{Name: name, Value: value})
@@ -99,10 +99,10 @@ func (c *record) summary() (facts []report.Fact) {
 	}
 	facts = append(facts, report.Fact{Name: "steps", Value: steps})
 	for _, k := range schedule.Kinds() {
-		if c.struck[k]+c.missed[k] == 0 {
+		if c.injected[k]+c.missed[k] == 0 {
 			continue
 		}
-		count := fmt.Sprintf("%d %s", c.struck[k], k)
+		count := fmt.Sprintf("%d %s", c.injected[k], k)
 		if c.missed[k] > 0 {
 			count += fmt.Sprintf(" (and %d that met nothing)", c.missed[k])
 		}
@@ -115,14 +115,14 @@ func (c *record) summary() (facts []report.Fact) {
 	return append(facts, c.facts...)
 }
 
-// say prints what the run does, and logs it.
-func (r *run) say(format string, args ...any) {
+// printf prints what the run does, and logs it.
+func (r *run) printf(format string, args ...any) {
 	fmt.Printf("%7.1fs  %s\n", time.Since(r.began).Seconds(), fmt.Sprintf(format, args...))
-	r.note(format, args...)
+	r.logf(format, args...)
 }
 
-// note adds a line to the driver's own log, with the time as the nodes log it.
-func (r *run) note(format string, args ...any) {
+// logf adds a line to the driver's own log, with the time as the nodes log it.
+func (r *run) logf(format string, args ...any) {
 	log, err := os.OpenFile(filepath.Join(r.cluster.LogDir, "driver.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return // the nodes' logs are in the same directory, so a start reports it
@@ -159,19 +159,19 @@ func (r *run) judges() (judges []report.Judge) {
 // conclude ends the cluster, writes the page and prints the result. cause is why the run has ended early, if it has.
 func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
-		r.record.fact("not met", strings.Join(uninjected, ", "))
+		r.record.addFact("not met", strings.Join(uninjected, ", "))
 	}
 	for _, line := range r.sizes.lines() {
-		r.record.fact("largest", line)
+		r.record.addFact("largest", line)
 	}
 	for _, j := range r.judges() { // at once, because coverage and evidence take their time
 		if !j.Passed {
-			r.say("FAILED: %s: %s", j.Name, j.Detail)
+			r.printf("FAILED: %s: %s", j.Name, j.Detail)
 		}
 	}
 	unentered, coverErr := r.readCoverage()
 	cause = errors.Join(cause, coverErr)
-	r.record.fact("machine", r.observer.machine())
+	r.record.addFact("machine", r.observer.machine())
 	page := report.Run{
 		Title: fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject), Seed: r.Seed, Command: r.command(), Length: time.Since(r.began),
 		Facts: r.record.summary(), LeftOut: r.leftOut, Judges: r.judges(), Faults: r.record.faults, Leaders: r.observer.history, Samples: &r.samples,

@@ -26,13 +26,13 @@ func (r *run) rot(ctx context.Context, x *activeFault) (err error) {
 	case schedule.CatalogFile:
 		r.exits.expect(n, x, wipeAndJoin, exitCorrupt)
 	}
-	r.exits.noteDamage(n)
-	x.healed = append(x.healed, r.load.DiskMayBeLost(n.ID))
+	r.exits.recordDamage(n)
+	x.onHealed = append(x.onHealed, r.load.DiskMayBeLost(n.ID))
 	x.detail, err = n.Disk.Rot(fileKinds[x.Variant], text)
-	if x.missed = errors.Is(err, disk.ErrNoFile); x.missed {
+	if x.noEffect = errors.Is(err, disk.ErrNoFile); x.noEffect {
 		return nil
 	}
-	x.then = func(ctx context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
 		if err := r.awaitRepair(ctx, x); err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (r *run) awaitRepair(ctx context.Context, x *activeFault) error {
 			wanted[n] = 1
 			continue
 		}
-		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d has metrics", n.ID), func(ctx context.Context) error {
+		err := r.eventually(ctx, judgeHealing, fmt.Sprintf("node %d has metrics", n.ID), func(ctx context.Context) error {
 			passes, err := n.Metric(ctx, scrubPasses)
 			wanted[n] = passes + 2
 			return errors.Join(err, r.restartIfDown(n))
@@ -78,7 +78,7 @@ const recordsPerReplica = 3
 // damageAll flips bits in every replica of the large keyspace, in other records at each. No file is intact then, and every record is
 // intact somewhere. The keyspace must come back by itself with all values and the same hash.
 func (r *run) damageAll(ctx context.Context, x *activeFault) error {
-	x.nodes = r.bulkHolders()
+	x.nodes = r.bulkReplicas()
 	before, err := r.hashBulk(ctx, x.nodes[0])
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 	if err := r.corruptRecords(x); err != nil {
 		return err
 	}
-	x.then = func(ctx context.Context) error {
+	x.afterStep = func(ctx context.Context) error {
 		if x.Variant == schedule.Running { // here clients meet the damage before the scrub does
 			if err := r.checkBulkEverywhere(ctx, judgeRepair); err != nil {
 				return err
@@ -115,7 +115,7 @@ func (r *run) damageAll(ctx context.Context, x *activeFault) error {
 	return r.restartLater(ctx, x)
 }
 
-// corruptRecords counts x as missed if some replica had none of its records in the file yet.
+// corruptRecords marks x as noEffect if some replica had none of its records in the file yet.
 func (r *run) corruptRecords(x *activeFault) error {
 	var damages []string
 	records := x.rand.Perm(len(r.bulk.written))
@@ -131,7 +131,7 @@ func (r *run) corruptRecords(x *activeFault) error {
 				return err
 			}
 		}
-		x.missed = x.missed || len(damages) == earlier
+		x.noEffect = x.noEffect || len(damages) == earlier
 	}
 	x.detail = strings.Join(damages, ", ")
 	return nil
@@ -139,14 +139,14 @@ func (r *run) corruptRecords(x *activeFault) error {
 
 // hashBulk returns a node's hash of the large keyspace at its last acknowledged write.
 func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ error) {
-	err := r.within(ctx, judgeRepair, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
+	err := r.eventually(ctx, judgeRepair, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
 		return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 			// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
 			if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true}); err != nil {
 				return err
 			}
-			answer, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: slices.Max(r.bulk.written)})
-			hash = answer.GetHash()
+			response, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{Revision: slices.Max(r.bulk.written)})
+			hash = response.GetHash()
 			return err
 		})
 	})

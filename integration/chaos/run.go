@@ -27,9 +27,9 @@ import (
 const (
 	judgeExits     judge.Name = "no node ends without a cause"
 	judgePanics    judge.Name = "no work panics"
-	judgeKept      judge.Name = "only damage costs a directory"
+	judgeDataKept  judge.Name = "only damage costs a directory"
 	judgeHealing   judge.Name = "the cluster heals in time"
-	judgeTruth     judge.Name = "status and health tell the truth"
+	judgeStatus    judge.Name = "status and health tell the truth"
 	judgeDiverged  judge.Name = "no replica diverges"
 	judgeFiles     judge.Name = "offline verify is clean"
 	judgeTenants   judge.Name = "keyspaces come and go whole"
@@ -76,7 +76,7 @@ type run struct {
 	loadFailed atomic.Bool
 
 	exits     exits
-	reviving  sync.Mutex
+	restartMu sync.Mutex
 	observer  observer
 	tenants   tenants
 	churn     churnWriter
@@ -107,19 +107,19 @@ func (r *run) execute(outer context.Context, isolation network.Isolation) (int, 
 	if err := r.setUp(ctx, isolation); err != nil {
 		return exitBroken, errors.Join(err, os.RemoveAll(r.dir))
 	}
-	r.when(ctx, r.board.Failed(), cancel)
+	r.onClose(ctx, r.board.Failed(), cancel)
 	err := r.drive(ctx)
 	cancel()
 	r.background.Wait()
 	if r.load != nil {
-		r.keepFaults(r.load.Violations())
+		r.keepViolations(r.load.Violations())
 		r.load.Close()
 	}
 	return r.conclude(err, outer.Err() != nil)
 }
 
-// when calls f once closed is closed, unless ctx ends before.
-func (r *run) when(ctx context.Context, closed <-chan struct{}, f func()) {
+// onClose calls f once closed is closed, unless ctx ends before.
+func (r *run) onClose(ctx context.Context, closed <-chan struct{}, f func()) {
 	r.background.Go(func() {
 		select {
 		case <-closed:
@@ -172,10 +172,10 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		}
 	}
 	cfg.Env = r.plantedEnv
-	cfg.Founder = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
-	if _, err := os.Stat(cfg.Founder.Path); err != nil {
+	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
+	if _, err := os.Stat(cfg.InitialProgram.Path); err != nil {
 		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool { return k == schedule.Upgrade })
-		cfg.Founder = cfg.Program
+		cfg.InitialProgram = cfg.Program
 	}
 	r.cluster, err = cluster.New(ctx, cfg)
 	return err
@@ -206,7 +206,7 @@ func (r *run) drive(ctx context.Context) error {
 		if !r.waitUntil(ctx, start.Add(s.At)) || time.Since(start) > r.Time {
 			break
 		}
-		if err := r.take(ctx, s); err != nil {
+		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
 		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" { // now the cluster takes every workload
@@ -280,7 +280,7 @@ func (r *run) startLoad(ctx context.Context) error {
 		}
 	}
 	// On a busy machine a request of the set-up can time out. With another seed, the next try meets nothing that is left over.
-	err := retry(ctx, r.heal, func(ctx context.Context) (err error) {
+	err := retry(ctx, r.healTimeout, func(ctx context.Context) (err error) {
 		cfg.Seed++
 		r.observer.forgetWrites()
 		r.load, err = load.Start(ctx, cfg)
@@ -289,7 +289,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.when(ctx, r.load.Failed(), func() {
+	r.onClose(ctx, r.load.Failed(), func() {
 		r.loadFailed.Store(ctx.Err() == nil)
 		r.fail()
 	})
@@ -308,7 +308,7 @@ func (r *run) sample(s load.Sample) {
 	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != history.OK}
 	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
 		op.Group = s.Group
-		r.observer.noteWrite(s)
+		r.observer.recordWrite(s)
 	}
 	r.samples.Add(op)
 }
@@ -318,8 +318,8 @@ func (r *run) finishLoad(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r.say("reading back, and judging the histories")
-	bounded, cancel := context.WithTimeout(ctx, max(finishTimeout, 3*r.heal))
+	r.printf("reading back, and judging the histories")
+	bounded, cancel := context.WithTimeout(ctx, max(finishTimeout, 3*r.healTimeout))
 	defer cancel()
 	results := r.load.Finish(bounded)
 	r.load.Close()
@@ -335,19 +335,19 @@ func (r *run) finishLoad(ctx context.Context) error {
 	return nil
 }
 
-// keepFaults keeps what a load has found that is abandoned before its end.
-func (r *run) keepFaults(faults []judge.Violation) {
-	for _, f := range faults {
+// keepViolations keeps what a load has found that is abandoned before its end.
+func (r *run) keepViolations(violations []judge.Violation) {
+	for _, f := range violations {
 		r.results = append(r.results, judge.Result{Judge: f.Judge, Rejected: 1, Violations: []judge.Violation{f}})
 	}
 }
 
-// within calls try until it succeeds, and counts that for a judge. If the time for healing passes first, the judge rejects.
-func (r *run) within(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
-	return r.withinLimit(ctx, r.heal, name, what, try)
+// eventually calls try until it succeeds, and counts that for a judge. If the time for healing passes first, the judge rejects.
+func (r *run) eventually(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
+	return r.eventuallyWithin(ctx, r.healTimeout, name, what, try)
 }
 
-func (r *run) withinLimit(ctx context.Context, limit time.Duration, name judge.Name, what string, try func(context.Context) error) error {
+func (r *run) eventuallyWithin(ctx context.Context, limit time.Duration, name judge.Name, what string, try func(context.Context) error) error {
 	err := retry(ctx, limit, try)
 	switch {
 	case ctx.Err() != nil:

@@ -57,16 +57,16 @@ type sizes struct {
 	largest [measures]int64
 }
 
-func (s *sizes) note(m measure, bytes int64) {
+func (s *sizes) observe(m measure, bytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.largest[m] = max(s.largest[m], bytes)
 }
 
-func (s *sizes) noteFiles(d *disk.Disk) {
-	s.note(fileSize, d.Largest(disk.Keyspace))
-	s.note(snapshotSize, d.Largest(disk.Snapshot))
-	s.note(logSize, d.Largest(disk.Log))
+func (s *sizes) observeFiles(d *disk.Disk) {
+	s.observe(fileSize, d.Largest(disk.Keyspace))
+	s.observe(snapshotSize, d.Largest(disk.Snapshot))
+	s.observe(logSize, d.Largest(disk.Log))
 }
 
 // lines gives each size with the thresholds that it has passed, and those that it has not.
@@ -103,7 +103,7 @@ func (r *run) judgeMemory(n *cluster.Node, u cluster.Usage) {
 	if n.Version() != "" {
 		return
 	}
-	r.sizes.note(memorySize, int64(u.MemoryMiB*(1<<20)))
+	r.sizes.observe(memorySize, int64(u.MemoryMiB*(1<<20)))
 	if r.board.Count(judgeMemory, 1); u.MemoryMiB > cluster.MemoryMiB*3/2 {
 		r.board.Reject(judgeMemory, "node %d holds %.0f MiB with --memory %dMiB", n.ID, u.MemoryMiB, cluster.MemoryMiB)
 	}

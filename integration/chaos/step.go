@@ -22,15 +22,15 @@ type activeFault struct {
 	nodes, others []*cluster.Node
 	rand          *rand.Rand
 	awaitReport   bool
-	// detail says what the fault did, for the report. missed is set if it found nothing to act on, and then it is not counted.
-	detail string
-	missed bool
-	// over is set when the fault has ended.
-	over atomic.Bool
-	// then, if set, runs when all faults of the step have ended.
-	then func(context.Context) error
-	// healed run when the cluster has healed from the step.
-	healed []func()
+	// detail says what the fault did, for the report. noEffect is set if it found nothing to act on, and then it is not counted.
+	detail   string
+	noEffect bool
+	// ended is set when the fault has ended.
+	ended atomic.Bool
+	// afterStep, if set, runs when all faults of the step have ended.
+	afterStep func(context.Context) error
+	// onHealed run when the cluster has healed from the step.
+	onHealed []func()
 }
 
 // injectors has for each kind the method that injects it, holds it and ends it. One that returns an error ends the run.
@@ -64,15 +64,15 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.BucketDown: (*run).takeBucketAway, schedule.BucketLoses: (*run).loseObjects, schedule.LargeWrite: (*run).writeLarge,
 }
 
-// take does one step, and returns when the cluster has healed from it.
-func (r *run) take(ctx context.Context, s schedule.Step) error {
+// runStep does one step, and returns when the cluster has healed from it.
+func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	rng := rand.New(rand.NewPCG(s.Seed, 0))
 	wake := func() {}
 	if s.Asleep {
 		wake = r.idleUntilAsleep(ctx, time.Duration(rng.IntN(5000))*time.Millisecond)
 	}
 	if s.SlowSyncs {
-		r.say("all syncs take %v", slowSync)
+		r.printf("all syncs take %v", slowSync)
 		r.setSyncTime(slowSync)
 		defer r.setSyncTime(0)
 	}
@@ -95,8 +95,8 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 	}
 	ended := time.Now()
 	for _, x := range active {
-		if x.then != nil {
-			if err := x.then(ctx); err != nil {
+		if x.afterStep != nil {
+			if err := x.afterStep(ctx); err != nil {
 				return err
 			}
 		}
@@ -105,13 +105,13 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 		return err
 	}
 	for _, x := range active {
-		for _, f := range x.healed {
+		for _, f := range x.onHealed {
 			f()
 		}
 	}
 	r.exits.forget()
 	r.record.healed(time.Since(ended))
-	r.note("healed after %.1f s", time.Since(ended).Seconds())
+	r.logf("healed after %.1f s", time.Since(ended).Seconds())
 	return r.checkTenants(ctx, onlyChanged)
 }
 
@@ -161,13 +161,13 @@ func (r *run) inject(ctx context.Context, x *activeFault) error {
 	if len(ids) > 0 {
 		line += " at " + strings.Trim(fmt.Sprint(ids), "[]")
 	}
-	r.say("%s", line)
+	r.printf("%s", line)
 	start := time.Since(r.began)
 	err := injectors[x.Kind](r, ctx, x)
-	x.over.Store(true)
+	x.ended.Store(true)
 	r.record.add(x, leads, start, time.Since(r.began))
 	if x.detail != "" {
-		r.note("%s: %s", line, x.detail)
+		r.logf("%s: %s", line, x.detail)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", line, err)
@@ -175,8 +175,8 @@ func (r *run) inject(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-// hold lets a fault act for its time, and with awaitReport, until status and health report it.
-func (r *run) hold(ctx context.Context, x *activeFault) error {
+// holdFault lets a fault act for its time, and with awaitReport, until status and health report it.
+func (r *run) holdFault(ctx context.Context, x *activeFault) error {
 	if !testbed.Sleep(ctx, x.For) {
 		return ctx.Err()
 	}
@@ -202,9 +202,9 @@ func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake fu
 		return nil
 	})
 	if err != nil {
-		r.say("the load has stopped, but %v", err)
+		r.printf("the load has stopped, but %v", err)
 	} else {
-		r.say("the groups sleep")
+		r.printf("the groups sleep")
 	}
 	r.record.count(schedule.Sleep, err != nil)
 	waiting, stop := context.WithTimeout(ctx, quiet)

@@ -59,7 +59,7 @@ func (t *tenants) newName() string {
 	return fmt.Sprint("tenant-", t.made)
 }
 
-func (t *tenants) note(name string, is presence) {
+func (t *tenants) setPresence(name string, is presence) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.list = slices.DeleteFunc(t.list, func(old *tenant) bool { return old.name == name })
@@ -112,7 +112,7 @@ func (r *run) fill(ctx context.Context, name string) error {
 		return err
 	})
 	if err == nil {
-		r.tenants.note(name, present)
+		r.tenants.setPresence(name, present)
 	}
 	return err
 }
@@ -120,7 +120,7 @@ func (r *run) fill(ctx context.Context, name string) error {
 // callKeyspace tries call at one node after the other.
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
 	turn := int(r.surveys.Load())
-	return r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
+	return r.eventually(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
 		if err := r.restartDue(); err != nil {
 			return err
 		}
@@ -160,7 +160,7 @@ func (r *run) deleteTenant(ctx context.Context, x *activeFault) error {
 		if err := r.retryCommand(ctx, "keyspace", "delete", name, "--yes"); err != nil {
 			return err
 		}
-		r.tenants.note(name, absent)
+		r.tenants.setPresence(name, absent)
 	}
 	return nil
 }
@@ -170,20 +170,20 @@ func (r *run) importTenant(ctx context.Context, x *activeFault) error {
 	return nil
 }
 
-// importAt tries one import, notes what its exit code promises, and says how it went.
+// importAt tries one import, records what its exit code promises, and says how it went.
 func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
-	ctx, cancel := context.WithTimeout(ctx, r.heal)
+	ctx, cancel := context.WithTimeout(ctx, r.healTimeout)
 	defer cancel()
 	name := r.tenants.newName()
 	err := r.cluster.Command(ctx, nodes, "keyspace", "import", name, r.exportPath())
 	switch testbed.ExitCode(err) {
 	case 0:
-		r.tenants.note(name, present)
+		r.tenants.setPresence(name, present)
 		return name
 	case exitUnknown, -1:
-		r.tenants.note(name, uncertain)
+		r.tenants.setPresence(name, uncertain)
 	default:
-		r.tenants.note(name, absent)
+		r.tenants.setPresence(name, absent)
 	}
 	return fmt.Sprintf("%s: %v", name, err)
 }
@@ -200,7 +200,7 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 		t.changed = false
 		listed := false
 		// A node's catalog may be a moment behind, so the check is retried.
-		err := r.within(ctx, judgeTenants, "the list of keyspaces fits the answers to the commands", func(ctx context.Context) error {
+		err := r.eventually(ctx, judgeTenants, "the list of keyspaces fits the answers to the commands", func(ctx context.Context) error {
 			status, err := r.survey(ctx, r.cluster.Members())
 			if err != nil {
 				return err
@@ -222,21 +222,21 @@ func (r *run) checkTenants(ctx context.Context, chosen func(*tenant) bool) error
 }
 
 func (r *run) checkKeys(ctx context.Context, name string) error {
-	var answer *pb.RangeResponse
+	var response *pb.RangeResponse
 	err := r.callKeyspace(ctx, name, func(ctx context.Context, kv pb.KVClient) (err error) {
-		answer, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		response, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	whole := len(answer.Kvs) == tenantKeys
-	for i, got := range answer.Kvs {
+	whole := len(response.Kvs) == tenantKeys
+	for i, got := range response.Kvs {
 		key, value := tenantPair(i)
 		whole = whole && bytes.Equal(got.Key, key) && bytes.Equal(got.Value, value)
 	}
 	if !whole {
-		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given", len(answer.Kvs), name, tenantKeys)
+		r.board.Reject(judgeTenants, "the %d keys of %s are not the %d that it was given", len(response.Kvs), name, tenantKeys)
 		return errRejected
 	}
 	return nil

@@ -104,7 +104,7 @@ func mustConnectWith(t *testing.T, settings clientv3.Config, c *rig.Cluster) *cl
 // admin runs a command of flotilla that must succeed, and returns what it printed.
 func admin(t *testing.T, c *rig.Cluster, args ...string) string {
 	t.Helper()
-	said, err := c.Admin(testContext(t), args...)
+	out, err := c.Admin(testContext(t), args...)
 	must(t, err)
-	return said
+	return out
 }

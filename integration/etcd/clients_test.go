@@ -100,8 +100,8 @@ func testElection(t *testing.T, a, b *clientv3.Client) {
 	}
 	must(t, recipe.Campaign(ctx, "first"))
 	observe("first")
-	var rival errgroup.Group
-	rival.Go(func() error {
+	var secondCandidate errgroup.Group
+	secondCandidate.Go(func() error {
 		_, err := service.Campaign(ctx, &electionpb.CampaignRequest{Name: name, Lease: lease, Value: []byte("second")})
 		return err
 	})
@@ -109,7 +109,7 @@ func testElection(t *testing.T, a, b *clientv3.Client) {
 	must(t, recipe.Proclaim(ctx, "still first"))
 	observe("still first")
 	must(t, recipe.Resign(ctx))
-	must(t, rival.Wait())
+	must(t, secondCandidate.Wait())
 	observe("second")
 }
 
@@ -247,7 +247,7 @@ func TestServicesSameAsEtcd(t *testing.T) {
 		call[*electionpb.ResignResponse](p, electionpb.Election_Resign_FullMethodName, &electionpb.ResignRequest{Leader: key})
 	}
 	for range 2 {
-		both(p, "a repeated claim keeps its place", func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
+		compareBoth(p, "a repeated claim keeps its place", func(ctx context.Context, s *side) (*electionpb.LeaderKey, error) {
 			won, err := electionpb.NewElectionClient(s.conn).Campaign(ctx, &electionpb.CampaignRequest{Name: name, Lease: 0xab})
 			return won.GetLeader(), err // the revisions diverge here: only a keyspace writes the key again
 		})

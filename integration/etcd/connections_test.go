@@ -23,21 +23,21 @@ func rawPost(path, body string, headers ...string) string {
 
 // exchange is the result of sending raw bytes on a new connection.
 type exchange struct {
-	Answers []webAnswer
+	Answers []httpResponse
 	// Usable says that the connection has served another request afterwards.
 	Usable bool
 }
 
 // exchange sends text, and reads the given number of answers.
 func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
-	conn := s.dialWeb(t)
+	conn := s.dialHTTP(t)
 	defer conn.Close()
 	must(t, errorOf(io.WriteString(conn, text)))
 	from, method := conn.answers, strings.Fields(text)[0]
 	for range answers {
 		r, err := http.ReadResponse(from, &http.Request{Method: method})
 		must(t, err)
-		a, err := s.readAnswer(r)
+		a, err := s.readResponse(r)
 		must(t, err)
 		e.Answers = append(e.Answers, a)
 	}
@@ -64,13 +64,13 @@ func TestConnectionsSameAsEtcd(t *testing.T) {
 
 func (p *pair) compareExchanges() {
 	const key = `{"key":"YQ=="}`
-	anyBody := func(a *webAnswer) { a.Body = nil }                 // a parser's message, or a version
-	anyType := func(a *webAnswer) { a.Header.Del("Content-Type") } // etcd calls its JSON plain text
-	alsoHead := func(a *webAnswer) { a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD")) }
+	anyBody := func(a *httpResponse) { a.Body = nil }                 // a parser's message, or a version
+	anyType := func(a *httpResponse) { a.Header.Del("Content-Type") } // etcd calls its JSON plain text
+	alsoHead := func(a *httpResponse) { a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD")) }
 	for _, c := range []struct {
 		name, text string
 		answers    int
-		normalize  func(*webAnswer)
+		normalize  func(*httpResponse)
 	}{
 		{"a put", rawPost("/v3/kv/put", key), 1, nil},
 		{"a refused put", rawPost("/v3/kv/put", `{}`), 1, nil},
@@ -105,7 +105,7 @@ func (p *pair) compareExchanges() {
 			c.normalize(&want.Answers[0])
 			c.normalize(&got.Answers[0])
 		}
-		p.same(c.name, want, got)
+		p.wantSame(c.name, want, got)
 	}
 }
 
@@ -118,7 +118,7 @@ func (p *pair) compareOddCalls() {
 		for _, s := range p.sides() {
 			codes = append(codes, status.Code(s.conn.Invoke(testContext(p.t), method, &pb.RangeRequest{}, &pb.RangeResponse{})).String())
 		}
-		p.same(method, codes[0], codes[1])
+		p.wantSame(method, codes[0], codes[1])
 	}
 	for _, pairs := range [][]string{
 		{rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader},
@@ -126,7 +126,7 @@ func (p *pair) compareOddCalls() {
 		{rpctypes.TokenFieldNameGRPC, "forged.1"},
 		{"traceparent", strings.Repeat("x", 8000)},
 	} {
-		both(p, pairs[0], func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
+		compareBoth(p, pairs[0], func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 			return pb.NewKVClient(s.conn).Range(metadata.AppendToOutgoingContext(ctx, pairs...), &pb.RangeRequest{Key: []byte("a")})
 		})
 	}
@@ -135,7 +135,7 @@ func (p *pair) compareOddCalls() {
 
 // compareHalfClosedStreams ends the client's half of two streams. A watch goes on, and a stream of keep-alives answers all and ends.
 func (p *pair) compareHalfClosedStreams() {
-	both(p, "a half-closed watch", func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+	compareBoth(p, "a half-closed watch", func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
 		w, err := openWatchStream(ctx, s.conn)
 		must(p.t, err)
 		defer w.close()
@@ -158,5 +158,5 @@ func (p *pair) compareHalfClosedStreams() {
 		}
 		transcripts[i] = append(transcripts[i], s.envelopeOf(stream))
 	}
-	p.same("half-closed keep-alives", transcripts[0], transcripts[1])
+	p.wantSame("half-closed keep-alives", transcripts[0], transcripts[1])
 }

@@ -26,11 +26,11 @@ var (
 	steps     = flag.Int("steps", 2000, "operations for each seed and setting")
 )
 
-// phases is the number of parts of a game. The client spends each at the next node, so it comes to each of four nodes twice.
+// phases is the number of parts of a random run. The client spends each at the next node, so it comes to each of four nodes twice.
 // Before every third part that node is restarted, after which its file answers in place of its memory.
 const phases = 8
 
-// setting is the cluster on which a game runs. Of four nodes, one has no replica. With users, Auth is switched on and off during the game.
+// setting is the cluster of a random run. Of four nodes, one has no replica. With users, Auth is switched on and off during the run.
 type setting struct {
 	nodes int
 	users bool
@@ -53,12 +53,12 @@ func TestSameAsEtcd(t *testing.T) {
 			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
 				t.Parallel()
 				random := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}
-				g := &game{pair: startPairOf(t, s.nodes, frequentSnapshots()...), random: random}
+				g := &randomRun{pair: startPairOf(t, s.nodes, frequentSnapshots()...), random: random}
 				if s.users {
 					g.startUsers()
 				}
 				for phase := range phases {
-					g.playPhase(phase)
+					g.runPhase(phase)
 				}
 				g.checkCoverage()
 			})
@@ -66,7 +66,7 @@ func TestSameAsEtcd(t *testing.T) {
 	}
 }
 
-func (g *game) playPhase(phase int) {
+func (g *randomRun) runPhase(phase int) {
 	g.moveTo(phase)
 	if phase%3 == 1 && (subject != rig.Etcd || g.users == nil) { // etcd forgets its tokens
 		g.restart(phase%2 == 0)
@@ -77,7 +77,7 @@ func (g *game) playPhase(phase int) {
 	for step := *steps * phase / phases; step < *steps*(phase+1)/phases; step++ {
 		g.where = fmt.Sprintf("step %d, revision %d, compacted %d: ", step, g.random.revision, g.random.compacted)
 		if g.users != nil {
-			g.stepAsSomebody()
+			g.stepAsRandomUser()
 		} else {
 			g.step()
 		}
@@ -88,13 +88,13 @@ func (g *game) playPhase(phase int) {
 	}
 }
 
-// game is the run of random operations for one seed.
-type game struct {
+// randomRun is the sequence of random operations for one seed.
+type randomRun struct {
 	*pair
 	random  *requests
 	watches map[int64]*pb.WatchCreateRequest
 	events  int
-	users   *users // nil in a game without any
+	users   *users // nil in a random run without any
 
 	phasesWithoutReplica int
 
@@ -106,7 +106,7 @@ type game struct {
 }
 
 // checkCoverage fails a run whose random operations did not cover the intended cases.
-func (g *game) checkCoverage() {
+func (g *randomRun) checkCoverage() {
 	g.t.Logf("revision %d, %d events, outcomes %#v", g.random.revision, g.events, g.outcomes)
 	for _, err := range []error{rpctypes.ErrEmptyKey, rpctypes.ErrKeyNotFound, rpctypes.ErrDuplicateKey, rpctypes.ErrCompacted, rpctypes.ErrFutureRev, rpctypes.ErrLeaseNotFound, rpctypes.ErrLeaseExist} {
 		if *steps >= 2000 && g.outcomes[err.Error()] == 0 {
@@ -120,16 +120,16 @@ func (g *game) checkCoverage() {
 		g.t.Error("the client never talked to a node without a replica")
 	}
 	if g.users != nil {
-		g.checkUsersReach()
+		g.checkUserCoverage()
 	}
 }
 
-func (g *game) step() {
+func (g *randomRun) step() {
 	switch r, n := g.random, g.random.IntN(200); {
 	case n < 110:
 		g.write()
 	case n < 150:
-		play[*pb.RangeResponse](g, pb.KV_Range_FullMethodName, "/v3/kv/range", r.anyRange())
+		compareCall[*pb.RangeResponse](g, pb.KV_Range_FullMethodName, "/v3/kv/range", r.anyRange())
 	case n < 162:
 		q := oneOf(r, r.plainRange, r.plainRange, r.anyRange)()
 		if q.SortOrder == pb.RangeRequest_NONE { // etcd would sort each chunk by the target, and so skip or repeat keys
@@ -151,8 +151,8 @@ func (g *game) step() {
 	}
 }
 
-// play compares a call, mostly over gRPC and else over the JSON gateway. It reports whether etcd accepted the call.
-func play[R proto.Message](g *game, method, path string, request proto.Message) bool {
+// compareCall compares a call, mostly over gRPC and else over the JSON gateway. It reports whether etcd accepted the call.
+func compareCall[R proto.Message](g *randomRun, method, path string, request proto.Message) bool {
 	if !g.random.oneIn(4) {
 		_, err := call[R](g.pair, method, request)
 		return err == nil
@@ -161,17 +161,17 @@ func play[R proto.Message](g *game, method, path string, request proto.Message) 
 }
 
 // json writes a request in one of the spellings that the gateway takes.
-func (g *game) json(request proto.Message) string {
+func (g *randomRun) json(request proto.Message) string {
 	body, err := protojson.MarshalOptions{UseProtoNames: g.random.oneIn(2), UseEnumNumbers: g.random.oneIn(2)}.Marshal(request)
 	must(g.t, err)
 	return string(body)
 }
 
 // compareState ends the run if the stores have diverged.
-func (g *game) compareState(after any) {
+func (g *randomRun) compareState(after any) {
 	defer g.actAs(rootUser)()
 	before := g.differences
-	all, err := both(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
+	all, err := compareBoth(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	})
 	if must(g.t, err); g.differences > before {
@@ -180,19 +180,19 @@ func (g *game) compareState(after any) {
 	g.random.revision = all.Header.Revision
 }
 
-func (g *game) write() {
+func (g *randomRun) write() {
 	var q proto.Message
 	before := g.random.revision
 	switch n := g.random.IntN(20); {
 	case n < 8:
 		q = g.random.put()
-		play[*pb.PutResponse](g, pb.KV_Put_FullMethodName, "/v3/kv/put", q)
+		compareCall[*pb.PutResponse](g, pb.KV_Put_FullMethodName, "/v3/kv/put", q)
 	case n < 9:
 		q = g.random.deleteRange()
-		play[*pb.DeleteRangeResponse](g, pb.KV_DeleteRange_FullMethodName, "/v3/kv/deleterange", q)
+		compareCall[*pb.DeleteRangeResponse](g, pb.KV_DeleteRange_FullMethodName, "/v3/kv/deleterange", q)
 	default:
 		q = g.random.txn(g.random.IntN(3))
-		play[*pb.TxnResponse](g, pb.KV_Txn_FullMethodName, "/v3/kv/txn", q)
+		compareCall[*pb.TxnResponse](g, pb.KV_Txn_FullMethodName, "/v3/kv/txn", q)
 	}
 	g.compareState(q)
 	if txn, ok := q.(*pb.TxnRequest); ok && g.random.revision > before && len(putsAfterDelete(txn)) > 0 {
@@ -200,41 +200,41 @@ func (g *game) write() {
 	}
 }
 
-func (g *game) lease() {
+func (g *randomRun) lease() {
 	switch id := g.random.lease(); g.random.IntN(8) {
 	case 0, 1, 2:
-		play[*pb.LeaseGrantResponse](g, pb.Lease_LeaseGrant_FullMethodName, "/v3/lease/grant", g.random.grant())
+		compareCall[*pb.LeaseGrantResponse](g, pb.Lease_LeaseGrant_FullMethodName, "/v3/lease/grant", g.random.grant())
 	case 3:
 		q := &pb.LeaseRevokeRequest{ID: id}
-		play[*pb.LeaseRevokeResponse](g, pb.Lease_LeaseRevoke_FullMethodName, "/v3/lease/revoke", q)
+		compareCall[*pb.LeaseRevokeResponse](g, pb.Lease_LeaseRevoke_FullMethodName, "/v3/lease/revoke", q)
 		g.compareState(q)
 	case 4:
-		play[*pb.LeaseKeepAliveResponse](g, pb.Lease_LeaseKeepAlive_FullMethodName, "/v3/lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
+		compareCall[*pb.LeaseKeepAliveResponse](g, pb.Lease_LeaseKeepAlive_FullMethodName, "/v3/lease/keepalive", &pb.LeaseKeepAliveRequest{ID: id})
 	case 5:
-		play[*pb.LeaseLeasesResponse](g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{})
+		compareCall[*pb.LeaseLeasesResponse](g, pb.Lease_LeaseLeases_FullMethodName, "/v3/lease/leases", &pb.LeaseLeasesRequest{})
 	default:
 		q := &pb.LeaseTimeToLiveRequest{ID: id, Keys: !g.random.oneIn(4)}
-		play[*pb.LeaseTimeToLiveResponse](g, pb.Lease_LeaseTimeToLive_FullMethodName, "/v3/lease/timetolive", q)
+		compareCall[*pb.LeaseTimeToLiveResponse](g, pb.Lease_LeaseTimeToLive_FullMethodName, "/v3/lease/timetolive", q)
 	}
 }
 
-func (g *game) compact() {
+func (g *randomRun) compact() {
 	g.compareEvents() // else it depends on timing whether a watch is overtaken
 	q := &pb.CompactionRequest{Revision: g.random.someRevision(), Physical: g.random.oneIn(2)}
 	if slices.Contains(g.fragile, q.Revision) {
 		return
 	}
-	if play[*pb.CompactionResponse](g, pb.KV_Compact_FullMethodName, "/v3/kv/compaction", q) {
+	if compareCall[*pb.CompactionResponse](g, pb.KV_Compact_FullMethodName, "/v3/kv/compaction", q) {
 		g.random.compacted, g.compactions, g.compactionPending = q.Revision, append(g.compactions, q.Revision), !q.Physical
 	}
 }
 
-func (g *game) hash() {
+func (g *randomRun) hash() {
 	q := &pb.HashKVRequest{Revision: rarely(g.random, 2, g.random.someRevision())}
 	if slices.Contains(g.compactions, q.Revision) { // etcd answers from a cache, with the hash from before that compaction
 		return
 	}
-	both(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
+	compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
 		h, err := pb.NewMaintenanceClient(s.conn).HashKV(ctx, q)
 		if err == nil && g.compactionPending {
 			h.Hash = 0
@@ -244,11 +244,11 @@ func (g *game) hash() {
 }
 
 // underAlarm raises NOSPACE by hand for a few operations.
-func (g *game) underAlarm() {
+func (g *randomRun) underAlarm() {
 	defer g.actAs(rootUser)() // of two reasons to refuse a put, etcd names the alarm and a keyspace the missing right
 	alarm := func(actions ...pb.AlarmRequest_AlarmAction) {
 		for _, action := range actions {
-			both(g.pair, action, func(ctx context.Context, s *side) (*pb.AlarmResponse, error) {
+			compareBoth(g.pair, action, func(ctx context.Context, s *side) (*pb.AlarmResponse, error) {
 				return pb.NewMaintenanceClient(s.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: s.member, Alarm: pb.AlarmType_NOSPACE})
 			})
 		}
@@ -261,14 +261,14 @@ func (g *game) underAlarm() {
 }
 
 // openWatches opens root's streams, with watch 0 on the whole history.
-func (g *game) openWatches() {
+func (g *randomRun) openWatches() {
 	defer g.actAs(rootUser)()
 	g.openStreams()
 	g.watch(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: g.random.compacted + 1, PrevKv: true})
 }
 
 // openStreams opens a stream of watches at each side. The stream keeps the login of g.caller, even after that has changed.
-func (g *game) openStreams() {
+func (g *randomRun) openStreams() {
 	for _, s := range g.sides() {
 		var err error
 		s.watches, err = openWatchStream(s.as(g.t.Context(), g.caller), s.conn)
@@ -277,7 +277,7 @@ func (g *game) openStreams() {
 	g.watches = map[int64]*pb.WatchCreateRequest{}
 }
 
-func (g *game) closeWatches() {
+func (g *randomRun) closeWatches() {
 	if len(g.watches) > 0 { // a stream without watches reports no progress
 		g.compareEvents()
 	}
@@ -288,16 +288,16 @@ func (g *game) closeWatches() {
 		headers = append(headers, header)
 		s.watches.close()
 	}
-	g.same("the header of a stream of watches", headers[0], headers[1])
+	g.wantSame("the header of a stream of watches", headers[0], headers[1])
 }
 
-func (g *game) control(q *pb.WatchRequest) *pb.WatchResponse {
-	answer, err := both(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) { return s.watches.control(ctx, q) })
+func (g *randomRun) control(q *pb.WatchRequest) *pb.WatchResponse {
+	answer, err := compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) { return s.watches.control(ctx, q) })
 	must(g.t, err)
 	return answer
 }
 
-func (g *game) watch(q *pb.WatchCreateRequest) {
+func (g *randomRun) watch(q *pb.WatchCreateRequest) {
 	switch created := g.control(createWatch(q)); {
 	case created.Canceled:
 	case q.StartRevision > 0 && q.StartRevision < g.random.compacted:
@@ -308,7 +308,7 @@ func (g *game) watch(q *pb.WatchCreateRequest) {
 	}
 }
 
-func (g *game) cancel() {
+func (g *randomRun) cancel() {
 	if id := oneOf(g.random, slices.Sorted(maps.Keys(g.watches))...); id != 0 {
 		g.compareEvents()
 		g.control(cancelWatch(id))
@@ -317,7 +317,7 @@ func (g *game) cancel() {
 }
 
 // compareEvents waits until every watch has caught up, and compares what each has received.
-func (g *game) compareEvents() {
+func (g *randomRun) compareEvents() {
 	defer g.actAs(rootUser)()
 	goal := g.random.revision + 1 // a late answer to an earlier progress request cannot name this one
 	for _, q := range g.watches {
@@ -328,11 +328,11 @@ func (g *game) compareEvents() {
 		must(g.t, err)
 		g.random.revision = put.Header.Revision
 	}
-	both(g.pair, askProgress, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+	compareBoth(g.pair, progressRequest, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
 		return s.watches.progress(ctx, g.random.revision)
 	})
 	for id, q := range g.watches {
-		all, _ := both(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
+		all, _ := compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.WatchResponse, error) {
 			r, firstBatch := s.watches.take(id)
 			if s.Server == rig.Etcd {
 				return r, rewatchFirstBatch(ctx, s.conn, q, r.Events[:firstBatch])
@@ -349,7 +349,7 @@ func (g *game) compareEvents() {
 // TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several messages.
 func TestLargeSameAsEtcd(t *testing.T) {
 	t.Parallel()
-	g := &game{pair: startPair(t), random: &requests{revision: 1}}
+	g := &randomRun{pair: startPair(t), random: &requests{revision: 1}}
 	g.openWatches()
 	g.watch(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
 	for batch := range 24 {

@@ -36,7 +36,7 @@ func TestEtcdctlSameAsEtcd(t *testing.T) {
 	compare := func(fails bool, lines ...string) {
 		for _, line := range lines {
 			want := transcript(t, p.etcd.Cluster, line)
-			if p.same(line, want, transcript(t, p.subject.Cluster, line)); strings.Contains(want, "exit status") != fails {
+			if p.wantSame(line, want, transcript(t, p.subject.Cluster, line)); strings.Contains(want, "exit status") != fails {
 				t.Errorf("%s at etcd: %s", line, want)
 			}
 		}

@@ -29,23 +29,23 @@ func request(ctx context.Context, m *rig.Member, method, path, body string) (*ht
 	return web.Do(q)
 }
 
-// webConn is one connection to the gateway. Go's client is no use for telling whether a server keeps connections: on a busy machine
+// httpConn is one connection to the gateway. Go's client is no use for telling whether a server keeps connections: on a busy machine
 // it gives some up by itself.
-type webConn struct {
+type httpConn struct {
 	net.Conn
 	answers *bufio.Reader
 }
 
-func (s *side) dialWeb(t *testing.T) *webConn {
+func (s *side) dialHTTP(t *testing.T) *httpConn {
 	conn, err := net.Dial("tcp", s.node.Addr)
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	must(t, conn.SetDeadline(time.Now().Add(rig.Timeout)))
-	return &webConn{conn, bufio.NewReader(conn)}
+	return &httpConn{conn, bufio.NewReader(conn)}
 }
 
 // send makes a request on conn with the caller's token, and reads the head of the answer.
-func (p *pair) send(s *side, conn *webConn, method, path, body string) (*http.Response, error) {
+func (p *pair) send(s *side, conn *httpConn, method, path, body string) (*http.Response, error) {
 	q, err := http.NewRequest(method, "http://"+s.node.Addr+path, strings.NewReader(body))
 	must(p.t, err)
 	if token := s.tokens[p.caller]; token != "" {
@@ -57,8 +57,8 @@ func (p *pair) send(s *side, conn *webConn, method, path, body string) (*http.Re
 	return http.ReadResponse(conn.answers, q)
 }
 
-// webAnswer is what a client of the gateway sees.
-type webAnswer struct {
+// httpResponse is what a client of the gateway sees.
+type httpResponse struct {
 	Status          int
 	Header, Trailer http.Header
 	Body            any
@@ -68,17 +68,17 @@ type webAnswer struct {
 
 // headOf describes an answer without its body. It leaves out the headers that depend on the time and on the length of ids,
 // those of CORS, which etcd allows and a keyspace refuses, and the content type of the call that etcd's gateway makes inside.
-func headOf(r *http.Response) webAnswer {
+func headOf(r *http.Response) httpResponse {
 	header := r.Header.Clone()
 	maps.DeleteFunc(header, func(name string, _ []string) bool {
 		return strings.HasPrefix(name, "Access-Control-") ||
 			slices.Contains([]string{"Date", "Content-Length", "X-Content-Type-Options", "Grpc-Metadata-Content-Type"}, name)
 	})
-	return webAnswer{Status: r.StatusCode, Header: header, Trailer: r.Trailer, Closes: r.Close}
+	return httpResponse{Status: r.StatusCode, Header: header, Trailer: r.Trailer, Closes: r.Close}
 }
 
-// readAnswer reads r to its end.
-func (s *side) readAnswer(r *http.Response) (webAnswer, error) {
+// readResponse reads r to its end.
+func (s *side) readResponse(r *http.Response) (httpResponse, error) {
 	defer r.Body.Close()
 	raw, err := io.ReadAll(r.Body)
 	a := headOf(r)
@@ -126,29 +126,29 @@ func (s *side) normalizeJSON(v any) any {
 	return v
 }
 
-func (p *pair) fetch(s *side, method, path, body string) webAnswer {
+func (p *pair) fetch(s *side, method, path, body string) httpResponse {
 	p.t.Helper()
 	if s.web == nil {
-		s.web = s.dialWeb(p.t)
+		s.web = s.dialHTTP(p.t)
 	}
 	r, err := p.send(s, s.web, method, path, body)
 	newConnection := err != nil
 	if newConnection {
-		s.web = s.dialWeb(p.t)
+		s.web = s.dialHTTP(p.t)
 		r, err = p.send(s, s.web, method, path, body)
 	}
 	must(p.t, err)
-	a, err := s.readAnswer(r)
+	a, err := s.readResponse(r)
 	must(p.t, err)
 	a.NewConnection = newConnection
 	return a
 }
 
 // post compares a call of the gateway, and returns etcd's answer.
-func (p *pair) post(path, body string) webAnswer {
+func (p *pair) post(path, body string) httpResponse {
 	p.t.Helper()
 	want := p.fetch(p.etcd, http.MethodPost, path, body)
-	p.same(path+" "+body, want, p.fetch(p.subject, http.MethodPost, path, body))
+	p.wantSame(path+" "+body, want, p.fetch(p.subject, http.MethodPost, path, body))
 	return want
 }
 
@@ -157,20 +157,20 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 	p.t.Helper()
 	var answers [2]*http.Response
 	var streams [2]*json.Decoder
-	conns := [2]*webConn{p.etcd.dialWeb(p.t), p.subject.dialWeb(p.t)}
+	conns := [2]*httpConn{p.etcd.dialHTTP(p.t), p.subject.dialHTTP(p.t)}
 	for i, s := range p.sides() {
 		r, err := p.send(s, conns[i], http.MethodPost, path, body)
 		must(p.t, err)
 		answers[i], streams[i] = r, json.NewDecoder(r.Body)
 	}
 	leave = func() { _, _ = conns[0].Close(), conns[1].Close() }
-	p.same(path+" "+body, headOf(answers[0]), headOf(answers[1]))
+	p.wantSame(path+" "+body, headOf(answers[0]), headOf(answers[1]))
 	return func() {
 		p.t.Helper()
 		var want, got any
 		must(p.t, streams[0].Decode(&want))
 		must(p.t, streams[1].Decode(&got))
-		p.same(path+" "+body, p.etcd.normalizeJSON(want), p.subject.normalizeJSON(got))
+		p.wantSame(path+" "+body, p.etcd.normalizeJSON(want), p.subject.normalizeJSON(got))
 	}, leave
 }
 
@@ -222,9 +222,9 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 	p.post("/v3/lock/unlock", `{"key":"bWUvOQ=="}`)
 	p.post("/v3/election/leader", `{"name":"bWU="}`)
 	p.post("/v3/lease/grant", `{"TTL":0,"ID":10}`)
-	p.same("/health", p.fetch(p.etcd, "GET", "/health", "").Body, p.fetch(p.subject, "GET", "/health", "").Body)
+	p.wantSame("/health", p.fetch(p.etcd, "GET", "/health", "").Body, p.fetch(p.subject, "GET", "/health", "").Body)
 	for _, q := range [][3]string{{"POST", "/v3/kv/put", `{"key":`}, {"POST", "/v3/kv/put", `{"key":"!"}`}, {"POST", "/v3/kv/none", `{}`}, {"GET", "/v3/kv/put", ``}} {
-		p.same(q, p.fetch(p.etcd, q[0], q[1], q[2]).Status, p.fetch(p.subject, q[0], q[1], q[2]).Status)
+		p.wantSame(q, p.fetch(p.etcd, q[0], q[1], q[2]).Status, p.fetch(p.subject, q[0], q[1], q[2]).Status)
 	}
 	p.checkDiscovery()
 }
@@ -232,10 +232,10 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 // checkDiscovery follows Patroni's first steps: the version chooses the paths, and the members' URLs replace the configured ones.
 func (p *pair) checkDiscovery() {
 	field := func(object any, name string) any { m, _ := object.(map[string]any); return m[name] }
-	p.same("/version", field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"), field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"))
+	p.wantSame("/version", field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"), field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"))
 	members, _ := field(p.fetch(p.subject, "POST", "/v3/cluster/member/list", "{}").Body, "members").([]any)
 	if len(members) != 1 {
 		p.t.Fatalf("members: %v", members)
 	}
-	p.same("clientURLs", []any{"http://" + p.subject.Members[0].Addr}, field(members[0], "clientURLs"))
+	p.wantSame("clientURLs", []any{"http://" + p.subject.Members[0].Addr}, field(members[0], "clientURLs"))
 }

@@ -144,7 +144,7 @@ func (l *load) judge(final *pb.RangeResponse) {
 	for log[len(log)-1].Kv.ModRevision > final.Header.Revision { // a lease has ended since
 		log = log[:len(log)-1]
 	}
-	must(l.t, log.Whole(final))
+	must(l.t, log.CheckComplete(final))
 	must(l.t, log.History(l.calls))
 	for _, w := range l.watches {
 		if err := log.Watch(w); err != nil {

@@ -207,7 +207,7 @@ func (l *load) watch(ctx context.Context) error {
 	go func() {
 		q := createWatch(&pb.WatchCreateRequest{Key: []byte(w.Prefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(w.Prefix)), StartRevision: w.Start})
 		for stream.Send(q) == nil && testbed.Sleep(ctx, rand.N(40*time.Millisecond)) {
-			q = askProgress
+			q = progressRequest
 		}
 	}()
 	for end := time.Now().Add(rand.N(2 * time.Second)); time.Now().Before(end); {

@@ -67,8 +67,8 @@ func (p *pair) moveTo(node int) {
 
 func (p *pair) sides() []*side { return []*side{p.etcd, p.subject} }
 
-// same reports a difference between etcd's answer and the subject's.
-func (p *pair) same(request, want, got any) {
+// wantSame reports a difference between etcd's answer and the subject's.
+func (p *pair) wantSame(request, want, got any) {
 	p.t.Helper()
 	diff := cmp.Diff(want, got)
 	if diff == "" {
@@ -80,8 +80,8 @@ func (p *pair) same(request, want, got any) {
 	}
 }
 
-// both compares what ask returns for the two sides, and returns etcd's answer.
-func both[R proto.Message](p *pair, request any, ask func(context.Context, *side) (R, error)) (R, error) {
+// compareBoth compares what ask returns for the two sides, and returns etcd's answer.
+func compareBoth[R proto.Message](p *pair, request any, ask func(context.Context, *side) (R, error)) (R, error) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), rig.Timeout)
 	defer cancel()
@@ -92,7 +92,7 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 		if p.vagueCodes && status.Code(wantErr) == codes.Unknown && gotErr != nil {
 			gotErr = status.Error(codes.Unknown, status.Convert(gotErr).Message())
 		}
-		p.same(request, fmt.Sprint(wantErr), fmt.Sprint(gotErr))
+		p.wantSame(request, fmt.Sprint(wantErr), fmt.Sprint(gotErr))
 		if ctx.Err() != nil || status.Code(wantErr) == codes.Unavailable || status.Code(gotErr) == codes.Unavailable {
 			p.t.Fatal("a server does not answer")
 		}
@@ -101,7 +101,7 @@ func both[R proto.Message](p *pair, request any, ask func(context.Context, *side
 	p.etcd.normalize(want)
 	p.subject.normalize(got)
 	if !proto.Equal(want, got) {
-		p.same(request, prototext.Format(want), prototext.Format(got))
+		p.wantSame(request, prototext.Format(want), prototext.Format(got))
 	}
 	return want, nil
 }
@@ -117,7 +117,7 @@ type envelope struct {
 func call[R proto.Message](p *pair, method string, request proto.Message) (R, error) {
 	p.t.Helper()
 	envelopes := map[*side]envelope{}
-	answer, err := both(p, request, func(ctx context.Context, s *side) (answer R, err error) {
+	answer, err := compareBoth(p, request, func(ctx context.Context, s *side) (answer R, err error) {
 		answer = answer.ProtoReflect().New().Interface().(R)
 		stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 		if err != nil {
@@ -136,7 +136,7 @@ func call[R proto.Message](p *pair, method string, request proto.Message) (R, er
 		}
 		return answer, err
 	})
-	p.same(request, envelopes[p.etcd], envelopes[p.subject])
+	p.wantSame(request, envelopes[p.etcd], envelopes[p.subject])
 	return answer, err
 }
 

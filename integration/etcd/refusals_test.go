@@ -23,7 +23,7 @@ var agedTokens = flag.Bool("aged-tokens", false, "let TestRefusalsSameAsEtcd wai
 func TestRefusalsSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
-	g := &game{pair: startPair(t), random: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
+	g := &randomRun{pair: startPair(t), random: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
 	if *agedTokens {
 		g.etcd.node.AddFlags("--auth-token-ttl", "300")
 		g.restartEtcd()
@@ -48,7 +48,7 @@ func TestRefusalsSameAsEtcd(t *testing.T) {
 }
 
 // compareRefusals makes calls of each service as user, who is refused a read for the reason why.
-func (g *game) compareRefusals(user string, why error) {
+func (g *randomRun) compareRefusals(user string, why error) {
 	defer g.actAs(user)()
 	read := &pb.RangeRequest{Key: []byte("z")}
 	if _, err := call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, read); fmt.Sprint(rpctypes.Error(err)) != why.Error() {
@@ -74,7 +74,7 @@ func (g *game) compareRefusals(user string, why error) {
 	}
 	_, _ = call[*pb.LeaseKeepAliveResponse](g.pair, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: 7})
 	create := createWatch(&pb.WatchCreateRequest{Key: read.Key})
-	_, _ = both(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
+	_, _ = compareBoth(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
 		w, err := openWatchStream(ctx, s.conn)
 		for i := 0; i < 2 && err == nil; i++ { // the stream outlasts a refusal
 			if r, err = w.control(ctx, create); err == nil {

@@ -21,7 +21,7 @@ type side struct {
 	member      uint64 // the id of node
 	conn        *grpc.ClientConn
 	dialledFrom string // the client's address in the last call over conn
-	web         *webConn
+	web         *httpConn
 	watches     *watchStream
 	// tokens has the last token of each user, which may have become invalid since. issued is the token in the last answer that had one.
 	tokens map[string]string
@@ -81,7 +81,7 @@ func (s *side) hasReplica(t *testing.T) bool {
 	return len(files) > 0
 }
 
-// compareMember checks at both sides what blur hides: the ids and terms in headers are those that Status and MemberList name.
+// compareMember checks at both sides what normalize removes: the ids and terms in headers are those that Status and MemberList name.
 // It tries again because a node may be between two terms.
 func (p *pair) compareMember() {
 	for _, s := range p.sides() {

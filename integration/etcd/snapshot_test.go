@@ -89,9 +89,9 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 	etcd, fleet, dir := startOne(t, rig.Etcd), startOne(t, rig.Flotilla), t.TempDir()
 	member, in, out := etcd.Members[0], filepath.Join(dir, "in"), filepath.Join(dir, "out")
 	admin := func(args ...string) string {
-		said, err := fleet.Admin(testContext(t), append([]string{"keyspace"}, args...)...)
+		out, err := fleet.Admin(testContext(t), append([]string{"keyspace"}, args...)...)
 		must(t, err)
-		return said
+		return out
 	}
 	if name != "empty" {
 		writeHistory(t, connect(t, rig.Default, member.Addr))

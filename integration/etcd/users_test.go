@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// The callers of a game with users. The forger has a token that no server has issued, and nobody has none.
+// The callers of a random run with users. The forger has a token that no server has issued, and nobody has none.
 const (
 	rootUser = "root"
 	forger   = "forger"
@@ -43,7 +43,7 @@ var (
 	}
 )
 
-// users is what a game knows of the Auth store.
+// users is what a random run knows of the Auth store.
 type users struct {
 	enabled   bool
 	passwords map[string]string
@@ -51,13 +51,13 @@ type users struct {
 	stepsOn, stepsOff, writes int
 }
 
-// playAuth compares a call of the Auth service, given the name of its method and its path below /v3/auth/.
-func playAuth[R proto.Message](g *game, method, path string, request proto.Message) bool {
-	return play[R](g, "/etcdserverpb.Auth/"+method, "/v3/auth/"+path, request)
+// compareAuthCall compares a call of the Auth service, given the name of its method and its path below /v3/auth/.
+func compareAuthCall[R proto.Message](g *randomRun, method, path string, request proto.Message) bool {
+	return compareCall[R](g, "/etcdserverpb.Auth/"+method, "/v3/auth/"+path, request)
 }
 
 // startUsers makes users with differing rights, and switches Auth on.
-func (g *game) startUsers() {
+func (g *randomRun) startUsers() {
 	g.users = &users{passwords: map[string]string{}}
 	for _, s := range g.sides() {
 		s.tokens[forger] = "forged.1"
@@ -68,11 +68,11 @@ func (g *game) startUsers() {
 }
 
 // restoreUsers undoes enough of the random changes that Auth is on, and that every user exists, may do something, and has a token.
-func (g *game) restoreUsers() {
+func (g *randomRun) restoreUsers() {
 	g.restoreUser(rootUser, rootUser)
 	for i, user := range ordinaryUsers {
 		role := ordinaryRoles[i]
-		playAuth[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
+		compareAuthCall[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
 		g.grantPermission(role, authpb.Permission_READWRITE, grantable[[]int{0, 2, 6}[i]])
 		g.restoreUser(user, role)
 	}
@@ -82,7 +82,7 @@ func (g *game) restoreUsers() {
 	}
 }
 
-func (g *game) restoreUser(user, role string) {
+func (g *randomRun) restoreUser(user, role string) {
 	if _, exists := g.users.passwords[user]; !exists {
 		g.addUser(user, false)
 		g.changePassword(user, true)
@@ -90,8 +90,8 @@ func (g *game) restoreUser(user, role string) {
 	g.grantRole(user, role)
 }
 
-// stepAsSomebody is a step of a game with users.
-func (g *game) stepAsSomebody() {
+// stepAsRandomUser is a step of a random run with users.
+func (g *randomRun) stepAsRandomUser() {
 	r, u := g.random, g.users
 	if r.oneIn(50) {
 		g.changeUsers()
@@ -118,21 +118,21 @@ func (g *game) stepAsSomebody() {
 	}
 }
 
-func (g *game) someCaller() string {
+func (g *randomRun) someCaller() string {
 	if g.random.oneIn(4) {
 		return oneOf(g.random, rootUser, rootUser, rootUser, nobody, forger)
 	}
 	return oneOf(g.random, ordinaryUsers...)
 }
 
-func (g *game) someUser() string {
+func (g *randomRun) someUser() string {
 	if g.random.oneIn(5) {
 		return oneOf(g.random, rootUser, rootUser, "", "unknown")
 	}
 	return oneOf(g.random, ordinaryUsers...)
 }
 
-func (g *game) someRole() string {
+func (g *randomRun) someRole() string {
 	if g.random.oneIn(6) {
 		return oneOf(g.random, rootUser, rootUser, "", "unknown")
 	}
@@ -140,7 +140,7 @@ func (g *game) someRole() string {
 }
 
 // changeUsers plays a run of random changes. Root's watches are closed meanwhile, since root may get a new token.
-func (g *game) changeUsers() {
+func (g *randomRun) changeUsers() {
 	g.closeWatches()
 	if !g.users.enabled && g.random.oneIn(2) || g.random.oneIn(6) {
 		g.restoreUsers()
@@ -159,62 +159,62 @@ func (g *game) changeUsers() {
 	g.openWatches()
 }
 
-func (g *game) changeAuth() {
+func (g *randomRun) changeAuth() {
 	r, user, role, span := g.random, g.someUser(), g.someRole(), oneOf(g.random, grantable...)
 	switch n := r.IntN(100); {
 	case n < 25:
 		g.grantPermission(role, authpb.Permission_Type(r.enum(3)), span)
 	case n < 40:
 		q := &pb.AuthRoleRevokePermissionRequest{Role: role, Key: []byte(span[0]), RangeEnd: []byte(span[1])}
-		playAuth[*pb.AuthRoleRevokePermissionResponse](g, "RoleRevokePermission", "role/revoke", q)
+		compareAuthCall[*pb.AuthRoleRevokePermissionResponse](g, "RoleRevokePermission", "role/revoke", q)
 	case n < 54:
 		g.grantRole(user, role)
 	case n < 66:
-		playAuth[*pb.AuthUserRevokeRoleResponse](g, "UserRevokeRole", "user/revoke", &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
+		compareAuthCall[*pb.AuthUserRevokeRoleResponse](g, "UserRevokeRole", "user/revoke", &pb.AuthUserRevokeRoleRequest{Name: user, Role: role})
 	case n < 74:
-		playAuth[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
+		compareAuthCall[*pb.AuthRoleAddResponse](g, "RoleAdd", "role/add", &pb.AuthRoleAddRequest{Name: role})
 	case n < 78:
-		playAuth[*pb.AuthRoleDeleteResponse](g, "RoleDelete", "role/delete", &pb.AuthRoleDeleteRequest{Role: role})
+		compareAuthCall[*pb.AuthRoleDeleteResponse](g, "RoleDelete", "role/delete", &pb.AuthRoleDeleteRequest{Role: role})
 	case n < 83:
 		g.addUser(user, user != rootUser && r.oneIn(2))
 	case n < 87:
-		if playAuth[*pb.AuthUserDeleteResponse](g, "UserDelete", "user/delete", &pb.AuthUserDeleteRequest{Name: user}) {
+		if compareAuthCall[*pb.AuthUserDeleteResponse](g, "UserDelete", "user/delete", &pb.AuthUserDeleteRequest{Name: user}) {
 			delete(g.users.passwords, user)
 		}
 	case n < 93:
 		g.changePassword(user, !r.oneIn(4))
 	case n < 95:
-		playAuth[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", &pb.AuthRoleGrantPermissionRequest{Name: role})
+		compareAuthCall[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", &pb.AuthRoleGrantPermissionRequest{Name: role})
 	case n < 98:
 		g.enable()
 	default:
-		if playAuth[*pb.AuthDisableResponse](g, "AuthDisable", "disable", &pb.AuthDisableRequest{}) {
+		if compareAuthCall[*pb.AuthDisableResponse](g, "AuthDisable", "disable", &pb.AuthDisableRequest{}) {
 			g.users.enabled = false
 		}
 	}
 }
 
-func (g *game) enable() {
-	if playAuth[*pb.AuthEnableResponse](g, "AuthEnable", "enable", &pb.AuthEnableRequest{}) && !g.users.enabled {
+func (g *randomRun) enable() {
+	if compareAuthCall[*pb.AuthEnableResponse](g, "AuthEnable", "enable", &pb.AuthEnableRequest{}) && !g.users.enabled {
 		g.users.enabled = true
 		g.loginRoot()
 	}
 }
 
-// loginRoot replaces a token that has become invalid. The game needs root to compare the stores.
-func (g *game) loginRoot() {
+// loginRoot replaces a token that has become invalid. The random run needs root to compare the stores.
+func (g *randomRun) loginRoot() {
 	if !g.login(rootUser, g.users.passwords[rootUser]) {
 		g.t.Fatal(g.where, "root cannot log in")
 	}
 }
 
 // login sends no token, like etcd's client.
-func (g *game) login(user, password string) bool {
+func (g *randomRun) login(user, password string) bool {
 	if len(g.users.passwords) == 0 { // a keyspace without users gives everybody a token
 		return false
 	}
 	defer g.actAs(nobody)()
-	ok := playAuth[*pb.AuthenticateResponse](g, "Authenticate", "authenticate", &pb.AuthenticateRequest{Name: user, Password: password})
+	ok := compareAuthCall[*pb.AuthenticateResponse](g, "Authenticate", "authenticate", &pb.AuthenticateRequest{Name: user, Password: password})
 	for _, s := range g.sides() {
 		if ok {
 			s.tokens[user] = s.issued
@@ -223,22 +223,22 @@ func (g *game) login(user, password string) bool {
 	return ok
 }
 
-func (g *game) somePassword() string {
+func (g *randomRun) somePassword() string {
 	return oneOf(g.random, "secret", "pässword", strings.Repeat("x", 72))
 }
 
-func (g *game) addUser(user string, noPassword bool) {
+func (g *randomRun) addUser(user string, noPassword bool) {
 	q := &pb.AuthUserAddRequest{Name: user, Password: g.somePassword()}
 	if noPassword || g.random.oneIn(2) {
 		q.Options = &authpb.UserAddOptions{NoPassword: noPassword}
 	}
-	if playAuth[*pb.AuthUserAddResponse](g, "UserAdd", "user/add", q) {
+	if compareAuthCall[*pb.AuthUserAddResponse](g, "UserAdd", "user/add", q) {
 		g.users.passwords[user] = q.Password
 	}
 }
 
-// changePassword sends the password or its hash. The hash has the minimum cost, which keeps the game's many logins quick.
-func (g *game) changePassword(user string, hashed bool) {
+// changePassword sends the password or its hash. The hash has the minimum cost, which keeps the random run's many logins quick.
+func (g *randomRun) changePassword(user string, hashed bool) {
 	password := g.somePassword()
 	q := &pb.AuthUserChangePasswordRequest{Name: user, Password: password}
 	if hashed {
@@ -246,7 +246,7 @@ func (g *game) changePassword(user string, hashed bool) {
 		must(g.t, err)
 		q.Password, q.HashedPassword = "", base64.StdEncoding.EncodeToString(hash)
 	}
-	if !playAuth[*pb.AuthUserChangePasswordResponse](g, "UserChangePassword", "user/changepw", q) {
+	if !compareAuthCall[*pb.AuthUserChangePasswordResponse](g, "UserChangePassword", "user/changepw", q) {
 		return
 	}
 	if g.users.passwords[user] = password; user == rootUser && g.users.enabled {
@@ -254,31 +254,31 @@ func (g *game) changePassword(user string, hashed bool) {
 	}
 }
 
-func (g *game) grantRole(user, role string) {
-	playAuth[*pb.AuthUserGrantRoleResponse](g, "UserGrantRole", "user/grant", &pb.AuthUserGrantRoleRequest{User: user, Role: role})
+func (g *randomRun) grantRole(user, role string) {
+	compareAuthCall[*pb.AuthUserGrantRoleResponse](g, "UserGrantRole", "user/grant", &pb.AuthUserGrantRoleRequest{User: user, Role: role})
 }
 
-func (g *game) grantPermission(role string, right authpb.Permission_Type, span [2]string) {
+func (g *randomRun) grantPermission(role string, right authpb.Permission_Type, span [2]string) {
 	q := &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: right, Key: []byte(span[0]), RangeEnd: []byte(span[1])}}
-	playAuth[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", q)
+	compareAuthCall[*pb.AuthRoleGrantPermissionResponse](g, "RoleGrantPermission", "role/grant", q)
 }
 
-func (g *game) authStatus() {
-	playAuth[*pb.AuthStatusResponse](g, "AuthStatus", "status", &pb.AuthStatusRequest{})
+func (g *randomRun) authStatus() {
+	compareAuthCall[*pb.AuthStatusResponse](g, "AuthStatus", "status", &pb.AuthStatusRequest{})
 }
 
 // askAuth plays a call of the Auth service that changes nothing.
-func (g *game) askAuth() {
+func (g *randomRun) askAuth() {
 	switch g.random.IntN(10) {
 	case 0, 1, 2:
 		// Etcd would take a caller without a login for the user with the empty name, who asks about itself.
-		playAuth[*pb.AuthUserGetResponse](g, "UserGet", "user/get", &pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")})
+		compareAuthCall[*pb.AuthUserGetResponse](g, "UserGet", "user/get", &pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")})
 	case 3, 4, 5:
-		playAuth[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.someRole()})
+		compareAuthCall[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.someRole()})
 	case 6:
-		playAuth[*pb.AuthUserListResponse](g, "UserList", "user/list", &pb.AuthUserListRequest{})
+		compareAuthCall[*pb.AuthUserListResponse](g, "UserList", "user/list", &pb.AuthUserListRequest{})
 	case 7:
-		playAuth[*pb.AuthRoleListResponse](g, "RoleList", "role/list", &pb.AuthRoleListRequest{})
+		compareAuthCall[*pb.AuthRoleListResponse](g, "RoleList", "role/list", &pb.AuthRoleListRequest{})
 	case 8:
 		g.authStatus()
 	default:
@@ -287,14 +287,14 @@ func (g *game) askAuth() {
 }
 
 // askMaintenance compares who may make the calls whose answers differ between any two servers.
-func (g *game) askMaintenance() {
+func (g *randomRun) askMaintenance() {
 	method := oneOf(g.random, pb.Maintenance_Status_FullMethodName, pb.Maintenance_Hash_FullMethodName, pb.Maintenance_Alarm_FullMethodName,
 		pb.Maintenance_Snapshot_FullMethodName, pb.Maintenance_Defragment_FullMethodName, pb.Cluster_MemberList_FullMethodName)
 	var request proto.Message = &emptypb.Empty{}
 	if method == pb.Cluster_MemberList_FullMethodName { // a keyspace asks for no login before any other list of members
 		request = &pb.MemberListRequest{Linearizable: true}
 	}
-	both(g.pair, method, func(ctx context.Context, s *side) (*emptypb.Empty, error) {
+	compareBoth(g.pair, method, func(ctx context.Context, s *side) (*emptypb.Empty, error) {
 		stream, err := s.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, method)
 		if err != nil {
 			return nil, err
@@ -310,7 +310,7 @@ func (g *game) askMaintenance() {
 }
 
 // watchAsCaller sets root's streams aside, and watches a few writes on streams of the caller.
-func (g *game) watchAsCaller() {
+func (g *randomRun) watchAsCaller() {
 	etcd, subject, watches := g.etcd.watches, g.subject.watches, g.watches
 	g.openStreams()
 	for range 4 {
@@ -325,13 +325,13 @@ func (g *game) watchAsCaller() {
 }
 
 // watchOverJSON compares whether the gateway lets the caller watch.
-func (g *game) watchOverJSON() {
+func (g *randomRun) watchOverJSON() {
 	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.random.watch())))
 	created()
 	leave()
 }
 
-func (g *game) checkUsersReach() {
+func (g *randomRun) checkUserCoverage() {
 	u := g.users
 	g.t.Logf("%d steps with Auth on and %d with it off; %d writes of ordinary users", u.stepsOn, u.stepsOff, u.writes)
 	if *steps < 2000 {

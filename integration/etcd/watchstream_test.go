@@ -24,7 +24,7 @@ func cancelWatch(id int64) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}
 }
 
-var askProgress = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+var progressRequest = &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
 
 // watchStream collects the events of a stream by watch. How a server spreads them over messages is left out.
 type watchStream struct {
@@ -78,7 +78,7 @@ func (w *watchStream) await(ctx context.Context, tick <-chan time.Time, wanted f
 				w.events[r.WatchId] = &pb.WatchResponse{Events: append(w.events[r.WatchId].GetEvents(), r.Events...)}
 			}
 		case <-tick:
-			if err := w.stream.Send(askProgress); err != nil {
+			if err := w.stream.Send(progressRequest); err != nil {
 				return nil, err
 			}
 		case <-ctx.Done():

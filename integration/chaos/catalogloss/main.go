@@ -72,7 +72,7 @@ func run(o options, isolation network.Isolation) (err error) {
 	defer fabric.Close()
 	s := &scenario{options: o, bucket: filepath.Join(dir, "bucket")}
 	s.cluster, err = cluster.New(ctx, cluster.Config{
-		Dir: dir, LogDir: filepath.Join(dir, "logs"), Program: cluster.Program{Path: program}, Founder: cluster.Program{Path: program},
+		Dir: dir, LogDir: filepath.Join(dir, "logs"), Program: cluster.Program{Path: program}, InitialProgram: cluster.Program{Path: program},
 		Nodes: o.nodes, Replication: 3, Network: fabric, Disk: disk.Plain, Defaults: true,
 		Exited: s.exited,
 	})
@@ -85,8 +85,8 @@ func run(o options, isolation network.Isolation) (err error) {
 	for _, t := range s.tenants {
 		_ = t.client.Close() // nothing is under way
 	}
-	s.figures.print(os.Stdout)
-	if err = errors.Join(err, s.figures.result(o), s.cluster.Close()); err != nil {
+	s.stats.print(os.Stdout)
+	if err = errors.Join(err, s.stats.result(o), s.cluster.Close()); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

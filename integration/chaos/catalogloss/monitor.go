@@ -14,8 +14,8 @@ import (
 // pollInterval is the time between two polls of the bucket or of a node. A figure may be too low by about that much.
 const pollInterval = 500 * time.Millisecond
 
-// expect says which nodes are up. It is called before nodes are stopped, and as soon as started ones listen.
-func (s *scenario) expect(up []*cluster.Node) {
+// expectUp says which nodes are up. It is called before nodes are stopped, and as soon as started ones listen.
+func (s *scenario) expectUp(up []*cluster.Node) {
 	s.up.Store(&up)
 	for _, t := range s.tenants {
 		t.mu.Lock()
@@ -37,17 +37,17 @@ func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 		if ctx.Err() != nil {
 			return
 		}
-		s.figures.reject(err)
+		s.stats.fail(err)
 		shipped := map[string]int64{}
 		for _, span := range spans {
 			shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
 		}
 		for _, t := range s.tenants {
 			gap, lag, age := t.delays(now, shipped[t.name])
-			s.figures.update(func(p *phase) {
-				p.gap.note(gap, t.name)
-				p.lag.note(lag, t.name)
-				p.age.note(age, t.name)
+			s.stats.update(func(p *phase) {
+				p.gap.observe(gap, t.name)
+				p.lag.observe(lag, t.name)
+				p.age.observe(age, t.name)
 			})
 		}
 	}
@@ -60,7 +60,7 @@ func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
 			lastReady = time.Now()
 			continue
 		}
-		s.figures.update(func(p *phase) { p.unready.note(time.Since(lastReady), fmt.Sprint("node ", n.ID)) })
+		s.stats.update(func(p *phase) { p.unready.observe(time.Since(lastReady), fmt.Sprint("node ", n.ID)) })
 	}
 }
 
@@ -71,8 +71,8 @@ const exitRemoved = 10
 func (s *scenario) exited(n *cluster.Node, exit testbed.Exit) {
 	report := fmt.Errorf("node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
 	if up := s.up.Load(); up != nil && !slices.Contains(*up, n) && exit.Code == exitRemoved {
-		say("%v", report)
+		logf("%v", report)
 	} else {
-		s.figures.reject(report)
+		s.stats.fail(report)
 	}
 }

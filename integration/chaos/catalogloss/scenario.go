@@ -24,19 +24,19 @@ type scenario struct {
 	options
 	cluster *cluster.Cluster
 	bucket  string
-	figures figures
+	stats   stats
 
 	gone, survivors []*cluster.Node
 	up              atomic.Pointer[[]*cluster.Node]
-	// kept are the tenants that have a majority among the survivors, and lost are the others.
-	tenants, kept, lost []*tenant
+	// withQuorum are the tenants that have a majority among the survivors, and withoutQuorum are the others.
+	tenants, withQuorum, withoutQuorum []*tenant
 
 	background sync.WaitGroup
 }
 
-// runPhases returns an error if the run cannot go on. Other faults go to the figures.
+// runPhases returns an error if the run cannot go on. Other failures go to the stats.
 func (s *scenario) runPhases(ctx context.Context) error {
-	for _, part := range []func(context.Context) error{s.found, s.startClients, s.startMonitors, s.outage, s.recoverCatalog, s.bringBack} {
+	for _, part := range []func(context.Context) error{s.bootstrap, s.startClients, s.startMonitors, s.outage, s.recoverCatalog, s.restartDeadNodes} {
 		if err := part(ctx); err != nil {
 			return err
 		}
@@ -59,7 +59,7 @@ func (s *scenario) retry(ctx context.Context, what string, try func(context.Cont
 	}
 }
 
-// retryForEach stops at the first of the tenants for which insist fails.
+// retryForEach stops at the first of the tenants for which retry fails.
 func (s *scenario) retryForEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
 	for _, t := range tenants {
 		if err := s.retry(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) }); err != nil {
@@ -71,14 +71,14 @@ func (s *scenario) retryForEach(ctx context.Context, tenants []*tenant, what str
 
 func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
 
-// found starts the cluster with its keyspaces and its backup, and chooses the nodes that will die. The leader of group 0 is among them.
-func (s *scenario) found(ctx context.Context) error {
+// bootstrap starts the cluster with its keyspaces and its backup, and chooses the nodes that will die. The leader of group 0 is among them.
+func (s *scenario) bootstrap(ctx context.Context) error {
 	all := s.cluster.Members()
 	if err := cluster.Start(all...); err != nil {
 		return err
 	}
 	for _, n := range all {
-		if err := s.retry(ctx, "found the cluster", n.Whole); err != nil {
+		if err := s.retry(ctx, "found the cluster", n.RollingRestartSafe); err != nil {
 			return err
 		}
 	}
@@ -114,14 +114,14 @@ func (s *scenario) found(ctx context.Context) error {
 // startClients gives each keyspace a client at two survivors, whether those have its replicas or not.
 func (s *scenario) startClients(ctx context.Context) (err error) {
 	for i := range s.keyspaces {
-		t := &tenant{name: tenantName(i), figures: &s.figures}
+		t := &tenant{name: tenantName(i), stats: &s.stats}
 		at := []*cluster.Node{s.survivors[i%len(s.survivors)], s.survivors[(i+1)%len(s.survivors)]}
 		if t.client, err = s.cluster.Connect(at, t.name, "", ""); err != nil {
 			return err
 		}
 		s.tenants = append(s.tenants, t)
 		err = s.retry(ctx, "take a lease in "+t.name, func(ctx context.Context) (err error) {
-			t.lease, err = t.putLeased(ctx, heldKey, heldSeconds)
+			t.lease, err = t.putLeased(ctx, renewedKey, renewedSeconds)
 			return err
 		})
 		if err != nil {
@@ -142,8 +142,8 @@ func (s *scenario) startMonitors(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.expect(s.cluster.Members())
-	s.figures.begin("all nodes run", someMayFail)
+	s.expectUp(s.cluster.Members())
+	s.stats.begin("all nodes run", someMayFail)
 	s.background.Go(func() { s.followTenants(ctx, reader) })
 	for _, n := range s.survivors {
 		s.background.Go(func() { s.followReadiness(ctx, n) })
@@ -155,22 +155,22 @@ func (s *scenario) startMonitors(ctx context.Context) error {
 // settle lets the clients work for so long that a backup which has stopped would miss its bound.
 func (s *scenario) settle(ctx context.Context) { testbed.Sleep(ctx, s.pace+s.lag+2*pollInterval) }
 
-// learnGroups waits until no keyspace moves, and notes which will keep their majority.
+// learnGroups waits until no keyspace moves, and records which will keep their majority.
 func (s *scenario) learnGroups(ctx context.Context) error {
 	return s.retry(ctx, "wait for the replicas", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
 		if err != nil {
 			return err
 		}
-		s.kept, s.lost = nil, nil
+		s.withQuorum, s.withoutQuorum = nil, nil
 		for _, t := range s.tenants {
 			switch t.group = groups[t.name]; {
 			case t.group.Moving || len(t.group.Voters) != s.cluster.Replication:
 				return fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
 			case cluster.HaveMajority(s.survivors, t.group):
-				s.kept = append(s.kept, t)
+				s.withQuorum = append(s.withQuorum, t)
 			default:
-				s.lost = append(s.lost, t)
+				s.withoutQuorum = append(s.withoutQuorum, t)
 			}
 		}
 		return nil
@@ -180,21 +180,21 @@ func (s *scenario) learnGroups(ctx context.Context) error {
 // outage is the time without group 0. Nothing restarts in its first two fifths, nor in its last two. At the full length, each of those
 // is more than the five minutes after which a node that is alone stops serving.
 func (s *scenario) outage(ctx context.Context) error {
-	if len(s.kept) == 0 {
+	if len(s.withQuorum) == 0 {
 		return errors.New("no keyspace would keep its majority; raise --keyspaces")
 	}
-	s.figures.begin(fmt.Sprint("kill -9 of nodes ", cluster.IDs(s.gone)), someMayFail)
-	s.expect(s.survivors)
+	s.stats.begin(fmt.Sprint("kill -9 of nodes ", cluster.IDs(s.gone)), someMayFail)
+	s.expectUp(s.survivors)
 	cluster.Kill(s.gone...)
 	began := time.Now()
-	say("%d of %d keyspaces keep their majority", len(s.kept), len(s.tenants))
+	logf("%d of %d keyspaces keep their majority", len(s.withQuorum), len(s.tenants))
 	s.settle(ctx)
-	s.figures.begin("without group 0", someMayFail)
+	s.stats.begin("without group 0", someMayFail)
 	testbed.Sleep(ctx, max(s.pace, time.Until(began.Add(s.length*2/5))))
-	s.export(ctx, s.kept[:min(len(s.kept), 10)])
+	s.export(ctx, s.withQuorum[:min(len(s.withQuorum), 10)])
 	for _, n := range s.survivors {
-		s.figures.begin(fmt.Sprint("SIGTERM and start of node ", n.ID), someMayFail)
-		s.expect(s.cluster.Without(append([]*cluster.Node{n}, s.gone...)...))
+		s.stats.begin(fmt.Sprint("SIGTERM and start of node ", n.ID), someMayFail)
+		s.expectUp(s.cluster.Without(append([]*cluster.Node{n}, s.gone...)...))
 		bounded, cancel := context.WithTimeout(ctx, s.wait)
 		err := n.Stop(bounded)
 		if cancel(); err != nil {
@@ -204,24 +204,24 @@ func (s *scenario) outage(ctx context.Context) error {
 			return err
 		}
 	}
-	s.figures.begin("kill -9 and start of all", someMayFail)
-	s.expect(nil)
+	s.stats.begin("kill -9 and start of all", someMayFail)
+	s.expectUp(nil)
 	cluster.Kill(s.survivors...)
 	if err := s.startSurvivors(ctx); err != nil {
 		return err
 	}
-	s.figures.begin("still without group 0", someMayFail)
-	s.figures.reject(s.retryForEach(ctx, s.kept, "abandon a lease in", func(ctx context.Context, t *tenant) error {
+	s.stats.begin("still without group 0", someMayFail)
+	s.stats.fail(s.retryForEach(ctx, s.withQuorum, "abandon a lease in", func(ctx context.Context, t *tenant) error {
 		_, err := t.putLeased(ctx, orphanKey, orphanSeconds)
 		return err
 	}))
-	s.export(ctx, s.kept)
+	s.export(ctx, s.withQuorum)
 	testbed.Sleep(ctx, time.Until(began.Add(s.length)))
 	s.audit(ctx)
 	if s.cluster.Command(ctx, s.survivors, "keyspace", "create", "too-early") == nil {
 		return errors.New("a keyspace was created, so group 0 has not lost its majority")
 	}
-	say("group 0 has been without a majority for %v", time.Since(began).Round(time.Second))
+	logf("group 0 has been without a majority for %v", time.Since(began).Round(time.Second))
 	return ctx.Err()
 }
 
@@ -241,10 +241,10 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 			return err
 		}
 	}
-	s.expect(s.survivors)
+	s.expectUp(s.survivors)
 	started := time.Now()
 	s.settle(ctx)
-	return s.retryForEach(ctx, s.kept, "write to", func(_ context.Context, t *tenant) error {
+	return s.retryForEach(ctx, s.withQuorum, "write to", func(_ context.Context, t *tenant) error {
 		if t.last().at.Before(started) {
 			return errors.New("nothing is acknowledged since the restart")
 		}
@@ -259,8 +259,8 @@ func (s *scenario) export(ctx context.Context, tenants []*tenant) {
 		tries++
 		return s.cluster.Export(ctx, s.survivors, t.name, t.last().key)
 	})
-	if s.figures.reject(err); err == nil {
-		say("%d keyspaces were exported in %d tries and %.1f s", len(tenants), tries, time.Since(began).Seconds())
+	if s.stats.fail(err); err == nil {
+		logf("%d keyspaces were exported in %d tries and %.1f s", len(tenants), tries, time.Since(began).Seconds())
 	}
 }
 
@@ -277,7 +277,7 @@ func (s *scenario) verifyBackup(ctx context.Context) error {
 // audit reads back the keyspaces and the backup.
 func (s *scenario) audit(ctx context.Context) {
 	var revisions int64
-	err := s.retryForEach(ctx, s.kept, "read back", func(ctx context.Context, t *tenant) error {
+	err := s.retryForEach(ctx, s.withQuorum, "read back", func(ctx context.Context, t *tenant) error {
 		last := t.last().revision
 		err := t.readBack(ctx, last)
 		if err == nil {
@@ -286,36 +286,36 @@ func (s *scenario) audit(ctx context.Context) {
 		return err
 	})
 	err = errors.Join(err, s.verifyBackup(ctx))
-	if s.figures.reject(err); err == nil {
-		say("%d keyspaces with %d revisions have every write, event and lease, and the backup is intact", len(s.kept), revisions)
+	if s.stats.fail(err); err == nil {
+		logf("%d keyspaces with %d revisions have every write, event and lease, and the backup is intact", len(s.withQuorum), revisions)
 	}
 }
 
 // recoverCatalog takes the manual's one step, and waits until the cluster has replaced the dead voters of the keyspaces.
 func (s *scenario) recoverCatalog(ctx context.Context) error {
-	s.figures.begin("cluster recover", noneMayFail)
+	s.stats.begin("cluster recover", noneMayFail)
 	began, ids := time.Now(), strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
 	bounded, cancel := context.WithTimeout(ctx, s.wait)
 	defer cancel()
 	if err := s.cluster.Command(bounded, s.survivors, "cluster", "recover", "--gone", ids, "--yes"); err != nil {
 		return err
 	}
-	say("the command took %.1f s", time.Since(began).Seconds())
+	logf("the command took %.1f s", time.Since(began).Seconds())
 	if err := s.useNewKeyspace(ctx, "after-recovery"); err != nil {
 		return err
 	}
-	say("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
+	logf("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
 	err := s.retry(ctx, "replace the dead voters", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
-		for _, t := range s.kept {
+		for _, t := range s.withQuorum {
 			if g := groups[t.name]; err == nil && (g.Moving || len(cluster.Among(s.survivors, g.Voters)) != s.cluster.Replication) {
 				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, g.Voters, g.WantedVoters)
 			}
 		}
 		return err
 	})
-	if s.figures.reject(err); err == nil {
-		say("%d keyspaces had all their voters again after %.1f s", len(s.kept), time.Since(began).Seconds())
+	if s.stats.fail(err); err == nil {
+		logf("%d keyspaces had all their voters again after %.1f s", len(s.withQuorum), time.Since(began).Seconds())
 	}
 	s.settle(ctx)
 	return ctx.Err()
@@ -336,23 +336,23 @@ func (s *scenario) useNewKeyspace(ctx context.Context, name string) error {
 	})
 }
 
-// bringBack starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the lost keyspaces.
-func (s *scenario) bringBack(ctx context.Context) error {
-	s.figures.begin("the dead nodes return", noneMayFail)
+// restartDeadNodes starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the lost keyspaces.
+func (s *scenario) restartDeadNodes(ctx context.Context) error {
+	s.stats.begin("the dead nodes return", noneMayFail)
 	began := time.Now()
 	if err := cluster.Start(s.gone...); err != nil {
 		return err
 	}
-	s.figures.reject(s.retry(ctx, "shut the dead nodes out", func(context.Context) error {
+	s.stats.fail(s.retry(ctx, "shut the dead nodes out", func(context.Context) error {
 		if i := slices.IndexFunc(s.gone, (*cluster.Node).Running); i >= 0 {
 			return fmt.Errorf("node %d still runs", s.gone[i].ID)
 		}
 		return nil
 	}))
 	s.settle(ctx)
-	for _, t := range s.lost {
+	for _, t := range s.withoutQuorum {
 		if t.last().at.After(began) {
-			s.figures.reject(fmt.Errorf("%s has taken a write with the vote of a node that is gone", t.name))
+			s.stats.fail(fmt.Errorf("%s has taken a write with the vote of a node that is gone", t.name))
 		}
 	}
 	return s.useNewKeyspace(ctx, "after-return")

@@ -21,9 +21,9 @@ const (
 	requestTimeout = 10 * time.Second
 	// retryBackoff lies between a failure and the next try.
 	retryBackoff = time.Second
-	// heldKey has a lease that the client renews at each turn, and orphanKey one that nobody renews.
-	heldKey, heldSeconds     = "held", 60
-	orphanKey, orphanSeconds = "orphan", 5
+	// renewedKey has a lease that the client renews at each turn, and orphanKey one that nobody renews.
+	renewedKey, renewedSeconds = "held", 60
+	orphanKey, orphanSeconds   = "orphan", 5
 )
 
 // write is an acknowledged put. Each has a key of its own, which is also its value.
@@ -35,10 +35,10 @@ type write struct {
 
 // tenant is a keyspace and its client.
 type tenant struct {
-	name    string
-	client  *clientv3.Client
-	figures *figures
-	lease   clientv3.LeaseID
+	name   string
+	client *clientv3.Client
+	stats  *stats
+	lease  clientv3.LeaseID
 	// group is the keyspace's group when the voters of group 0 were killed. Only the scenario's goroutine uses it.
 	group protocol.GroupStatus
 
@@ -70,13 +70,13 @@ func (t *tenant) watch(ctx context.Context) {
 			want := int64(len(t.events)) + 1
 			t.mu.Unlock()
 			if e.Kv.ModRevision != want {
-				t.figures.reject(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
+				t.stats.fail(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
 				return
 			}
 		}
 	}
 	if ctx.Err() == nil {
-		t.figures.reject(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
+		t.stats.fail(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
 	}
 }
 
@@ -108,7 +108,7 @@ func (t *tenant) request(ctx context.Context, key string, send func(context.Cont
 	counts := !t.majority.IsZero() && t.majority.Before(began) && ctx.Err() == nil
 	t.mu.Unlock()
 	if counts {
-		t.figures.update(func(p *phase) {
+		t.stats.update(func(p *phase) {
 			if p.requests++; err == nil {
 				return
 			}
@@ -137,7 +137,7 @@ func (t *tenant) get(ctx context.Context, key string) error {
 		return fmt.Errorf("get: %w", err)
 	}
 	if got.Count != 1 {
-		t.figures.reject(fmt.Errorf("a read of %s lacks the acknowledged %s", t.name, key))
+		t.stats.fail(fmt.Errorf("a read of %s lacks the acknowledged %s", t.name, key))
 	}
 	return nil
 }
@@ -148,11 +148,11 @@ func (t *tenant) renew(ctx context.Context, _ string) error {
 		return fmt.Errorf("renew: %w", err)
 	}
 	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(t.lease)}) // Recv has the reason of a failure
-	answer, err := stream.Recv()
+	response, err := stream.Recv()
 	if err != nil {
 		return fmt.Errorf("renew: %w", err)
 	}
-	if answer.TTL <= 0 {
+	if response.TTL <= 0 {
 		return errors.New("the lease has ended")
 	}
 	return nil
@@ -168,7 +168,7 @@ func (t *tenant) last() write {
 	return t.writes[len(t.writes)-1]
 }
 
-// delays returns the figures of a phase at a time when the bucket ended at the revision shipped.
+// delays returns the statistics of a phase at a time when the bucket ended at the revision shipped.
 func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,7 +209,7 @@ func (t *tenant) readBack(ctx context.Context, revision int64) error {
 			return fmt.Errorf("the watch has not brought %s at revision %d", w.key, w.revision)
 		}
 	}
-	if revisions[heldKey] == 0 {
+	if revisions[renewedKey] == 0 {
 		return errors.New("the lease that was renewed has ended")
 	}
 	if revisions[orphanKey] != 0 {

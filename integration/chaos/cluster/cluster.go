@@ -32,10 +32,10 @@ const MemoryMiB = 128
 type Config struct {
 	// Dir takes certificates, clocks and the disks. LogDir takes what the nodes print.
 	Dir, LogDir string
-	// Program is the executable under test. Commands use it, and so do nodes, unless the founders begin with an older one.
+	// Program is the executable under test. Commands use it, and so do nodes, unless the initial nodes begin with an older one.
 	Program Program
-	// Founder is what the first nodes begin with.
-	Founder Program
+	// InitialProgram is what the first nodes begin with.
+	InitialProgram Program
 	// Env, if set, returns what is added to the environment of a node.
 	Env                func(node int) []string
 	Nodes, Replication int
@@ -77,7 +77,7 @@ type Cluster struct {
 	}
 }
 
-// New prepares the founders, and starts none.
+// New prepares the initial nodes, and starts none.
 func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 	c = &Cluster{Config: cfg}
 	bed := testbed.Config{Dir: c.Dir, LogDir: c.LogDir, Bin: c.Program.Path, PublicHTTP: true, HTTPTimeout: httpTimeout}
@@ -99,7 +99,7 @@ func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
 		}
 	}
 	for range c.Nodes {
-		if _, err := c.add(ctx, testbed.Found, &c.Founder); err != nil {
+		if _, err := c.add(ctx, testbed.Found, &c.InitialProgram); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}

@@ -50,8 +50,8 @@ func (n *Node) Ready(ctx context.Context) error {
 	return err
 }
 
-// Whole returns nil if the node says that a rolling restart may go on. Released versions and etcd answer as for Ready.
-func (n *Node) Whole(ctx context.Context) error {
+// RollingRestartSafe returns nil if the node says that a rolling restart may go on. Released versions and etcd answer as for Ready.
+func (n *Node) RollingRestartSafe(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose&whole")
 	return err
 }

@@ -33,14 +33,14 @@ func copyOf(p *page) *page {
 // content is a file's bytes in two versions: what reads see, and what the last sync made durable. They share all pages that have not
 // changed since, so a sync costs only as much as was written. The zero value is an empty file. The volume's lock guards it.
 //
-// Each page is zero beyond the size of its version, and floor is at most either size.
+// Each page is zero beyond the size of its version, and minSize is at most either size.
 type content struct {
 	size  int64
 	pages map[int64]*page // by number; a missing page is a hole
 
 	syncedSize int64
 	synced     map[int64]*page // the durable version of each page that has changed; nil for a hole
-	floor      int64           // the smallest size since the last sync
+	minSize    int64           // the smallest size since the last sync
 
 	// cached has what the kernel's cache may still show of pages that a failed sync has lost.
 	cached map[int64]*page
@@ -64,7 +64,7 @@ func (c *content) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, err
 }
 
-// evicted notes that the kernel has asked for these bytes, and so no longer has lost pages among them in its cache.
+// evicted records that the kernel has asked for these bytes, and so no longer has lost pages among them in its cache.
 func (c *content) evicted(at int64, length int) {
 	for number := at / pageSize; len(c.cached) > 0 && number*pageSize < at+int64(length); number++ {
 		delete(c.cached, number)
@@ -91,13 +91,13 @@ func (c *content) write(b []byte, at int64) {
 	}
 }
 
-// change returns a page that may be written to, and puts its durable version aside first.
+// change returns a page that may be written to, and saves its durable version first.
 func (c *content) change(number int64) *page {
 	if c.pages == nil {
 		c.pages = map[int64]*page{}
 	}
 	p := c.pages[number]
-	if c.putAside(number) || p == nil {
+	if c.saveDurable(number) || p == nil {
 		p = copyOf(p)
 	}
 	if lost := c.cached[number]; lost != nil { // Linux writes back the whole page from its cache
@@ -108,8 +108,8 @@ func (c *content) change(number int64) *page {
 	return p
 }
 
-// putAside keeps a page as the durable version, unless there is one already. It reports whether it did.
-func (c *content) putAside(number int64) bool {
+// saveDurable keeps a page as the durable version, unless there is one already. It reports whether it did.
+func (c *content) saveDurable(number int64) bool {
 	if _, changed := c.synced[number]; changed {
 		return false
 	}
@@ -124,7 +124,7 @@ func (c *content) truncate(size int64) {
 	if size < c.size {
 		for number := range c.pages {
 			if number*pageSize >= size {
-				c.putAside(number)
+				c.saveDurable(number)
 				delete(c.pages, number)
 			}
 		}
@@ -134,7 +134,7 @@ func (c *content) truncate(size int64) {
 		clip(c.pages, size)
 		clip(c.cached, size)
 	}
-	c.size, c.floor = size, min(c.floor, size)
+	c.size, c.minSize = size, min(c.minSize, size)
 }
 
 // clip removes all bytes from size on.
@@ -151,10 +151,10 @@ func (c *content) sync() {
 			pagePool.Put(p)
 		}
 	}
-	c.synced, c.syncedSize, c.floor = nil, c.size, c.size
+	c.synced, c.syncedSize, c.minSize = nil, c.size, c.size
 }
 
-// failSync takes each changed page back with a chance of one half. The others, and the size, stay to be synced.
+// failSync rolls each changed page back with a chance of one half. The others, and the size, stay to be synced.
 func (c *content) failSync(rng *rand.Rand) {
 	for _, number := range slices.Sorted(maps.Keys(c.synced)) {
 		if c.pages[number] == nil || c.cached[number] != nil || rng.IntN(2) == 0 {
@@ -164,7 +164,7 @@ func (c *content) failSync(rng *rand.Rand) {
 			c.cached = map[int64]*page{}
 		}
 		back := copyOf(c.synced[number])
-		clear(back[below(c.floor, number):])
+		clear(back[below(c.minSize, number):])
 		c.cached[number], c.pages[number] = c.pages[number], back
 	}
 }
@@ -175,15 +175,15 @@ func below(offset, number int64) int64 { return min(max(offset-number*pageSize, 
 // powerCut keeps each change that was not synced with the given chance, and counts what it forgets.
 func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 	// Where the file was shortened, its old bytes and those written there since never mix: a file system gives the new ones new blocks.
-	undone := c.floor < c.syncedSize && rng.Float64() >= chance
+	undone := c.minSize < c.syncedSize && rng.Float64() >= chance
 	size := c.size
 	switch {
 	case undone:
 		size = c.syncedSize
-	case c.size > c.floor && rng.Float64() >= chance:
-		size = c.floor
+	case c.size > c.minSize && rng.Float64() >= chance:
+		size = c.minSize
 		if chance > 0 && rng.IntN(2) == 0 {
-			size = max(c.floor, (c.floor+rng.Int64N(c.size-c.floor))/sectorSize*sectorSize)
+			size = max(c.minSize, (c.minSize+rng.Int64N(c.size-c.minSize))/sectorSize*sectorSize)
 		}
 	}
 	lost.sizes.count(c.size != c.syncedSize, size != c.size)
@@ -192,9 +192,9 @@ func (c *content) powerCut(rng *rand.Rand, chance float64, lost *losses) {
 		now, left := copyOf(c.pages[number]), copyOf(c.synced[number])
 		end := int64(pageSize) // of the bytes that may be new
 		if undone {
-			end = below(c.floor, number)
+			end = below(c.minSize, number)
 		} else {
-			clear(left[below(c.floor, number):])
+			clear(left[below(c.minSize, number):])
 		}
 		for from := int64(0); from < pageSize; from += sectorSize {
 			to := from + sectorSize
@@ -226,7 +226,7 @@ func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 			p.pages[number] = copyOf(nil)
 		}
 		p.pages[number][offset%pageSize] = value
-		if durable := p.synced[number]; durable != nil && offset < p.floor {
+		if durable := p.synced[number]; durable != nil && offset < p.minSize {
 			durable[offset%pageSize] = value
 		}
 	}
@@ -237,6 +237,6 @@ func (p rawContent) WriteAt(b []byte, at int64) (int, error) {
 func (p rawContent) Truncate(size int64) error {
 	clip(p.pages, size)
 	clip(p.synced, size)
-	p.size, p.syncedSize, p.floor = size, min(p.syncedSize, size), min(p.floor, size)
+	p.size, p.syncedSize, p.minSize = size, min(p.syncedSize, size), min(p.minSize, size)
 	return nil
 }

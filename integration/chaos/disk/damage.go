@@ -39,9 +39,9 @@ var kinds = map[Kind]struct {
 }
 
 // damageFunc damages the byte at an offset of f, and says how.
-type damageFunc func(f medium, at, size int64, rng *rand.Rand) (string, error)
+type damageFunc func(f rawFile, at, size int64, rng *rand.Rand) (string, error)
 
-// damage harms one file of the kind in s. Unless text is nil, it aims at that.
+// damage harms one file of the kind in s. Unless text is nil, the damage hits that text.
 func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, error) {
 	rules, ok := kinds[kind]
 	if !ok {
@@ -57,17 +57,17 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 	for _, path := range paths {
 		description := ""
-		err := s.edit(path, func(f medium, size int64) (err error) {
+		err := s.edit(path, func(f rawFile, size int64) (err error) {
 			inUse := rules.inUse
 			if text != nil {
-				places := find(f, size, inUse, text)
-				if len(places) == 0 {
+				matches := find(f, size, inUse, text)
+				if len(matches) == 0 {
 					return nil
 				}
-				inUse = func(io.ReaderAt, int64) []span { return places }
+				inUse = func(io.ReaderAt, int64) []span { return matches }
 			}
 			if size > 0 {
-				at, aim := aimAt(f, size, inUse, d.rng)
+				at, aim := pickOffset(f, size, inUse, d.rng)
 				description, err = do(f, at, size, d.rng)
 				description = fmt.Sprintf("%s: %s (%s)", path, description, aim)
 			}
@@ -84,22 +84,22 @@ func (d *Disk) damage(s store, kind Kind, text []byte, do damageFunc) (string, e
 	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)
 }
 
-// find returns places of text among the bytes in use.
-func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text []byte) (places []span) {
+// find returns the occurrences of text among the bytes in use.
+func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text []byte) (matches []span) {
 	spans := []span{{0, size}}
 	if inUse != nil {
 		spans = inUse(f, size)
 	}
 	for _, s := range spans {
 		if i := bytes.Index(bytesAt(f, size, s), text); i >= 0 {
-			places = append(places, span{s.offset + int64(i), int64(len(text))})
+			matches = append(matches, span{s.offset + int64(i), int64(len(text))})
 		}
 	}
-	return places
+	return matches
 }
 
-// aimAt chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.
-func aimAt(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, rng *rand.Rand) (at int64, aim string) {
+// pickOffset chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.
+func pickOffset(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, rng *rand.Rand) (at int64, aim string) {
 	if inUse == nil {
 		return rng.Int64N(size), "in use"
 	}
@@ -117,7 +117,7 @@ func aimAt(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, rng
 	return spans[0].offset + at, "in use"
 }
 
-func flip(f medium, at, size int64, rng *rand.Rand) (string, error) {
+func flip(f rawFile, at, size int64, rng *rand.Rand) (string, error) {
 	var b [1]byte
 	if _, err := f.ReadAt(b[:], at); err != nil {
 		return "", err
@@ -128,6 +128,6 @@ func flip(f medium, at, size int64, rng *rand.Rand) (string, error) {
 	return fmt.Sprintf("flipped bit %d of byte %d of %d", bit, at, size), err
 }
 
-func cut(f medium, at, size int64, _ *rand.Rand) (string, error) {
+func cut(f rawFile, at, size int64, _ *rand.Rand) (string, error) {
 	return fmt.Sprintf("cut from %d to %d bytes", size, at), f.Truncate(at)
 }

@@ -54,13 +54,13 @@ type store interface {
 	// list returns the regular files that are not empty, always in the same order.
 	list() ([]string, error)
 	// edit lets change work on a file. Its changes are durable, and no fault applies to it.
-	edit(path string, change func(f medium, size int64) error) error
+	edit(path string, change func(f rawFile, size int64) error) error
 	wipe() error
 	copyTo(dir string) error
 }
 
-// medium is a file as the disk itself sees it.
-type medium interface {
+// rawFile is a file as the disk itself sees it.
+type rawFile interface {
 	io.ReaderAt
 	io.WriterAt
 	Truncate(size int64) error

@@ -92,11 +92,11 @@ const (
 func inUseOfJournal(f io.ReaderAt, size int64) (spans []span) {
 	records, seen := map[uint64][]span{}, map[uint64]int64{}
 	for at := int64(0); at+sectorSize <= size; at += sectorSize {
-		stamp := bytesAt(f, size, span{at + journalData, 12})
-		if stamp == nil {
+		trailer := bytesAt(f, size, span{at + journalData, 12})
+		if trailer == nil {
 			break
 		}
-		sequence, length := binary.BigEndian.Uint64(stamp), int64(binary.BigEndian.Uint32(stamp[8:]))
+		sequence, length := binary.BigEndian.Uint64(trailer), int64(binary.BigEndian.Uint32(trailer[8:]))
 		if left := length - seen[sequence]; sequence != 0 && left > 0 {
 			records[sequence] = append(records[sequence], span{at, min(left, journalData)})
 			seen[sequence] += journalData

@@ -53,8 +53,8 @@ func attributes(n *node) fuse.Attr {
 	return a
 }
 
-// introduce hands the kernel a reference to n, which Forget takes back.
-func (k *kernel) introduce(n *node, out *fuse.EntryOut) {
+// addLookup hands the kernel a reference to n, which Forget takes back.
+func (k *kernel) addLookup(n *node, out *fuse.EntryOut) {
 	n.lookups++
 	k.volume.nodes[n.id] = n
 	out.NodeId, out.Attr = n.id, attributes(n)
@@ -68,7 +68,7 @@ func (k *kernel) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, o
 		if n == nil {
 			return syscall.ENOENT
 		}
-		k.introduce(n, out)
+		k.addLookup(n, out)
 		return 0
 	})
 }
@@ -119,7 +119,7 @@ func (k *kernel) create(cancel <-chan struct{}, h *fuse.InHeader, name string, m
 		n, errno := k.volume.create(dir, name, mode)
 		if errno == 0 {
 			n.uid, n.gid = h.Uid, h.Gid
-			k.introduce(n, out)
+			k.addLookup(n, out)
 		}
 		return errno
 	})
@@ -142,7 +142,7 @@ func (k *kernel) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out 
 		}
 		errno := k.volume.link(dir, name, n)
 		if errno == 0 {
-			k.introduce(n, out)
+			k.addLookup(n, out)
 		}
 		return errno
 	})

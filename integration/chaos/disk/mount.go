@@ -66,13 +66,13 @@ func newMount(dir string, seed uint64) (*mount, error) {
 }
 
 func (m *mount) powerCut(rng *rand.Rand) (string, error) {
-	top := m.volume.top()
+	top := m.volume.rootNames()
 	lost := m.volume.powerCut(rng)
 	return lost.String(), m.dropNames(top)
 }
 
 func (m *mount) wipe() error {
-	top := m.volume.top()
+	top := m.volume.rootNames()
 	m.volume.wipe()
 	return m.dropNames(top)
 }
@@ -81,7 +81,7 @@ func (m *mount) list() ([]string, error) { return m.volume.list(), nil }
 
 func (m *mount) copyTo(dir string) error { return m.volume.copyTo(dir) }
 
-func (m *mount) edit(path string, change func(medium, int64) error) error {
+func (m *mount) edit(path string, change func(rawFile, int64) error) error {
 	id, err := m.volume.edit(path, change)
 	if err != nil {
 		return err

@@ -28,8 +28,8 @@ func (b binding) set(n *node) {
 	}
 }
 
-// meets reports whether two bindings are about one name or one node.
-func (b binding) meets(other binding) bool {
+// overlaps reports whether two bindings are about one name or one node.
+func (b binding) overlaps(other binding) bool {
 	shared := func(n *node) bool { return n != nil && (n == other.before || n == other.after) }
 	return b.dir == other.dir && b.name == other.name || shared(b.before) || shared(b.after)
 }
@@ -45,7 +45,7 @@ type change struct {
 
 // needs reports whether c can be durable only if the earlier change is too.
 func (c change) needs(earlier change) bool {
-	return c.ordered || slices.ContainsFunc(c.bindings, func(b binding) bool { return slices.ContainsFunc(earlier.bindings, b.meets) })
+	return c.ordered || slices.ContainsFunc(c.bindings, func(b binding) bool { return slices.ContainsFunc(earlier.bindings, b.overlaps) })
 }
 
 // changes are the changes of names that are not durable yet, the oldest first. The directories already show them.

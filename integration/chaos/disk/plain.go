@@ -39,7 +39,7 @@ func (p plain) list() (paths []string, err error) {
 	return paths, err
 }
 
-func (p plain) edit(path string, change func(medium, int64) error) error {
+func (p plain) edit(path string, change func(rawFile, int64) error) error {
 	f, err := os.OpenFile(filepath.Join(string(p), path), os.O_RDWR, 0)
 	if err != nil {
 		return err

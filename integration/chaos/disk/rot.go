@@ -31,7 +31,7 @@ type belowCache struct {
 }
 
 // edit first has another process read the file, so that the cache has all of it.
-func (b belowCache) edit(path string, change func(medium, int64) error) error {
+func (b belowCache) edit(path string, change func(rawFile, int64) error) error {
 	readErr := exec.Command("cat", filepath.Join(b.dir, path)).Run()
 	if _, err := b.volume.edit(path, change); err != nil {
 		return err // this also reports a file that was removed before it was read

@@ -252,8 +252,7 @@ func (v *volume) restart() {
 	})
 }
 
-// top returns the names in the root.
-func (v *volume) top() []string {
+func (v *volume) rootNames() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Collect(maps.Keys(v.root.entries))
@@ -290,7 +289,7 @@ func (v *volume) list() (paths []string) {
 }
 
 // edit is store.edit, and returns the file's id.
-func (v *volume) edit(path string, change func(medium, int64) error) (id uint64, err error) {
+func (v *volume) edit(path string, change func(rawFile, int64) error) (id uint64, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	n := v.root

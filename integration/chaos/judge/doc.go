@@ -26,6 +26,6 @@
 //
 //	round.go     acknowledged and refused writes of a Round; needless cancels and falling progress of its watches
 //	writes.go    the keys of kv and the long-lived keys, by the checks of internal/testutil/history
-//	floor.go     a revision or an epoch that must not fall
+//	monotonic.go a revision or an epoch that must not fall
 //	rules.go     leases, locks, hashes, and whether the load was real
 package judge

@@ -58,13 +58,13 @@ func TestRules(t *testing.T) {
 		return func(b *Board) { b.Lease(Lease{TTL: 4 * time.Second, Gone: time.Time{}.Add(lived), ClockRate: rate}) }
 	}
 	hold := func(fence int64, claims ...int64) func(*Board) {
-		return func(b *Board) { b.Hold(Hold{Token: 5, Fence: fence, Claims: claims}) }
+		return func(b *Board) { b.LockedWrite(LockedWrite{Token: 5, Fence: fence, Queue: claims}) }
 	}
-	floor := func(then func(*Floor)) func(*Board) {
+	floor := func(then func(*Monotonic)) func(*Board) {
 		return func(b *Board) {
-			f := b.NewFloor(Epoch, "the epoch")
-			early := f.Ask(1)
-			f.Ask(1)(5, 0)
+			f := b.NewMonotonic(Epoch, "the epoch")
+			early := f.BeginRequest(1)
+			f.BeginRequest(1)(5, 0)
 			early(4, 0) // it overlaps the other
 			then(f)
 		}
@@ -72,7 +72,7 @@ func TestRules(t *testing.T) {
 	effort := func(outcomes [3]int, due int, judge Name) func(*Board) {
 		return func(b *Board) {
 			b.Count(Locks, 1)
-			b.Effort(Effort{Outcomes: map[string][3]int{"w": outcomes, "other": {history.OK: 1}}, Due: map[string]int{"w": due}, Judges: []Name{judge}})
+			b.LoadStats(LoadStats{Outcomes: map[string][3]int{"w": outcomes, "other": {history.OK: 1}}, Due: map[string]int{"w": due}, Judges: []Name{judge}})
 		}
 	}
 	for _, c := range []struct {
@@ -92,12 +92,12 @@ func TestRules(t *testing.T) {
 		{"holder without a claim", Locks, "without", hold(0)},
 		{"equal hashes", "", "", func(b *Board) { b.Hashes("k", 9, map[int]Hash{1: {7, 2}, 2: {7, 2}, 3: {7, 2}}) }},
 		{"odd hash", Hashes, "keyspace k", func(b *Board) { b.Hashes("k", 9, map[int]Hash{1: {7, 2}, 2: {8, 2}, 3: {7, 2}}) }},
-		{"number stays", "", "", floor(func(f *Floor) { f.Ask(1)(5, 0) })},
-		{"number falls", Epoch, "was 5", floor(func(f *Floor) { f.Ask(1)(4, 0) })},
-		{"write repeats a number", Epoch, "write", floor(func(f *Floor) { f.Ask(1)(5, 1) })},
-		{"new disk", "", "", floor(func(f *Floor) { late := f.Ask(1); f.Suspend()(); late(6, 0); f.Ask(1)(1, 0) })},
-		{"disk may be lost", "", "", floor(func(f *Floor) { f.Suspend(); f.Ask(1)(1, 0) })},
-		{"fall after a suspension", Epoch, "was 2", floor(func(f *Floor) { f.Suspend()(); f.Ask(1)(2, 0); f.Ask(1)(1, 0) })},
+		{"number stays", "", "", floor(func(f *Monotonic) { f.BeginRequest(1)(5, 0) })},
+		{"number falls", Epoch, "was 5", floor(func(f *Monotonic) { f.BeginRequest(1)(4, 0) })},
+		{"write repeats a number", Epoch, "write", floor(func(f *Monotonic) { f.BeginRequest(1)(5, 1) })},
+		{"new disk", "", "", floor(func(f *Monotonic) { late := f.BeginRequest(1); f.Suspend()(); late(6, 0); f.BeginRequest(1)(1, 0) })},
+		{"disk may be lost", "", "", floor(func(f *Monotonic) { f.Suspend(); f.BeginRequest(1)(1, 0) })},
+		{"fall after a suspension", Epoch, "was 2", floor(func(f *Monotonic) { f.Suspend()(); f.BeginRequest(1)(2, 0); f.BeginRequest(1)(1, 0) })},
 		{"real load", "", "", effort([3]int{20, 40, 40}, 100, Locks)},
 		{"idle workload", RealLoad, "workload w", effort([3]int{}, 0, Locks)},
 		{"mostly failures", RealLoad, "11 requests", effort([3]int{10, 40, 40}, 0, Locks)},

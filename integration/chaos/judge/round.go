@@ -50,7 +50,7 @@ func (b *Board) round(r Round, limit time.Duration) {
 	reject := func(judge Name, err error, more ...evidenceFile) {
 		b.reject(judge, fmt.Sprintf("keyspace %s: %v", r.Keyspace, err), append(more, asJSON(r))...)
 	}
-	if err := r.Log.Whole(r.Final); err != nil {
+	if err := r.Log.CheckComplete(r.Final); err != nil {
 		reject(Watches, fmt.Errorf("the watch of all keys is not the history of the store: %w", err))
 		return // the other judges would trust it
 	}
@@ -125,20 +125,20 @@ func (r Round) written() map[string]int64 {
 // acknowledgedIn checks that each acknowledged put was written at the revision of its answer, and counts them.
 func (r Round) acknowledgedIn(written map[string]int64) (n int, err error) {
 	for _, op := range slices.Concat(r.Clients...) {
-		request, answer := op.Input.(model.EtcdRequest), op.Output.(model.MaybeEtcdResponse)
-		if answer.Txn == nil {
+		request, response := op.Input.(model.EtcdRequest), op.Output.(model.MaybeEtcdResponse)
+		if response.Txn == nil {
 			continue
 		}
 		branch := request.Txn.OperationsOnSuccess
-		if answer.Txn.Failure {
+		if response.Txn.Failure {
 			branch = request.Txn.OperationsOnFailure
 		}
 		for _, o := range branch {
 			if o.Type != model.PutOperation {
 				continue
 			}
-			if n++; written[o.Put.Value.Value] != answer.Revision {
-				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d", o.Put.Key, o.Put.Value.Value, answer.Revision)
+			if n++; written[o.Put.Value.Value] != response.Revision {
+				return n, fmt.Errorf("%s=%s is not at its acknowledged revision %d", o.Put.Key, o.Put.Value.Value, response.Revision)
 			}
 		}
 	}

@@ -69,8 +69,8 @@ type testRound struct {
 func (s *testRound) tick() time.Duration { s.clock++; return s.clock }
 
 func (s *testRound) read(revision, header int64, kvs ...*mvccpb.KeyValue) {
-	answer := &clientv3.GetResponse{Header: at(header), Kvs: kvs, Count: int64(len(kvs))}
-	s.history.AppendRange("a", "z", revision, 0, false, s.tick(), s.tick(), answer, nil)
+	response := &clientv3.GetResponse{Header: at(header), Kvs: kvs, Count: int64(len(kvs))}
+	s.history.AppendRange("a", "z", revision, 0, false, s.tick(), s.tick(), response, nil)
 }
 
 func (s *testRound) put(value string, revision int64) {
@@ -106,12 +106,12 @@ func goodRound() *testRound {
 		s.putUnanswered(strings.Repeat("x", 1+i%10) + strings.Repeat("y", i/10))
 	}
 	s.read(0, 3, second)
-	answer := &clientv3.TxnResponse{Header: at(4), Succeeded: true, Responses: []*pb.ResponseOp{
+	response := &clientv3.TxnResponse{Header: at(4), Succeeded: true, Responses: []*pb.ResponseOp{
 		{Response: &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: &pb.DeleteRangeResponse{Deleted: 1}}},
 		{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{}}},
 	}}
 	s.history.AppendTxn([]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision("a"), "=", 3)},
-		[]clientv3.Op{clientv3.OpDelete("a"), clientv3.OpPut("b", "3")}, nil, s.tick(), s.tick(), answer, nil)
+		[]clientv3.Op{clientv3.OpDelete("a"), clientv3.OpPut("b", "3")}, nil, s.tick(), s.tick(), response, nil)
 	s.read(2, 4, first)
 	s.read(0, 4, mark)
 	return s

@@ -26,23 +26,23 @@ func (b *Board) Lease(l Lease) {
 	}
 }
 
-// Hold is one transaction by a client that had acquired a lock, and whose claim (its key in the lock's queue) still existed.
-// A holder's token is the revision that created its claim.
-type Hold struct {
+// LockedWrite is one transaction by a client that had acquired a lock, and whose key in the lock's queue still existed.
+// A holder's token is the revision that created that key.
+type LockedWrite struct {
 	Revision int64
 	Token    int64
-	Claims   []int64 // the tokens of all claims that the transaction saw
+	Queue    []int64 // the tokens of all queued keys that the transaction saw
 	Fence    int64   // the token of the holder that made the last such transaction before, or 0
 }
 
-// Hold judges that the holder was alone. It uses no clock: a client may believe in a lock that it has lost, but then its claim is gone.
-func (b *Board) Hold(h Hold) {
+// LockedWrite judges that the holder was alone. It uses no clock: a client may believe in a lock that it has lost, but then its key is gone.
+func (b *Board) LockedWrite(h LockedWrite) {
 	b.Count(Locks, 1)
 	switch {
-	case !slices.Contains(h.Claims, h.Token):
-		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v", h.Revision, h.Token, h.Claims)
-	case slices.Min(h.Claims) < h.Token:
-		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood", h.Revision, h.Token, slices.Min(h.Claims))
+	case !slices.Contains(h.Queue, h.Token):
+		b.Reject(Locks, "at revision %d, holder %d wrote without its claim; the claims were %v", h.Revision, h.Token, h.Queue)
+	case slices.Min(h.Queue) < h.Token:
+		b.Reject(Locks, "at revision %d, holder %d wrote while the earlier claim %d stood", h.Revision, h.Token, slices.Min(h.Queue))
 	case h.Fence > h.Token:
 		b.Reject(Locks, "at revision %d, holder %d wrote after the later holder %d", h.Revision, h.Token, h.Fence)
 	}
@@ -62,8 +62,8 @@ func (b *Board) Hashes(keyspace string, revision int64, byNode map[int]Hash) {
 	}
 }
 
-// Effort is how much a load did.
-type Effort struct {
+// LoadStats is how much a load did.
+type LoadStats struct {
 	// Outcomes counts the requests of each workload that was to run, by Outcome.
 	Outcomes map[string][3]int
 	// Due is the number of requests that each workload would have made if nothing had failed, roughly.
@@ -72,9 +72,9 @@ type Effort struct {
 	Judges []Name
 }
 
-// Effort judges that the other results mean something. A fifth of all requests must have succeeded, and in each workload more than a
+// LoadStats judges that the other results mean something. A fifth of all requests must have succeeded, and in each workload more than a
 // tenth of those that were due. Each judge must have had something to check.
-func (b *Board) Effort(e Effort) {
+func (b *Board) LoadStats(e LoadStats) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
 		n := e.Outcomes[workload]

@@ -15,30 +15,30 @@ import (
 // epochInterval is the time between two polls of a node. An epoch that falls in a crash shows only until the node has caught up.
 const epochInterval = 250 * time.Millisecond
 
-// epochs holds the floor of each node's epoch.
+// epochs holds for each node the checker that its epoch never falls.
 type epochs struct {
-	mu     sync.Mutex
-	floors map[int]*judge.Floor
+	mu       sync.Mutex
+	checkers map[int]*judge.Monotonic
 }
 
-func (l *Load) epochFloor(node int) *judge.Floor {
+func (l *Load) epochChecker(node int) *judge.Monotonic {
 	e := &l.epochs
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.floors == nil {
-		e.floors = map[int]*judge.Floor{}
+	if e.checkers == nil {
+		e.checkers = map[int]*judge.Monotonic{}
 	}
-	if e.floors[node] == nil {
-		e.floors[node] = l.board.NewFloor(judge.Epoch, fmt.Sprintf("the epoch of node %d", node))
+	if e.checkers[node] == nil {
+		e.checkers[node] = l.board.NewMonotonic(judge.Epoch, fmt.Sprintf("the epoch of node %d", node))
 	}
-	return e.floors[node]
+	return e.checkers[node]
 }
 
 // NewDisk says that a node has lost its data, so that its epoch starts again from zero. The caller calls it while the node is down.
 func (l *Load) NewDisk(node int) { l.DiskMayBeLost(node)() }
 
 // DiskMayBeLost says that a node may empty its directory at any moment until end is called. Its epoch is not judged meanwhile.
-func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochFloor(node).Suspend() }
+func (l *Load) DiskMayBeLost(node int) (end func()) { return l.epochChecker(node).Suspend() }
 
 // startEpochs polls every node at a fixed interval. No poll waits for another, so a paused node hides no other.
 func (l *Load) startEpochs(context.Context) error {
@@ -61,7 +61,7 @@ func (l *Load) startEpochs(context.Context) error {
 }
 
 func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error {
-	answered := l.epochFloor(n.ID).Ask(n.ID)
+	onResponse := l.epochChecker(n.ID).BeginRequest(n.ID)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.HTTP+"/v1/status?local", nil)
 	if err != nil {
 		return err
@@ -81,6 +81,6 @@ func (l *Load) observeEpoch(ctx context.Context, web *http.Client, n Node) error
 	if response.StatusCode != http.StatusOK || status.Node != n.ID {
 		return fmt.Errorf("status of node %d: %s from node %d", n.ID, response.Status, status.Node)
 	}
-	answered(status.Epoch, 0)
+	onResponse(status.Epoch, 0)
 	return nil
 }

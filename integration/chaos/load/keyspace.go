@@ -41,8 +41,8 @@ func (l *Load) newKeyspace(name string) *keyspace {
 	}
 }
 
-// longLived returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
-func (l *Load) longLived(ctx context.Context, name string) (*keyspace, error) {
+// longLivedKeyspace returns a keyspace that lasts for the run, and creates it at the first call. On etcd, all names mean the same one.
+func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	if name = l.uniqueName(name); l.cfg.Etcd {
 		name = rig.Default
 	}
@@ -84,8 +84,8 @@ func (l *Load) deleteKeyspace(name string) {
 	}
 }
 
-// at returns a connection to n that is up, or errNotSent.
-func (k *keyspace) at(ctx context.Context, n Node) (*grpc.ClientConn, error) {
+// connTo returns a connection to n that is up, or errNotSent.
+func (k *keyspace) connTo(ctx context.Context, n Node) (*grpc.ClientConn, error) {
 	conn, err := k.conns.to(ctx, n)
 	if err != nil {
 		return nil, err
@@ -93,9 +93,9 @@ func (k *keyspace) at(ctx context.Context, n Node) (*grpc.ClientConn, error) {
 	return conn, awaitReady(ctx, conn)
 }
 
-// rootAt is at for a request that needs all rights, and has to use the returned context.
-func (k *keyspace) rootAt(ctx context.Context, n Node) (context.Context, *grpc.ClientConn, error) {
-	conn, err := k.at(ctx, n)
+// rootConnTo is connTo for a request that needs all rights, and has to use the returned context.
+func (k *keyspace) rootConnTo(ctx context.Context, n Node) (context.Context, *grpc.ClientConn, error) {
+	conn, err := k.connTo(ctx, n)
 	if err == nil {
 		ctx, err = k.asRoot(ctx, conn)
 	}
@@ -109,7 +109,7 @@ type sender func(context.Context, *grpc.ClientConn) error
 func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender) (history.Outcome, error) {
 	s.Group, s.Node = k.name, n.ID
 	return k.load.request(s, timeout, func(ctx context.Context) error {
-		conn, err := k.at(ctx, n)
+		conn, err := k.connTo(ctx, n)
 		if err != nil {
 			return err
 		}
@@ -135,7 +135,7 @@ func kvOf(conn *grpc.ClientConn) clientv3.KV {
 
 // revision reads the current revision at n.
 func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
-	ctx, conn, err := k.rootAt(ctx, n)
+	ctx, conn, err := k.rootConnTo(ctx, n)
 	if err != nil {
 		return 0, err
 	}
@@ -146,10 +146,10 @@ func (k *keyspace) revision(ctx context.Context, n Node) (int64, error) {
 	return got.Header.Revision, nil
 }
 
-// busy is longLived for a keyspace that gets so many writes that it has to be compacted.
-func (l *Load) busy(ctx context.Context, name string) (*keyspace, error) {
+// compactedKeyspace is longLivedKeyspace for a keyspace that gets so many writes that it has to be compacted.
+func (l *Load) compactedKeyspace(ctx context.Context, name string) (*keyspace, error) {
 	known := len(l.keyspaces)
-	k, err := l.longLived(ctx, name)
+	k, err := l.longLivedKeyspace(ctx, name)
 	if err == nil && len(l.keyspaces) > known {
 		l.tasks.Go(k.keepCompacting)
 	}
@@ -160,10 +160,10 @@ func (l *Load) busy(ctx context.Context, name string) (*keyspace, error) {
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
 	var earlier int64
-	for k.load.pace(k.load.running, around(r, compactInterval)) {
+	for k.load.pace(k.load.running, jitter(r, compactInterval)) {
 		n := k.load.anyNode(r)
 		ctx, cancel := context.WithTimeout(k.load.ctx, requestTimeout)
-		if ctx, conn, err := k.rootAt(ctx, n); err == nil && earlier > 0 {
+		if ctx, conn, err := k.rootConnTo(ctx, n); err == nil && earlier > 0 {
 			_, _ = kvOf(conn).Compact(ctx, earlier) // the next one makes up for a failure
 		}
 		earlier, _ = k.revision(ctx, n)
@@ -171,7 +171,7 @@ func (k *keyspace) keepCompacting() {
 	}
 }
 
-// compareHashes asks every node for its hash at one revision. A node without a replica passes the question on.
+// compareHashes asks every node for its hash at one revision. A node without a replica forwards the request.
 func (k *keyspace) compareHashes() {
 	err := retry(k.load.ctx, adminTimeout, func(ctx context.Context) error {
 		nodes := k.load.cfg.Nodes()
@@ -197,7 +197,7 @@ func (k *keyspace) compareHashes() {
 }
 
 func (k *keyspace) hash(ctx context.Context, n Node, revision int64) (judge.Hash, error) {
-	ctx, conn, err := k.rootAt(ctx, n)
+	ctx, conn, err := k.rootConnTo(ctx, n)
 	if err != nil {
 		return judge.Hash{}, err
 	}

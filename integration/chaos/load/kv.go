@@ -55,7 +55,7 @@ func (r *kvRound) play() {
 	var clients sync.WaitGroup
 	for i, n := range nodes {
 		clients.Go(func() {
-			for random := l.random(r.keys[0], i); l.pace(ctx, around(random, pause)); {
+			for random := l.random(r.keys[0], i); l.pace(ctx, jitter(random, pause)); {
 				kind := pick(random, []history.Kind{history.Get, history.Get, history.Put, history.PutIfRevision})
 				_ = r.call(n, history.Op{Client: i + 1, Kind: kind, Key: pick(random, r.keys)})
 			}

@@ -63,13 +63,13 @@ func (c *clocks) fastestSince(t time.Time) float64 {
 }
 
 func (l *Load) startLeases(ctx context.Context) error {
-	k, err := l.busy(ctx, firstKeyspace)
+	k, err := l.compactedKeyspace(ctx, firstKeyspace)
 	if err != nil {
 		return err
 	}
 	for i := range leaseClients {
 		l.tasks.Go(func() {
-			for r := l.random("leases", i); l.pace(l.running, around(r, leasePoll)); {
+			for r := l.random("leases", i); l.pace(l.running, jitter(r, leasePoll)); {
 				k.outliveLease(r)
 			}
 		})
@@ -96,7 +96,7 @@ func (k *keyspace) outliveLease(r *rand.Rand) {
 		return
 	}
 	for renewals := r.IntN(4); !gone; {
-		if !l.pace(l.running, around(r, leasePoll)) {
+		if !l.pace(l.running, jitter(r, leasePoll)) {
 			return
 		}
 		if renewals > 0 && time.Since(lease.Renewed) > lease.TTL/2 {
@@ -133,11 +133,11 @@ func (k *keyspace) renew(n Node, lease *judge.Lease) (gone bool) {
 		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: lease.ID}); err != nil {
 			return err
 		}
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err != nil {
 			return err
 		}
-		if gone = answer.TTL <= 0; !gone {
+		if gone = response.TTL <= 0; !gone {
 			lease.Renewed = asked
 		}
 		return nil

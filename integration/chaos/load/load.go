@@ -158,12 +158,12 @@ func (l *Load) Finish(ctx context.Context) []judge.Result {
 	l.tasks.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	effort := judge.Effort{Outcomes: l.mu.outcomes, Due: map[string]int{}}
+	stats := judge.LoadStats{Outcomes: l.mu.outcomes, Due: map[string]int{}}
 	for _, w := range l.cfg.Workloads {
-		effort.Judges = append(effort.Judges, workloads[w].judges...)
-		effort.Due[string(w)] = int(l.mu.active.Seconds() * l.rateOf(w))
+		stats.Judges = append(stats.Judges, workloads[w].judges...)
+		stats.Due[string(w)] = int(l.mu.active.Seconds() * l.rateOf(w))
 	}
-	l.board.Effort(effort)
+	l.board.LoadStats(stats)
 	return l.board.Results()
 }
 
@@ -270,8 +270,8 @@ func (l *Load) nodeAfter(n Node) Node {
 
 func pick[T any](r *rand.Rand, list []T) T { return list[r.IntN(len(list))] }
 
-// around returns a random duration whose mean is d.
-func around(r *rand.Rand, d time.Duration) time.Duration {
+// jitter returns a random duration whose mean is d.
+func jitter(r *rand.Rand, d time.Duration) time.Duration {
 	return d/2 + time.Duration(r.Int64N(int64(d)+1))
 }
 

@@ -254,11 +254,11 @@ type lossyStream struct {
 func (s lossyStream) RecvMsg(m any) error {
 	for {
 		err := s.ClientStream.RecvMsg(m)
-		answer, ok := m.(*pb.WatchResponse)
-		if err != nil || !ok || len(answer.Events) == 0 || s.left.Add(-1) != 0 {
+		response, ok := m.(*pb.WatchResponse)
+		if err != nil || !ok || len(response.Events) == 0 || s.left.Add(-1) != 0 {
 			return err
 		}
-		if answer.Events = answer.Events[1:]; len(answer.Events) > 0 {
+		if response.Events = response.Events[1:]; len(response.Events) > 0 {
 			return nil
 		}
 	}

@@ -18,20 +18,20 @@ const (
 	lockClients = 3
 	// lockPause is the mean time between the steps of a client. It holds the lock for two of them, so the others mostly wait.
 	lockPause   = 300 * time.Millisecond
-	lockSeconds = 4 // the TTL of a claim's lease, which is never renewed
+	lockSeconds = 4 // the TTL of the lease of a lock key, which is never renewed
 
 	lockName = "lock"
 	fenceKey = "fence" // holds the token of the last holder that wrote
 )
 
 func (l *Load) startLocks(ctx context.Context) error {
-	k, err := l.busy(ctx, secondKeyspace)
+	k, err := l.compactedKeyspace(ctx, secondKeyspace)
 	if err != nil {
 		return err
 	}
 	for i := range lockClients {
 		l.tasks.Go(func() {
-			for r := l.random("locks", i); l.pace(l.running, around(r, lockPause)); {
+			for r := l.random("locks", i); l.pace(l.running, jitter(r, lockPause)); {
 				k.holdLock(r)
 			}
 		})
@@ -50,11 +50,11 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	if r.IntN(20) > 0 {
 		defer k.revoke(l.anyNode(r), lease.ID)
 	}
-	var claim string
+	var lockKey string
 	// This counts as a read, because the time that it waits for other holders is no latency of a write.
 	_, err = k.request(Sample{Workload: Locks}, n, refusalTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 		won, err := lockpb.NewLockClient(conn).Lock(ctx, &lockpb.LockRequest{Name: []byte(lockName), Lease: lease.ID})
-		claim = string(won.GetKey())
+		lockKey = string(won.GetKey())
 		return err
 	})
 	if err != nil {
@@ -62,35 +62,35 @@ func (k *keyspace) holdLock(r *rand.Rand) {
 	}
 	var token int64
 	_ = k.read(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := kvOf(conn).Get(ctx, claim)
+		got, err := kvOf(conn).Get(ctx, lockKey)
 		if err == nil && len(got.Kvs) > 0 {
 			token = got.Kvs[0].CreateRevision
 		}
 		return err
 	})
 	for i := 0; i < 2 && token != 0; i++ {
-		if k.writeFenced(l.anyNode(r), claim, token); !l.pace(l.running, around(r, lockPause)) {
+		if k.writeFenced(l.anyNode(r), lockKey, token); !l.pace(l.running, jitter(r, lockPause)) {
 			return
 		}
 	}
 }
 
-// writeFenced writes the holder's token if its claim still stands, and has the transaction judged.
-func (k *keyspace) writeFenced(n Node, claim string, token int64) {
+// writeFenced writes the holder's token if its lock key still exists, and has the transaction judged.
+func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(claim), "=", token)).Then(
+		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(
 			clientv3.OpGet(lockName+"/", clientv3.WithPrefix()),
 			clientv3.OpPut(fenceKey, strconv.FormatInt(token, 10), clientv3.WithPrevKV()),
 		).Commit()
 		if err != nil || !got.Succeeded {
 			return err
 		}
-		hold := judge.Hold{Revision: got.Header.Revision, Token: token}
+		write := judge.LockedWrite{Revision: got.Header.Revision, Token: token}
 		for _, kv := range got.Responses[0].GetResponseRange().GetKvs() {
-			hold.Claims = append(hold.Claims, kv.CreateRevision)
+			write.Queue = append(write.Queue, kv.CreateRevision)
 		}
-		hold.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64) // 0 for the first
-		k.load.board.Hold(hold)
+		write.Fence, _ = strconv.ParseInt(string(got.Responses[1].GetResponsePut().GetPrevKv().GetValue()), 10, 64) // 0 for the first
+		k.load.board.LockedWrite(write)
 		return nil
 	})
 }

@@ -36,11 +36,11 @@ type logins struct {
 }
 
 func (l *Load) startLogins(ctx context.Context) error {
-	k, err := l.busy(ctx, guardedKeyspace)
+	k, err := l.compactedKeyspace(ctx, guardedKeyspace)
 	if err != nil {
 		return err
 	}
-	conn, err := k.at(ctx, l.cfg.Nodes()[0])
+	conn, err := k.connTo(ctx, l.cfg.Nodes()[0])
 	if err != nil {
 		return err
 	}
@@ -82,8 +82,8 @@ func rootLogin() func(context.Context, *grpc.ClientConn) (context.Context, error
 }
 
 func login(ctx context.Context, conn *grpc.ClientConn, name, password string) (token string, err error) {
-	answer, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
-	return answer.GetToken(), err
+	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+	return response.GetToken(), err
 }
 
 func withToken(ctx context.Context, token string) context.Context {
@@ -101,7 +101,7 @@ func (g *logins) session() {
 	if err != nil {
 		return
 	}
-	for i := 0; i < stepsPerLogin && l.pace(l.running, around(g.random, loginPause)); i++ {
+	for i := 0; i < stepsPerLogin && l.pace(l.running, jitter(g.random, loginPause)); i++ {
 		g.putAndGet(token)
 		g.mustFail("a put outside the user's prefix", rpctypes.ErrPermissionDenied, func(ctx context.Context, conn *grpc.ClientConn) error {
 			_, err := kvOf(conn).Put(withToken(ctx, token), foreignKey, l.value())

@@ -26,10 +26,10 @@ const openRounds = 4
 // round is one keyspace from its creation to the check of its history. etcd's model starts from an empty store, so each round needs a new one.
 type round struct {
 	*keyspace
-	began   time.Time // the zero of the history's times
-	streams identity.Provider
-	floor   *judge.Floor
-	logged  atomic.Int64 // the revision up to which seen.Log is complete
+	began     time.Time // the zero of the history's times
+	streams   identity.Provider
+	revisions *judge.Monotonic
+	logged    atomic.Int64 // the revision up to which seen.Log is complete
 
 	mu   sync.Mutex
 	seen judge.Round
@@ -93,7 +93,7 @@ func (l *Load) createKeyspace(name string) bool {
 func (l *Load) playRound(name string, played func()) {
 	r := &round{
 		keyspace: l.newKeyspace(name), began: time.Now(), streams: identity.NewIDProvider(),
-		floor: l.board.NewFloor(judge.Fresh, "the revision of "+name), seen: judge.Round{Keyspace: name},
+		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+name), seen: judge.Round{Keyspace: name},
 	}
 	defer r.conns.close()
 	r.logged.Store(1)

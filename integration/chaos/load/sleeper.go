@@ -17,7 +17,7 @@ const (
 // a leader that has been replaced in its sleep, and so may the probe that follows it.
 func (l *Load) startSleepers(ctx context.Context) error {
 	for i := range sleepers {
-		k, err := l.longLived(ctx, fmt.Sprintf("sleeper-%d", i+1))
+		k, err := l.longLivedKeyspace(ctx, fmt.Sprintf("sleeper-%d", i+1))
 		if err != nil {
 			return err
 		}
@@ -30,7 +30,7 @@ func (l *Load) startSleepers(ctx context.Context) error {
 func (s *steady) writeRarely() {
 	l := s.load
 	r := l.random("sleeper", s.group)
-	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = around(r, sleeperInterval) {
+	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
 		woken, done := context.WithCancel(l.running)
 		for node := l.anyNode(r); l.pace(woken, 0); node = l.nodeAfter(node) {
 			i++

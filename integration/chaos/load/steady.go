@@ -52,12 +52,12 @@ type store interface {
 // of the key just written, at every node at once.
 // No probe waits for another, so a paused node finds some in its queue when it goes on.
 type steady struct {
-	load     *Load
-	workload Workload
-	group    string
-	store    store
-	writeLog *judge.WriteLog
-	floor    *judge.Floor
+	load      *Load
+	workload  Workload
+	group     string
+	store     store
+	writeLog  *judge.WriteLog
+	revisions *judge.Monotonic
 
 	mu struct {
 		sync.Mutex
@@ -70,7 +70,7 @@ type steady struct {
 func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
 		load: l, workload: w, group: group, store: st,
-		writeLog: l.board.NewWriteLog(group), floor: l.board.NewFloor(judge.Fresh, "the revision of "+group),
+		writeLog: l.board.NewWriteLog(group), revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+group),
 	}
 	l.readBacks = append(l.readBacks, s.readBack)
 	return s
@@ -113,7 +113,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		timeout = refusalTimeout
 	}
 	key, value := s.store.key(slot), s.load.value()
-	ended, answered := s.writeLog.Put(key, value), s.floor.Ask(n.ID)
+	ended, onResponse := s.writeLog.Put(key, value), s.revisions.BeginRequest(n.ID)
 	var revision int64
 	sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID, Write: true}
 	outcome, _ := s.load.request(sample, timeout, func(ctx context.Context) (err error) {
@@ -124,7 +124,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		return err
 	})
 	if ended(outcome, revision); outcome == history.OK {
-		answered(revision, 1)
+		onResponse(revision, 1)
 	}
 	return key, outcome == history.OK
 }
@@ -164,7 +164,7 @@ func (s *steady) probeIfDue(key string) {
 func (s *steady) keepAuditing() {
 	l := s.load
 	r := l.random("audit", s.group)
-	for pause := auditInterval; l.pace(l.running, around(r, pause)); {
+	for pause := auditInterval; l.pace(l.running, jitter(r, pause)); {
 		n := l.anyNode(r)
 		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
 			return s.audit(ctx, n)

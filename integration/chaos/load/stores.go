@@ -29,7 +29,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 		names = names[:1]
 	}
 	for _, name := range names {
-		k, err := l.busy(ctx, name)
+		k, err := l.compactedKeyspace(ctx, name)
 		if err != nil {
 			return err
 		}
@@ -44,7 +44,7 @@ type keyspaceStore struct{ *keyspace }
 func (k keyspaceStore) key(i int) string { return k.load.steadyPrefix() + strconv.Itoa(i) }
 
 func (k keyspaceStore) put(ctx context.Context, n Node, key, value string) (int64, error) {
-	conn, err := k.at(ctx, n)
+	conn, err := k.connTo(ctx, n)
 	if err != nil {
 		return 0, err
 	}
@@ -66,7 +66,7 @@ func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]history.Item
 
 // items reads keys at n, with all rights.
 func (k *keyspace) items(ctx context.Context, n Node, key string, options ...clientv3.OpOption) (map[string]history.Item, error) {
-	ctx, conn, err := k.rootAt(ctx, n)
+	ctx, conn, err := k.rootConnTo(ctx, n)
 	if err != nil {
 		return nil, err
 	}

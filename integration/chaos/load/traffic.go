@@ -45,7 +45,7 @@ func (r *round) newActor(role string, n Node) *actor {
 
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
-	for a.round.load.pace(ctx, around(a.random, pause)) {
+	for a.round.load.pace(ctx, jitter(a.random, pause)) {
 		act(a)
 	}
 }
@@ -104,7 +104,7 @@ func (a *actor) list(prefix string, revision, limit int64) (*pb.RangeResponse, e
 
 func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeResponse, error) {
 	var got *clientv3.GetResponse
-	begin, answered := a.now(), a.round.floor.Ask(a.node.ID)
+	begin, onResponse := a.now(), a.round.revisions.BeginRequest(a.node.ID)
 	err := a.round.read(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Get(ctx, key, clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(limit))
 		return err
@@ -113,13 +113,13 @@ func (a *actor) rangeOf(key, end string, revision, limit int64) (*pb.RangeRespon
 		return nil, err
 	}
 	a.history.AppendRange(key, end, revision, limit, false, begin, a.now(), got, nil)
-	answered(got.Header.Revision, 0)
+	onResponse(got.Header.Revision, 0)
 	return (*pb.RangeResponse)(got), nil
 }
 
 func (a *actor) put(key string) {
 	var got *clientv3.PutResponse
-	value, begin, answered := a.round.load.value(), a.now(), a.round.floor.Ask(a.node.ID)
+	value, begin, onResponse := a.round.load.value(), a.now(), a.round.revisions.BeginRequest(a.node.ID)
 	outcome, err := a.send([]string{value}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Put(ctx, key, value)
 		return err
@@ -129,7 +129,7 @@ func (a *actor) put(key string) {
 	}
 	if outcome == history.OK {
 		a.known[key] = got.Header.Revision
-		answered(got.Header.Revision, 1)
+		onResponse(got.Header.Revision, 1)
 	}
 }
 
@@ -143,7 +143,7 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 		}
 	}
 	var got *clientv3.TxnResponse
-	begin, answered := a.now(), a.round.floor.Ask(a.node.ID)
+	begin, onResponse := a.now(), a.round.revisions.BeginRequest(a.node.ID)
 	outcome, err := a.send(values, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()
 		return err
@@ -152,7 +152,7 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 		a.history.AppendTxn(conditions, then, otherwise, begin, a.now(), got, err)
 	}
 	if outcome == history.OK {
-		answered(got.Header.Revision, 0)
+		onResponse(got.Header.Revision, 0)
 		a.learn()
 	}
 }

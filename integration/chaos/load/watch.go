@@ -38,7 +38,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 		defer close(asked)
 		defer cancel()
 		progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-		for left := a.random.IntN(watchSteps); r.load.pace(ctx, around(a.random, progressInterval)); left-- {
+		for left := a.random.IntN(watchSteps); r.load.pace(ctx, jitter(a.random, progressInterval)); left-- {
 			if left == 0 || stream.Send(progress) != nil {
 				return
 			}
@@ -62,7 +62,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 
 // watch begins w at n. It uses a bare stream, because etcd's client would hide where one ends and the next begins.
 func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_WatchClient, error) {
-	conn, err := r.at(ctx, n)
+	conn, err := r.connTo(ctx, n)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_Watc
 	return stream, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 }
 
-// keepLog collects every event of the round. It resumes at the next node whenever a stream ends or falls silent.
+// keepLog collects every event of the round. It resumes at the next node whenever a stream ends or stalls.
 func (r *round) keepLog(ctx context.Context) {
 	for n := r.load.anyNode(r.load.random(r.name, "log")); r.load.pace(ctx, nextNodeAfter); n = r.load.nodeAfter(n) {
 		r.logAt(ctx, n)

@@ -22,8 +22,8 @@ import (
 
 const (
 	domain = ".nodes.test"
-	// firstPlace is the number of the first server in the network. No cluster gets that far.
-	firstPlace = 65_000
+	// firstNodeID is the number of the first server in the network. No cluster gets that far.
+	firstNodeID = 65_000
 )
 
 // Name returns the name that the servers resolve to addr.
@@ -31,7 +31,7 @@ func Name(addr netip.Addr) string { return strings.ReplaceAll(addr.String(), "."
 
 // Server is one name server.
 type Server struct {
-	// Silent makes it drop all questions, as a dead machine does. Dropped counts them.
+	// Silent makes it drop all queries, as a dead machine does. Dropped counts them.
 	Silent  atomic.Bool
 	Dropped atomic.Int64
 
@@ -51,7 +51,7 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 	settings := ""
 	for i := range 2 {
 		s := new(Server)
-		place, err := n.Add(firstPlace + i)
+		place, err := n.Add(firstNodeID + i)
 		if err == nil {
 			err = place.Do(func() error { return s.listen(netip.AddrPortFrom(place.Addr(), 53)) })
 		}
@@ -61,8 +61,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
 	}
 	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the namespaces.
-	if err = cover(dir, "nsswitch.conf", "hosts: files dns\n"); err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = cover(dir, "resolv.conf", settings)
+	if err = bindMount(dir, "nsswitch.conf", "hosts: files dns\n"); err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = bindMount(dir, "resolv.conf", settings)
 	}
 	if err != nil {
 		return nil, errors.Join(err, servers.Close())
@@ -70,8 +70,8 @@ func Install(n *network.Network, dir string) (servers Servers, err error) {
 	return servers, nil
 }
 
-// cover mounts a file with the content over the one of that name in /etc.
-func cover(dir, name, content string) error {
+// bindMount mounts a file with the content over the one of that name in /etc.
+func bindMount(dir, name, content string) error {
 	path := filepath.Join(dir, name)
 	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
 		return err

@@ -88,9 +88,9 @@ func (t *timeline) fits(s string, during span) bool {
 
 func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 
-// place puts a fault's name into its bar, or else after it, or else before it. It returns where the name starts, and the
+// placeLabel puts a fault's name into its bar, or else after it, or else before it. It returns where the name starts, and the
 // stretch of x that name and bar take together.
-func (t *timeline) place(f Fault) (name, left, right float64) {
+func (t *timeline) placeLabel(f Fault) (name, left, right float64) {
 	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
 	case t.fits(f.Kind, span{f.Start, f.end()}):
@@ -181,7 +181,7 @@ func (t *timeline) faultLane(name string, faults []Fault) {
 		during, y := span{f.Start, f.end()}, top+float64(rows[i])*height
 		tooltip := fmt.Sprintf("%s\n%s for %s\n%s", f.name(), moment(f.Start), seconds(f.end()-f.Start), f.Detail)
 		t.Shapes = append(t.Shapes, shape{fmt.Sprint("c", f.Family.rank()), t.bar(during, y, height-1), strings.TrimSpace(tooltip)})
-		switch x, _, _ := t.place(f); {
+		switch x, _, _ := t.placeLabel(f); {
 		case t.dense():
 		case t.fits(f.Kind, during):
 			t.write("inside", f.Kind, x+3, y+11)
@@ -199,7 +199,7 @@ func (t *timeline) rows(faults []Fault) (rows []int) {
 			rows = append(rows, f.Family.rank())
 			continue
 		}
-		_, left, right := t.place(f)
+		_, left, right := t.placeLabel(f)
 		row := slices.IndexFunc(taken, func(x float64) bool { return x < left })
 		if row < 0 {
 			row, taken = len(taken), append(taken, 0)

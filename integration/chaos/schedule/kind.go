@@ -138,8 +138,8 @@ type traits struct {
 	kind   Kind
 	family string
 	class  class
-	// cards is how often the kind is in the deck.
-	cards int
+	// weight is how often the kind is in the shuffled deck from which the planner draws.
+	weight int
 	// shortest and longest bound Fault.For, in seconds.
 	shortest, longest float64
 	// variants are taken in turn, so that a long run has them all.

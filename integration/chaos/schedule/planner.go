@@ -74,11 +74,11 @@ func (p *planner) upgrade(s Step) Step {
 
 func (p *planner) shuffle() {
 	for _, k := range p.Kinds {
-		cards := k.traits().cards
+		weight := k.traits().weight
 		if p.Alone { // a table of gaps needs as many of one kind as of another
-			cards = min(cards, 1)
+			weight = min(weight, 1)
 		}
-		p.deck = append(p.deck, slices.Repeat([]Kind{k}, cards)...)
+		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
 }

@@ -21,7 +21,7 @@ import (
 type Config struct {
 	Seed uint64
 	Time time.Duration
-	// Nodes is the number of founders, 3 at least. The cluster has that many members, or one more.
+	// Nodes is the number of initial nodes, 3 at least. The cluster has that many members, or one more.
 	Nodes       int
 	Replication int
 	Kinds       []Kind
@@ -69,7 +69,7 @@ const (
 	warmUp = 3 * time.Second
 	// healTime is the time planned for the cluster to heal after a step, and to serve for a moment.
 	healTime = 5 * time.Second
-	// sleepTime and reportTimeout are planned for groups to fall asleep, and for status to notice a fault.
+	// sleepTime and reportTime are planned for groups to fall asleep, and for status to notice a fault.
 	sleepTime, reportTime = 3 * time.Second, 2 * time.Second
 	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
 	stagger = 2 * time.Second

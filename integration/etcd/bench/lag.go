@@ -26,7 +26,7 @@ var (
 const (
 	lagWriters = 100
 	lagParts   = 10  // prefixes, each with an equal share of the writers and of the watches
-	lagReplay  = 100 // revisions before the present at which a passing watch begins
+	lagReplay  = 100 // revisions before the present at which a short-lived watch begins
 )
 
 // lag measures the time from sending a write to its event at a watch, while keys and other watches come and go.
@@ -77,7 +77,7 @@ func (c *cluster) measureLag(ctx context.Context) (r result, err error) {
 		go ch.follow(w)
 	}
 	r, err = c.measure(ctx, "lag", ch.writes(), func(measuring context.Context) error {
-		_, err := ch.passingWatches(ctx).play(measuring, c.compacting)
+		_, err := ch.shortLivedWatches(ctx).play(measuring, c.compacting)
 		return err
 	})
 	if err != nil {
@@ -101,7 +101,7 @@ func (ch *churn) watch(ctx context.Context, i int, from int64) (clientv3.WatchCh
 	return w, nil
 }
 
-// follow notes the lag of each put that a watch reports.
+// follow records the lag of each put that a watch reports.
 func (ch *churn) follow(w clientv3.WatchChan) {
 	for r := range w {
 		now := time.Since(ch.began)
@@ -132,8 +132,8 @@ func (ch *churn) writes() *load {
 	})
 }
 
-// passingWatches has each client replace its watch twice a second. The last ones end with measurement.
-func (ch *churn) passingWatches(measurement context.Context) *load {
+// shortLivedWatches has each client replace its watch twice a second. The last ones end with measurement.
+func (ch *churn) shortLivedWatches(measurement context.Context) *load {
 	ends := make([]context.CancelFunc, (*lagChurn+1)/2)
 	return ch.repeat(len(ends), 2, func(ctx context.Context, client int) error {
 		if ends[client] != nil {

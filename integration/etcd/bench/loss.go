@@ -43,7 +43,7 @@ var (
 	allLinks = network.Between(nodeIDs, nodeIDs)
 )
 
-// withNetwork runs f with a place for each node, between which it can inject faults.
+// withNetwork runs f with a network namespace for each node, between which it can inject faults.
 func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	n, err := network.New(isolation, 1)
 	if err != nil {

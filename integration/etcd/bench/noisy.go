@@ -44,9 +44,9 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 		return err
 	}
 	fmt.Println("alone:", alone.speed())
-	places := [2]*cluster{c, separateEtcd}
+	targets := [2]*cluster{c, separateEtcd}
 	for kind := range strings.SplitSeq(*noisyLoads, ",") {
-		noise, err := prepareNoise(ctx, kind, places)
+		noise, err := prepareNoise(ctx, kind, targets)
 		if err != nil {
 			return err
 		}
@@ -54,17 +54,17 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 		var rates [2][]float64
 		for turn := range 2 * *rounds {
 			i := turn % 2
-			r, err := c.measure(ctx, "noisy-"+kind+"-"+places[i].Server.Name, quiet, func(ctx context.Context) error {
-				rate, err := noise(ctx, places[i])
+			r, err := c.measure(ctx, "noisy-"+kind+"-"+targets[i].Server.Name, quiet, func(ctx context.Context) error {
+				rate, err := noise(ctx, targets[i])
 				rates[i] = append(rates[i], rate)
 				return err
 			})
-			if err := errors.Join(err, places[i].awaitCPUIdle()); err != nil {
+			if err := errors.Join(err, targets[i].awaitCPUIdle()); err != nil {
 				return err
 			}
 			results[i] = append(results[i], r)
 		}
-		for i, at := range places {
+		for i, at := range targets {
 			fmt.Printf("beside a %s at %s, %.0f a second: %s\n", kind, at.Server.Name, latency.Quantile(rates[i], 0.5), median(results[i]).speed())
 		}
 		fmt.Printf("%s: %.2f times the p99 beside etcd, at %.2f times its rate\n", kind,
@@ -76,14 +76,14 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 // noiseFunc runs a busy tenant at a cluster, and returns its requests, or the MiB of its import, per second.
 type noiseFunc func(context.Context, *cluster) (perSecond float64, err error)
 
-func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFunc, error) {
+func prepareNoise(ctx context.Context, kind string, targets [2]*cluster) (noiseFunc, error) {
 	switch kind {
 	case "import":
-		file := filepath.Join(places[0].Dir, "noise.db")
+		file := filepath.Join(targets[0].Dir, "noise.db")
 		return func(ctx context.Context, c *cluster) (float64, error) { return c.importNoise(ctx, file) },
 			saveSnapshot(ctx, file, *noisyMiB<<20/(*importValue+pairOverhead))
 	case "lister":
-		for _, c := range places {
+		for _, c := range targets {
 			clients, err := c.connect(rig.Default)
 			if err == nil {
 				err = errors.Join(fill(ctx, clients[0], listedKeys, *valueBytes), c.awaitCPUIdle())
@@ -97,7 +97,7 @@ func prepareNoise(ctx context.Context, kind string, places [2]*cluster) (noiseFu
 		return nil, fmt.Errorf("no load is called %q", kind)
 	}
 	return func(ctx context.Context, c *cluster) (float64, error) {
-		return noiseFromOutside(ctx, kind, c.Endpoints()...)
+		return noiseFromSubprocess(ctx, kind, c.Endpoints()...)
 	}, nil
 }
 
@@ -119,8 +119,8 @@ func (c *cluster) importNoise(ctx context.Context, file string) (mibPerSecond fl
 // noiseVariable is the variable of the environment that makes this program a busy client: its kind, a space, and the endpoints.
 const noiseVariable = "BENCH_NOISE_AT"
 
-// noiseFromOutside works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
-func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
+// noiseFromSubprocess works at full speed from another process. In this one, the quiet clients would wait for the busy ones' goroutines.
+func noiseFromSubprocess(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Env = append(os.Environ(), noiseVariable+"="+kind+" "+strings.Join(endpoints, ","))
 	out, err := testbed.Output(cmd)
@@ -130,7 +130,7 @@ func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (pe
 	return strconv.ParseFloat(out, 64)
 }
 
-// makeNoise is the process that noiseFromOutside starts. It prints its requests per second.
+// makeNoise is the process that noiseFromSubprocess starts. It prints its requests per second.
 func makeNoise(ctx context.Context, noiseSpec string) error {
 	kind, endpoints, _ := strings.Cut(noiseSpec, " ")
 	client, err := rig.Client(rig.Default, strings.Split(endpoints, ",")...)

@@ -71,7 +71,7 @@ func TestChecksRejectBadRuns(t *testing.T) {
 	} {
 		r := goodRun()
 		c.corrupt(r)
-		if err := errors.Join(r.log.Whole(r.final), r.log.Watch(r.watch), r.log.History(r.calls)); !strings.Contains(fmt.Sprint(err), c.want) {
+		if err := errors.Join(r.log.CheckComplete(r.final), r.log.Watch(r.watch), r.log.History(r.calls)); !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", c.fault, err, c.want)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 // Log is every event of a keyspace, with the previous pairs.
 type Log []*mvccpb.Event
 
-// Whole checks that no revision is missing, that each event follows from the one before, and that they end in final.
-func (l Log) Whole(final *pb.RangeResponse) error {
+// CheckComplete checks that no revision is missing, that each event follows from the one before, and that they end in final.
+func (l Log) CheckComplete(final *pb.RangeResponse) error {
 	state, revision := map[string]*mvccpb.KeyValue{}, int64(1)
 	for _, e := range l {
 		if r := e.Kv.ModRevision; r != revision && r != revision+1 {

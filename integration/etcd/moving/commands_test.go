@@ -59,7 +59,7 @@ func (s *site) admin(args ...string) outcome {
 }
 
 // followArgs is the command line that makes a keyspace follow the source.
-func (w *world) followArgs(keyspace string, flags ...string) []string {
+func (w *migration) followArgs(keyspace string, flags ...string) []string {
 	args := []string{"keyspace", "follow", keyspace, "--from", w.source.urls(), "--yes"}
 	if _, err := os.Stat(w.credentials); err == nil {
 		args = append(args, "--credentials", w.credentials)
@@ -68,7 +68,7 @@ func (w *world) followArgs(keyspace string, flags ...string) []string {
 }
 
 // follow returns when the first copy is done.
-func (w *world) follow(flags ...string) {
+func (w *migration) follow(flags ...string) {
 	w.t.Helper()
 	w.target.admin(w.followArgs(w.target.keyspace, flags...)...)
 }
@@ -86,7 +86,7 @@ type switchResult struct {
 }
 
 // trySwitch runs keyspace switch, with the shortest quiet period unless flags name one. Any goroutine may call it.
-func (w *world) trySwitch(flags ...string) (result switchResult, o outcome) {
+func (w *migration) trySwitch(flags ...string) (result switchResult, o outcome) {
 	args := []string{"keyspace", "switch", w.target.keyspace, "--yes"}
 	if !slices.ContainsFunc(flags, func(f string) bool { return f == "--quiet-period" || f == "--source-lost" || f == "--ignore-writers" }) {
 		args = append(args, "--quiet-period", "100ms")
@@ -99,7 +99,7 @@ func (w *world) trySwitch(flags ...string) (result switchResult, o outcome) {
 }
 
 // switchOver runs a switch that must succeed.
-func (w *world) switchOver(flags ...string) switchResult {
+func (w *migration) switchOver(flags ...string) switchResult {
 	w.t.Helper()
 	result, o := w.trySwitch(flags...)
 	if o.exit != 0 || !result.Switched {
@@ -117,7 +117,7 @@ type linkStatus struct {
 }
 
 // link returns the zero value if the keyspace has no link.
-func (w *world) link() linkStatus {
+func (w *migration) link() linkStatus {
 	w.t.Helper()
 	var shown struct{ Link linkStatus }
 	w.target.admin("keyspace", "show", w.target.keyspace).decode(w.t, &shown)
@@ -125,7 +125,7 @@ func (w *world) link() linkStatus {
 }
 
 // awaitFinding waits until the command status lists a finding, and returns how long that took.
-func (w *world) awaitFinding(code string) time.Duration {
+func (w *migration) awaitFinding(code string) time.Duration {
 	w.t.Helper()
 	return w.within(rig.Timeout/2, "the finding "+code, func(context.Context) error {
 		var status struct{ Findings []map[string]any }

@@ -5,7 +5,7 @@
 // The harness:
 //
 //	main_test.go      flags, programs and namespaces
-//	world_test.go     a source beside a target, partitions, and waiting
+//	migration_test.go a source beside a target, partitions, and waiting
 //	site_test.go      one cluster: its clients, and killing and pausing its nodes
 //	commands_test.go  the commands and what they print
 //	equal_test.go     a comparison of both sides that does not use keyspace compare

@@ -20,7 +20,7 @@ type listing func(context.Context, *clientv3.Client) ([]string, error)
 
 // requireEqual checks the keys, hash, leases and users of every running node of the target. The source must have no writers.
 // It returns the revision that it has checked.
-func (w *world) requireEqual() int64 {
+func (w *migration) requireEqual() int64 {
 	w.t.Helper()
 	revision := w.awaitRevision()
 	w.requireSame("keys", keysAt(revision))
@@ -32,7 +32,7 @@ func (w *world) requireEqual() int64 {
 
 // requireSame waits until each running node of the target lists what the source does. It has to wait because a link polls for
 // leases, users and compactions.
-func (w *world) requireSame(what string, list listing) {
+func (w *migration) requireSame(what string, list listing) {
 	w.t.Helper()
 	source := w.source.client(w.source.leader())
 	defer source.Close()

@@ -20,22 +20,22 @@ const maxOutage = 10 * time.Second
 // A leaderFault hits the keyspace's leader, which has stopped itself at a step of a switch.
 type leaderFault struct {
 	name   string
-	inject func(w *world, leader *rig.Member) (heal func())
+	inject func(w *migration, leader *rig.Member) (heal func())
 }
 
 var leaderFaults = []leaderFault{
-	{"killed", func(w *world, m *rig.Member) func() {
+	{"killed", func(w *migration, m *rig.Member) func() {
 		w.target.kill(m)
 		return func() { w.target.start(m) }
 	}},
-	{"paused", func(w *world, m *rig.Member) func() {
+	{"paused", func(w *migration, m *rig.Member) func() {
 		return func() { w.target.resume(m) }
 	}},
-	{"cut-from-peers", func(w *world, m *rig.Member) func() {
+	{"cut-from-peers", func(w *migration, m *rig.Member) func() {
 		defer w.target.resume(m)
 		return w.cut(m, w.target)
 	}},
-	{"cut-from-source", func(w *world, m *rig.Member) func() {
+	{"cut-from-source", func(w *migration, m *rig.Member) func() {
 		defer w.target.resume(m)
 		return w.cut(m, w.source)
 	}},
@@ -49,7 +49,7 @@ func TestLeaderFailsDuringSwitch(t *testing.T) {
 	for i, fault := range leaderFaults {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, setup{source: kinds[(i+int(*seed))%len(kinds)], nodes: 3, partitions: true, crashpoints: true, defaultTimings: *full})
+			w := newMigration(t, setup{source: kinds[(i+int(*seed))%len(kinds)], nodes: 3, partitions: true, crashpoints: true, defaultTimings: *full})
 			steps := []crashpoint.Point{crashpoint.SwitchFenced}
 			if *full {
 				steps = append(crashpoint.Switch(), abortSteps...)
@@ -64,7 +64,7 @@ func TestLeaderFailsDuringSwitch(t *testing.T) {
 }
 
 // failLeaderAt runs one case in a new keyspace, and leaves the source unfenced for the next.
-func (w *world) failLeaderAt(step crashpoint.Point, fault leaderFault) {
+func (w *migration) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	w.target.keyspace = string(step)
 	w.followWithAllVoters("--forward")
 	log := w.startWriteLog()
@@ -99,7 +99,7 @@ func (w *world) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 // A leader without a quorum lifts its fence if it has not proposed the commit. If it has, the commit may still take effect.
 func TestQuorumIsLostDuringSwitch(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, setup{source: etcd37, nodes: 3, crashpoints: true, defaultTimings: true})
+	w := newMigration(t, setup{source: etcd37, nodes: 3, crashpoints: true, defaultTimings: true})
 	w.followWithAllVoters()
 	for _, step := range []crashpoint.Point{crashpoint.SwitchFenced, crashpoint.SwitchRechecked} {
 		leader, ended := w.switchUntil(step)
@@ -130,7 +130,7 @@ func TestQuorumIsLostDuringSwitch(t *testing.T) {
 // A keyspace moves to another flotilla cluster, and back under its old name.
 func TestSwitchThereAndBack(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, setup{source: otherFlotilla})
+	w := newMigration(t, setup{source: otherFlotilla})
 	w.target.keyspace = rig.Default
 	for range 2 {
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
@@ -147,7 +147,7 @@ func TestSwitchThereAndBack(t *testing.T) {
 	}
 }
 
-func (w *world) followWithAllVoters(flags ...string) {
+func (w *migration) followWithAllVoters(flags ...string) {
 	w.follow(flags...)
 	w.within(rig.Timeout, "all voters", func(context.Context) error {
 		if plan, o := w.trySwitch("--dry-run", "--ignore-writers"); o.exit != 0 || plan.Checks[0].Verdict != "ok" {
@@ -158,7 +158,7 @@ func (w *world) followWithAllVoters(flags ...string) {
 }
 
 // retrySwitch repeats a switch that an election or a slow machine has aborted.
-func (w *world) retrySwitch() (result switchResult) {
+func (w *migration) retrySwitch() (result switchResult) {
 	w.within(rig.Timeout, "a switch", func(context.Context) error {
 		var o outcome
 		if result, o = w.trySwitch("--ignore-writers"); o.exit != 0 {
@@ -171,7 +171,7 @@ func (w *world) retrySwitch() (result switchResult) {
 }
 
 // switchUntil starts a switch, and returns when the leader has stopped at a step. A foreign alarm leads it to the steps of an abort.
-func (w *world) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-chan outcome) {
+func (w *migration) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-chan outcome) {
 	const foreign = 42
 	first, ended := step, make(chan outcome, 1)
 	if slices.Contains(abortSteps, step) {
@@ -209,7 +209,7 @@ func (w *world) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-chan
 }
 
 // awaitStop returns the node that has stopped itself, or nil if the command ends first.
-func (w *world) awaitStop(ended chan outcome) *rig.Member {
+func (w *migration) awaitStop(ended chan outcome) *rig.Member {
 	for ; len(ended) == 0; time.Sleep(5 * time.Millisecond) {
 		for _, m := range w.target.running() {
 			var status syscall.WaitStatus
@@ -222,7 +222,7 @@ func (w *world) awaitStop(ended chan outcome) *rig.Member {
 	return nil
 }
 
-func (w *world) changeAlarm(action pb.AlarmRequest_AlarmAction, member uint64) {
+func (w *migration) changeAlarm(action pb.AlarmRequest_AlarmAction, member uint64) {
 	request := &pb.AlarmRequest{Action: action, MemberID: member, Alarm: pb.AlarmType_CORRUPT}
 	_, err := pb.NewMaintenanceClient(w.source.conn(w.source.Members[0])).Alarm(w.boundedContext(), request)
 	must(w.t, err)

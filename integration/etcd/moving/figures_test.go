@@ -32,7 +32,7 @@ const figuresRate = 1000 // puts a second at each source
 // So both meet exactly the same load on the machine. They swap roles in each round.
 func TestFiguresUnderLoad(t *testing.T) {
 	s := setup{source: etcd37, nodes: 3, defaultTimings: true}
-	w := newWorld(t, s)
+	w := newMigration(t, s)
 	twin := w.addSite(s, rig.Default, rig.Options{Server: rig.Etcd})
 	var lag, followed, watched []time.Duration
 	for round := range size(2, 4) {
@@ -64,7 +64,7 @@ func TestFiguresUnderLoad(t *testing.T) {
 // TestFiguresAtRest has each of 200 keyspaces follow a keyspace of another cluster over mTLS.
 func TestFiguresAtRest(t *testing.T) {
 	const standbys = 200
-	w := newWorld(t, setup{source: otherFlotilla, sourceNodes: 3, nodes: 3, secure: true, defaultTimings: true})
+	w := newMigration(t, setup{source: otherFlotilla, sourceNodes: 3, nodes: 3, secure: true, defaultTimings: true})
 	var group errgroup.Group
 	group.SetLimit(8)
 	for i := range standbys {
@@ -89,7 +89,7 @@ func TestFiguresAtRest(t *testing.T) {
 }
 
 // addStandby creates a keyspace at the source and follows it. Any goroutine may call it.
-func (w *world) addStandby(keyspace string) error {
+func (w *migration) addStandby(keyspace string) error {
 	ctx, dir := w.t.Context(), w.credentials+"-"+keyspace
 	_, err := w.source.Admin(ctx, "keyspace", "create", keyspace)
 	err = errors.Join(err, os.CopyFS(dir, os.DirFS(w.credentials)), os.Chmod(filepath.Join(dir, "client.key"), 0o600),
@@ -108,7 +108,7 @@ func reportFigure(t *testing.T, what string, got, limit float64) {
 }
 
 // coresDuring waits for span, and returns how many cores the nodes of each site have used together.
-func (w *world) coresDuring(span time.Duration, sites ...*site) (cores []float64) {
+func (w *migration) coresDuring(span time.Duration, sites ...*site) (cores []float64) {
 	var profiling errgroup.Group
 	if *profiles != "" {
 		for _, m := range w.target.Members {

@@ -40,7 +40,7 @@ func TestSwitchUnderForwardedLoad(t *testing.T) {
 			from, mebibytes = etcd37, 1024
 		}
 		t.Run(fmt.Sprintf("%02d-%s", round, from.name), func(t *testing.T) {
-			w := newWorld(t, setup{source: from, sourceNodes: size(1, 3), nodes: 4, defaultTimings: true})
+			w := newMigration(t, setup{source: from, sourceNodes: size(1, 3), nodes: 4, defaultTimings: true})
 			filler, value := w.source.client(), make([]byte, 64<<10)
 			for i := range mebibytes {
 				var puts []clientv3.Op
@@ -58,7 +58,7 @@ func TestSwitchUnderForwardedLoad(t *testing.T) {
 
 // forwardedLoad is the clients of one round, and what they have seen.
 type forwardedLoad struct {
-	*world
+	*migration
 	conns []*grpc.ClientConn
 	began time.Time
 	ids   identity.Provider
@@ -71,9 +71,9 @@ type forwardedLoad struct {
 	written    map[int64]string // the value that each revision was acknowledged for
 }
 
-func switchUnderLoad(w *world, leases int) {
+func switchUnderLoad(w *migration, leases int) {
 	t := w.t
-	l := &forwardedLoad{world: w, ids: identity.NewIDProvider(), written: map[int64]string{}}
+	l := &forwardedLoad{migration: w, ids: identity.NewIDProvider(), written: map[int64]string{}}
 	for _, m := range w.target.Members {
 		l.conns = append(l.conns, w.target.conn(m))
 	}
@@ -180,7 +180,7 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 				return err
 			}
 			history.AppendPut(key, value, begin, time.Since(l.began), r, nil)
-			l.noteWrite(r.Header.Revision, value)
+			l.recordWrite(r.Header.Revision, value)
 			continue
 		}
 		got, err := at(writer+1).Get(ctx, key)
@@ -200,7 +200,7 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 			return err
 		}
 		history.AppendTxn(same, then, otherwise, begin, time.Since(l.began), r, nil)
-		l.noteWrite(r.Header.Revision, value)
+		l.recordWrite(r.Header.Revision, value)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -208,7 +208,7 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 	return nil
 }
 
-func (l *forwardedLoad) noteWrite(revision int64, value string) {
+func (l *forwardedLoad) recordWrite(revision int64, value string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.written[revision] = value

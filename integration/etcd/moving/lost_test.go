@@ -13,7 +13,7 @@ import (
 // TestLostSourceReturns promotes a standby whose source is only cut off, and has taken writes that the standby lacks.
 func TestLostSourceReturns(t *testing.T) {
 	forKinds(t, size([]kind{otherFlotilla}, kinds), func(t *testing.T, k kind) {
-		w := newWorld(t, setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), partitions: true, defaultTimings: *full})
+		w := newMigration(t, setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), partitions: true, defaultTimings: *full})
 		source := w.source.client()
 		lease, err := source.Grant(w.boundedContext(), longTTL)
 		must(t, err)

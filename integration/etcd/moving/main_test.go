@@ -18,10 +18,10 @@ var (
 	seed = flag.Uint64("seed", 1, "the seed of the random requests")
 )
 
-// A process can have only one network, so all trials share it. lastPlace is the highest number of a node in it.
+// A process can have only one network, so all trials share it. lastNodeID is the highest number of a node in it.
 var (
-	fabric    *network.Network
-	lastPlace atomic.Int32
+	fabric     *network.Network
+	lastNodeID atomic.Int32
 )
 
 func TestMain(m *testing.M) {

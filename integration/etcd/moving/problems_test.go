@@ -24,9 +24,9 @@ import (
 const reportLimit = 10 * time.Second
 
 // forSmallSource runs a trial with a source of one member that has some keys. At the small size it takes only one kind of source.
-func forSmallSource(t *testing.T, small kind, trial func(*testing.T, *world)) {
+func forSmallSource(t *testing.T, small kind, trial func(*testing.T, *migration)) {
 	forKinds(t, size([]kind{small}, kinds), func(t *testing.T, k kind) {
-		w := newWorld(t, setup{source: k, nodes: size(1, 3), defaultTimings: *full})
+		w := newMigration(t, setup{source: k, nodes: size(1, 3), defaultTimings: *full})
 		w.source.putMany("old/", 5)
 		trial(t, w)
 	})
@@ -43,7 +43,7 @@ func (s *site) putMany(prefix string, n int) {
 	})
 }
 
-func (w *world) requireFinding(code string) {
+func (w *migration) requireFinding(code string) {
 	w.t.Helper()
 	took := w.awaitFinding(code)
 	if w.t.Logf("%s was reported after %.1f s", code, took.Seconds()); *full && took > reportLimit {
@@ -51,7 +51,7 @@ func (w *world) requireFinding(code string) {
 	}
 }
 
-func (w *world) awaitNoProblem() {
+func (w *migration) awaitNoProblem() {
 	w.t.Helper()
 	w.within(rig.Timeout/2, "the end of the problem", func(context.Context) error {
 		if link := w.link(); !link.Measured || len(link.Problems) > 0 {
@@ -62,7 +62,7 @@ func (w *world) awaitNoProblem() {
 }
 
 // requireRefusedSwitch also checks that the source still takes writes, and that the keyspace does not.
-func (w *world) requireRefusedSwitch(reason string, flags ...string) {
+func (w *migration) requireRefusedSwitch(reason string, flags ...string) {
 	w.t.Helper()
 	const exitRefused = 8
 	if result, o := w.trySwitch(flags...); result.Switched || o.exit != exitRefused || !strings.Contains(o.stdout, reason) {
@@ -74,7 +74,7 @@ func (w *world) requireRefusedSwitch(reason string, flags ...string) {
 	}
 }
 
-func (w *world) requireFenced() {
+func (w *migration) requireFenced() {
 	w.t.Helper()
 	if _, err := w.source.client().Put(w.boundedContext(), "forgotten", "writer"); !errors.Is(err, rpctypes.ErrCorrupt) {
 		w.t.Errorf("a put at the source: %v, want %v", err, rpctypes.ErrCorrupt)
@@ -94,7 +94,7 @@ func (s *site) offline(change func(*rig.Member)) {
 // TestPlantedDifference changes one byte in etcd's database, which has no checksums. No watch shows such a change.
 func TestPlantedDifference(t *testing.T) {
 	forKinds(t, size([]kind{etcd34}, []kind{etcd34, etcd37}), func(t *testing.T, k kind) {
-		w := newWorld(t, setup{source: k})
+		w := newMigration(t, setup{source: k})
 		w.source.put("old/50/planted", "balance=100")
 		w.source.putMany("old/", size(100, 2000)) // more revisions than a link checks when it reconnects
 		w.follow()
@@ -121,7 +121,7 @@ func TestPlantedDifference(t *testing.T) {
 }
 
 // requireCopyKept has lose destroy the source's history. The copy may then be the only good one, so it must not change.
-func (w *world) requireCopyKept(code, reason string, lose func()) {
+func (w *migration) requireCopyKept(code, reason string, lose func()) {
 	w.t.Helper()
 	w.follow()
 	w.source.putMany("lost/", 20)
@@ -146,12 +146,14 @@ func (s *site) imageDisk() (revert func()) {
 }
 
 func TestSourceRestored(t *testing.T) {
-	forSmallSource(t, etcd37, func(_ *testing.T, w *world) { w.requireCopyKept("source_restored", "restored", w.source.imageDisk()) })
+	forSmallSource(t, etcd37, func(_ *testing.T, w *migration) {
+		w.requireCopyKept("source_restored", "restored", w.source.imageDisk())
+	})
 }
 
 // TestSourceRestoredUnseen lets the restored source pass the copy's revision before the link reaches it again.
 func TestSourceRestoredUnseen(t *testing.T) {
-	forSmallSource(t, etcd34, func(_ *testing.T, w *world) {
+	forSmallSource(t, etcd34, func(_ *testing.T, w *migration) {
 		revert := w.source.imageDisk()
 		w.requireCopyKept("source_restored", "restored", func() {
 			for _, m := range w.target.Members {
@@ -169,7 +171,7 @@ func TestSourceRestoredUnseen(t *testing.T) {
 // TestSourceRestoredWithBump restores as is advised for Kubernetes. To a watch, that looks like a compaction that has overtaken it.
 func TestSourceRestoredWithBump(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, setup{source: etcd37})
+	w := newMigration(t, setup{source: etcd37})
 	w.source.putMany("old/", 5)
 	stream, err := w.source.client().SnapshotWithVersion(w.boundedContext())
 	must(t, err)
@@ -188,7 +190,7 @@ func TestSourceRestoredWithBump(t *testing.T) {
 }
 
 func TestSourceReplaced(t *testing.T) {
-	forSmallSource(t, otherFlotilla, func(t *testing.T, w *world) {
+	forSmallSource(t, otherFlotilla, func(t *testing.T, w *migration) {
 		w.requireCopyKept("source_replaced", "cluster", func() {
 			if w.source.Server == rig.Flotilla {
 				w.source.admin("keyspace", "delete", rig.Default, "--yes")
@@ -208,7 +210,7 @@ func TestSourceReplaced(t *testing.T) {
 }
 
 func TestSourceDisarmed(t *testing.T) {
-	forSmallSource(t, etcd34, func(t *testing.T, w *world) {
+	forSmallSource(t, etcd34, func(t *testing.T, w *migration) {
 		w.follow()
 		w.switchOver()
 		w.requireFenced()
@@ -226,7 +228,7 @@ func TestSourceDisarmed(t *testing.T) {
 }
 
 func TestWrongCredentials(t *testing.T) {
-	forSmallSource(t, etcd37, func(t *testing.T, w *world) {
+	forSmallSource(t, etcd37, func(t *testing.T, w *migration) {
 		w.source.enableAuth()
 		w.writeCredential("password", "mistyped")
 		began := time.Now()
@@ -248,7 +250,7 @@ func TestWrongCredentials(t *testing.T) {
 }
 
 func TestFullQuota(t *testing.T) {
-	forSmallSource(t, etcd37, func(_ *testing.T, w *world) {
+	forSmallSource(t, etcd37, func(_ *testing.T, w *migration) {
 		w.follow("--quota", "1MiB")
 		for i := range 8 {
 			w.source.put(fmt.Sprint("large/", i), strings.Repeat("v", 256<<10))

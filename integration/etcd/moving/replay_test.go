@@ -62,11 +62,11 @@ func forKinds(t *testing.T, kinds []kind, trial func(*testing.T, kind)) {
 	}
 }
 
-// A replay is a world whose source has Auth on and random writers.
+// A replay is a migration whose source has Auth on and random writers.
 type replay struct {
-	*world
-	own     *shaper // of the test's goroutine
-	shapers []*shaper
+	*migration
+	own     *randomWriter // of the test's goroutine
+	shapers []*randomWriter
 	checked int64 // the events up to this revision have been compared
 
 	mu      sync.Mutex
@@ -75,10 +75,10 @@ type replay struct {
 
 func newReplay(t *testing.T, k kind) *replay {
 	s := setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), defaultTimings: *full}
-	r := &replay{world: newWorld(t, s), written: map[string]int{}}
+	r := &replay{migration: newMigration(t, s), written: map[string]int{}}
 	r.source.enableAuth()
 	for i := range size[uint64](3, 33) {
-		r.shapers = append(r.shapers, &shaper{random: rand.New(rand.NewPCG(*seed, i))})
+		r.shapers = append(r.shapers, &randomWriter{random: rand.New(rand.NewPCG(*seed, i))})
 	}
 	r.own, r.shapers = r.shapers[0], r.shapers[1:]
 	return r
@@ -124,7 +124,7 @@ func (r *replay) faults() []replayFault {
 	}
 }
 
-// writeAround calls event while the shapers write, and returns when they have made at least the given number of revisions.
+// writeAround calls event while the random writers write, and returns when they have made at least the given number of revisions.
 func (r *replay) writeAround(revisions int64, event func()) {
 	goal := r.source.revision() + revisions
 	r.writeDuring(func() {
@@ -142,7 +142,7 @@ func (r *replay) writeAround(revisions int64, event func()) {
 	})
 }
 
-// writeDuring gives the shapers a new client. Each writes every common shape once, and then random ones until wait has returned.
+// writeDuring gives the random writers a new client. Each writes every common shape once, and then random ones until wait has returned.
 func (r *replay) writeDuring(wait func()) {
 	r.own.client = r.source.client()
 	ctx, cancel := context.WithTimeout(r.t.Context(), commandTimeout)
@@ -168,7 +168,7 @@ func (r *replay) writeDuring(wait func()) {
 	writing.Wait()
 }
 
-func (r *replay) write(ctx context.Context, by *shaper, s shape) error {
+func (r *replay) write(ctx context.Context, by *randomWriter, s shape) error {
 	if err := s.write(by, ctx); err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (r *replay) writeLarge(s shape) {
 }
 
 // group changes when the keyspace is copied again.
-func (w *world) group() uint64 {
+func (w *migration) group() uint64 {
 	var shown struct{ Group uint64 }
 	w.target.admin("keyspace", "show", w.target.keyspace).decode(w.t, &shown)
 	return shown.Group

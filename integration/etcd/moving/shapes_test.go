@@ -14,41 +14,41 @@ import (
 type shape struct {
 	name   string
 	weight int // how often it is drawn among the common shapes
-	write  func(*shaper, context.Context) error
+	write  func(*randomWriter, context.Context) error
 }
 
 var commonShapes = []shape{
-	{"put", 100, (*shaper).put},
-	{"delete", 20, (*shaper).deleteKey},
-	{"transaction", 30, (*shaper).transaction},
-	{"range delete", 4, (*shaper).deleteRange},
-	{"over 128 operations", 1, (*shaper).nested},
-	{"put, then delete, of one key", 5, (*shaper).putThenDelete},
-	{"delete to the end, then put", 5, (*shaper).deleteToEndThenPut},
-	{"unchanged value or lease", 5, (*shaper).putUnchanged},
-	{"lease that is revoked later", 5, (*shaper).rotateLease},
-	{"lease that is revoked at once", 3, (*shaper).shortLivedLease},
-	{"lease that expires", 1, (*shaper).expiringLease},
+	{"put", 100, (*randomWriter).put},
+	{"delete", 20, (*randomWriter).deleteKey},
+	{"transaction", 30, (*randomWriter).transaction},
+	{"range delete", 4, (*randomWriter).deleteRange},
+	{"over 128 operations", 1, (*randomWriter).nested},
+	{"put, then delete, of one key", 5, (*randomWriter).putThenDelete},
+	{"delete to the end, then put", 5, (*randomWriter).deleteToEndThenPut},
+	{"unchanged value or lease", 5, (*randomWriter).putUnchanged},
+	{"lease that is revoked later", 5, (*randomWriter).rotateLease},
+	{"lease that is revoked at once", 3, (*randomWriter).shortLivedLease},
+	{"lease that expires", 1, (*randomWriter).expiringLease},
 }
 
 // Each of the large shapes ends in a revision that is larger than any request may be.
 var largeShapes = []shape{
-	{name: "range delete of thousands of keys", write: (*shaper).deleteThousands},
-	{name: "lease with thousands of scattered keys", write: (*shaper).revokeThousands},
-	{name: "megabytes of unchanged values", write: (*shaper).touchMegabytes},
+	{name: "range delete of thousands of keys", write: (*randomWriter).deleteThousands},
+	{name: "lease with thousands of scattered keys", write: (*randomWriter).revokeThousands},
+	{name: "megabytes of unchanged values", write: (*randomWriter).touchMegabytes},
 }
 
 // longTTL outlasts every trial.
 const longTTL = 24 * 60 * 60
 
-// A shaper is one client with its own random sequence. All shapers draw from the same keys.
-type shaper struct {
+// A randomWriter is one client with its own random sequence. All of them draw from the same keys.
+type randomWriter struct {
 	client *clientv3.Client
 	random *rand.Rand
 	leases [4]clientv3.LeaseID // the first is always NoLease
 }
 
-func (s *shaper) draw() shape {
+func (s *randomWriter) draw() shape {
 	for {
 		if drawn := commonShapes[s.random.IntN(len(commonShapes))]; s.random.IntN(100) < drawn.weight {
 			return drawn
@@ -56,7 +56,7 @@ func (s *shaper) draw() shape {
 	}
 }
 
-func (s *shaper) key() string {
+func (s *randomWriter) key() string {
 	if odd := []string{"\x00", "\x00\x00", "k/", "k/\x00", "k/\xc3\x28", "k/ü\n", "\xff", "\xff\xff"}; s.random.IntN(50) == 0 {
 		return odd[s.random.IntN(len(odd))]
 	}
@@ -65,7 +65,7 @@ func (s *shaper) key() string {
 
 func numberedKey(n int) string { return fmt.Sprintf("k/%04d", n) }
 
-func (s *shaper) bytes(n int) string {
+func (s *randomWriter) bytes(n int) string {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = byte(s.random.Uint32())
@@ -73,12 +73,12 @@ func (s *shaper) bytes(n int) string {
 	return string(b)
 }
 
-func (s *shaper) putOp(key string) clientv3.Op {
+func (s *randomWriter) putOp(key string) clientv3.Op {
 	value := s.bytes(s.random.IntN(1 << s.random.IntN(11))) // often empty
 	return clientv3.OpPut(key, value, clientv3.WithLease(s.leases[s.random.IntN(len(s.leases))]))
 }
 
-func (s *shaper) commit(ctx context.Context, ops ...clientv3.Op) error {
+func (s *randomWriter) commit(ctx context.Context, ops ...clientv3.Op) error {
 	_, err := s.client.Do(ctx, txnOf(ops...))
 	return err
 }
@@ -86,7 +86,7 @@ func (s *shaper) commit(ctx context.Context, ops ...clientv3.Op) error {
 func txnOf(ops ...clientv3.Op) clientv3.Op { return clientv3.OpTxn(nil, ops, nil) }
 
 // inTurn sends each operation as a request of its own.
-func (s *shaper) inTurn(ctx context.Context, ops ...clientv3.Op) error {
+func (s *randomWriter) inTurn(ctx context.Context, ops ...clientv3.Op) error {
 	for _, op := range ops {
 		if _, err := s.client.Do(ctx, op); err != nil {
 			return err
@@ -95,19 +95,19 @@ func (s *shaper) inTurn(ctx context.Context, ops ...clientv3.Op) error {
 	return nil
 }
 
-func (s *shaper) put(ctx context.Context) error { return s.inTurn(ctx, s.putOp(s.key())) }
+func (s *randomWriter) put(ctx context.Context) error { return s.inTurn(ctx, s.putOp(s.key())) }
 
-func (s *shaper) deleteKey(ctx context.Context) error {
+func (s *randomWriter) deleteKey(ctx context.Context) error {
 	return s.inTurn(ctx, clientv3.OpDelete(s.key()))
 }
 
-func (s *shaper) deleteRange(ctx context.Context) error {
+func (s *randomWriter) deleteRange(ctx context.Context) error {
 	from := s.random.IntN(2000)
 	return s.inTurn(ctx, clientv3.OpDelete(numberedKey(from), clientv3.WithRange(numberedKey(from+1+s.random.IntN(40)))))
 }
 
 // mixedOps returns puts and deletes of n different keys, which are not sorted.
-func (s *shaper) mixedOps(n int) (ops []clientv3.Op) {
+func (s *randomWriter) mixedOps(n int) (ops []clientv3.Op) {
 	for used := map[string]bool{}; len(ops) < n; {
 		key := s.key()
 		switch {
@@ -122,12 +122,12 @@ func (s *shaper) mixedOps(n int) (ops []clientv3.Op) {
 	return ops
 }
 
-func (s *shaper) transaction(ctx context.Context) error {
+func (s *randomWriter) transaction(ctx context.Context) error {
 	exists := clientv3.Compare(clientv3.Version(s.key()), ">", 0)
 	return s.inTurn(ctx, clientv3.OpTxn([]clientv3.Cmp{exists}, s.mixedOps(2+s.random.IntN(6)), s.mixedOps(2)))
 }
 
-func (s *shaper) nested(ctx context.Context) error {
+func (s *randomWriter) nested(ctx context.Context) error {
 	var parts []clientv3.Op
 	for part := range slices.Chunk(s.mixedOps(200), 50) {
 		parts = append(parts, txnOf(part...))
@@ -136,21 +136,21 @@ func (s *shaper) nested(ctx context.Context) error {
 }
 
 // putThenDelete and deleteToEndThenPut name a key twice in one revision, in the two ways that etcd's check for duplicates misses.
-func (s *shaper) putThenDelete(ctx context.Context) error {
+func (s *randomWriter) putThenDelete(ctx context.Context) error {
 	key := s.key()
 	return s.commit(ctx, txnOf(s.putOp(key)), txnOf(clientv3.OpDelete(key)))
 }
 
-func (s *shaper) deleteToEndThenPut(ctx context.Context) error {
+func (s *randomWriter) deleteToEndThenPut(ctx context.Context) error {
 	return s.commit(ctx, clientv3.OpDelete("z", clientv3.WithFromKey()), s.putOp("z/again"), s.putOp("z/"+s.key()))
 }
 
-func (s *shaper) putUnchanged(ctx context.Context) error {
+func (s *randomWriter) putUnchanged(ctx context.Context) error {
 	key := s.key()
 	return s.inTurn(ctx, s.putOp(key), clientv3.OpPut(key, "new", clientv3.WithIgnoreLease()), clientv3.OpPut(key, "", clientv3.WithIgnoreValue()))
 }
 
-func (s *shaper) rotateLease(ctx context.Context) error {
+func (s *randomWriter) rotateLease(ctx context.Context) error {
 	granted, err := s.client.Grant(ctx, longTTL+s.random.Int64N(1000))
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (s *shaper) rotateLease(ctx context.Context) error {
 	return err
 }
 
-func (s *shaper) leasedKey(ctx context.Context, ttl int64) (clientv3.LeaseID, error) {
+func (s *randomWriter) leasedKey(ctx context.Context, ttl int64) (clientv3.LeaseID, error) {
 	granted, err := s.client.Grant(ctx, ttl)
 	if err != nil {
 		return 0, err
@@ -171,7 +171,7 @@ func (s *shaper) leasedKey(ctx context.Context, ttl int64) (clientv3.LeaseID, er
 	return granted.ID, s.inTurn(ctx, clientv3.OpPut(s.key(), "leased", clientv3.WithLease(granted.ID)))
 }
 
-func (s *shaper) shortLivedLease(ctx context.Context) error {
+func (s *randomWriter) shortLivedLease(ctx context.Context) error {
 	id, err := s.leasedKey(ctx, longTTL)
 	if err == nil {
 		_, err = s.client.Revoke(ctx, id)
@@ -179,7 +179,7 @@ func (s *shaper) shortLivedLease(ctx context.Context) error {
 	return err
 }
 
-func (s *shaper) expiringLease(ctx context.Context) error {
+func (s *randomWriter) expiringLease(ctx context.Context) error {
 	_, err := s.leasedKey(ctx, 2)
 	return err
 }
@@ -201,12 +201,12 @@ func longKey(prefix string, i int) string {
 	return fmt.Sprintf("%s%05d%s", prefix, i, strings.Repeat("-", 1000))
 }
 
-func (s *shaper) deleteThousands(ctx context.Context) error {
+func (s *randomWriter) deleteThousands(ctx context.Context) error {
 	fill := hundreds(size(2000, 5000), func(i int) clientv3.Op { return clientv3.OpPut(longKey("range/", i), "v") })
 	return s.inTurn(ctx, append(fill, clientv3.OpDelete("range/", clientv3.WithPrefix()))...)
 }
 
-func (s *shaper) revokeThousands(ctx context.Context) error {
+func (s *randomWriter) revokeThousands(ctx context.Context) error {
 	granted, err := s.client.Grant(ctx, longTTL)
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func (s *shaper) revokeThousands(ctx context.Context) error {
 	return err
 }
 
-func (s *shaper) touchMegabytes(ctx context.Context) error {
+func (s *randomWriter) touchMegabytes(ctx context.Context) error {
 	var fill, touch []clientv3.Op
 	for i := range size(2, 6) {
 		key := fmt.Sprint("large/", i)

@@ -24,14 +24,14 @@ const rootPassword = "password of root"
 type site struct {
 	*rig.Cluster
 	t              *testing.T
-	w              *world
+	w              *migration
 	keyspace       string
 	user, password string // of new clients
 	paused         map[*rig.Member]bool
 }
 
 // startSite runs a cluster that ends with the test. If the test fails, data and logs are kept.
-func startSite(w *world, keyspace string, o rig.Options) *site {
+func startSite(w *migration, keyspace string, o rig.Options) *site {
 	t := w.t
 	t.Helper()
 	c := rig.StartInTest(t, testenv.FastDir(), o)

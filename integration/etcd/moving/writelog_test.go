@@ -17,7 +17,7 @@ import (
 
 // A writeLog has one client at each node of both sides put new keys, and records the acknowledged puts.
 type writeLog struct {
-	w      *world
+	w      *migration
 	prefix string
 	stop   func()
 
@@ -33,7 +33,7 @@ type writeLogEntry struct {
 }
 
 // startWriteLog returns once the source has acknowledged a put.
-func (w *world) startWriteLog() *writeLog {
+func (w *migration) startWriteLog() *writeLog {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var clients sync.WaitGroup
 	l := &writeLog{w: w, prefix: fmt.Sprint("written/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}

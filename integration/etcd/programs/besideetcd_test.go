@@ -18,7 +18,7 @@ func TestFailoverBesideEtcd(t *testing.T) {
 		for _, fault := range faults {
 			t.Run(r.name+"-"+fault.name, func(t *testing.T) {
 				t.Parallel()
-				ours, etcds := besideEtcd(t, func(w *world, server string) time.Duration {
+				ours, etcds := besideEtcd(t, func(w *sandbox, server string) time.Duration {
 					r.require(w)
 					s := w.store(server, byCertificate)
 					watched := s.leader(s.nodes)
@@ -26,10 +26,10 @@ func TestFailoverBesideEtcd(t *testing.T) {
 						watched = s.others(watched)[0]
 					}
 					primary, replica := s.pair(r, settings{}, s.others(watched)...)
-					logged := primary.mark()
+					logged := primary.logFromNow()
 					primary.awaitRenewal(logged)
 					fault.hit(watched, s.others(watched), []*host{primary.host, replica.host})
-					w.note("%s is %s", watched.name, fault.name)
+					w.logf("%s is %s", watched.name, fault.name)
 					primary.awaitRenewal(logged)
 					died := time.Now()
 					primary.signal(syscall.SIGKILL)
@@ -51,7 +51,7 @@ func TestFailoverBesideEtcd(t *testing.T) {
 // reaches only the deposed node, where pg1 still has the lock. Patroni must not believe that.
 func TestStaleNodeBesideEtcd(t *testing.T) {
 	t.Parallel()
-	besideEtcd(t, func(w *world, server string) time.Duration {
+	besideEtcd(t, func(w *sandbox, server string) time.Duration {
 		recent.require(w)
 		s := w.store(server, byCertificate)
 		stale := s.leader(s.nodes)
@@ -65,7 +65,7 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 		old.signal(syscall.SIGKILL)
 		primary.awaitPromotion()
 
-		logged := primary.mark()
+		logged := primary.logFromNow()
 		primary.awaitRenewal(logged)
 		started := primary.sql("select pg_postmaster_start_time()")
 		primary.refuse(healthy...)
@@ -85,13 +85,13 @@ func TestStaleNodeBesideEtcd(t *testing.T) {
 	})
 }
 
-// besideEtcd runs body with flotilla and with etcd at the same time, each in its own world.
-func besideEtcd(t *testing.T, body func(w *world, server string) time.Duration) (ours, etcds time.Duration) {
+// besideEtcd runs body with flotilla and with etcd at the same time, each in its own sandbox.
+func besideEtcd(t *testing.T, body func(w *sandbox, server string) time.Duration) (ours, etcds time.Duration) {
 	var both sync.WaitGroup
 	for server, result := range map[string]*time.Duration{"flotilla": &ours, "etcd": &etcds} {
 		both.Go(func() {
 			t.Run(server, func(t *testing.T) {
-				*result = measured(t, func(w *world) time.Duration { return body(w, server) })
+				*result = measured(t, func(w *sandbox) time.Duration { return body(w, server) })
 			})
 		})
 	}

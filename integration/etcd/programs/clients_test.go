@@ -19,7 +19,7 @@ func TestClients(t *testing.T) {
 	for _, authMethod := range authMethods {
 		t.Run(authMethod.name, func(t *testing.T) {
 			t.Parallel()
-			isolated(t, func(w *world) {
+			isolated(t, func(w *sandbox) {
 				s := w.store(*subject, authMethod, ownIP)
 				s.tryEtcdctl()
 				if authMethod.tls { // Python's gRPC sends no token without TLS
@@ -92,13 +92,13 @@ func (s *store) tryEtcd3gw() {
 	s.w.python("etcd3gw_client.py", settings{"host": s.nodes[0].ip, "protocol": "https", "ca_cert": caFile, "cert_cert": certFile, "cert_key": keyFile})
 }
 
-func (w *world) python(script string, client settings) {
+func (w *sandbox) python(script string, client settings) {
 	path, err := filepath.Abs(filepath.Join("testdata", script))
 	w.must(err)
 	argument, err := json.Marshal(client)
 	w.must(err)
 	w.must(contains(w.run("python3", path, string(argument)), "all done"))
-	w.note("%s passed", script)
+	w.logf("%s passed", script)
 }
 
 // tryPrometheus scrapes every node with the tenant's certificate, and asks what etcd's alerts ask.

@@ -105,7 +105,7 @@ func (d database) start(r release, timings, etcd settings) {
 			"authentication": settings{"superuser": settings{"username": "postgres"}, "replication": settings{"username": "replicator"}},
 			"pg_hba":         []string{"local all all trust", "host all all samenet trust", "host replication all samenet trust"},
 			"basebackup":     []any{"no-sync", settings{"checkpoint": "fast"}},
-			// Shared memory in files goes with the world's directory, also after kill -9.
+			// Shared memory in files goes with the sandbox's directory, also after kill -9.
 			"parameters": settings{"unix_socket_directories": dir, "shared_buffers": "16MB", "fsync": "off", "dynamic_shared_memory_type": "mmap"},
 		},
 	})
@@ -118,7 +118,7 @@ func (d database) start(r release, timings, etcd settings) {
 }
 
 // postgres returns the directory of PostgreSQL's programs, which are unpacked unless this machine has them.
-func (w *world) postgres() string {
+func (w *sandbox) postgres() string {
 	for _, root := range []string{packages, ""} {
 		if found, _ := filepath.Glob(root + "/usr/lib/postgresql/*/bin/initdb"); len(found) > 0 {
 			return filepath.Dir(found[len(found)-1])
@@ -170,8 +170,8 @@ func (d database) awaitPromotion() (at time.Time) {
 	return at
 }
 
-// mark returns a function that gives what Patroni has logged since.
-func (d database) mark() func() string {
+// logFromNow returns a function that gives what Patroni has logged since.
+func (d database) logFromNow() func() string {
 	from := len(d.w.log(d.name))
 	return func() string { return d.w.log(d.name)[from:] }
 }
@@ -180,7 +180,7 @@ func (d database) mark() func() string {
 // stop the primary at any time in logged.
 func (d database) awaitRenewal(logged func() string) {
 	d.w.Helper()
-	fresh := d.mark()
+	fresh := d.logFromNow()
 	d.w.until(d.name+" has renewed its lease", func() error {
 		if log := logged(); strings.Contains(strings.ToLower(log), "demot") {
 			d.w.Fatalf("Patroni stops the healthy primary %s:\n%s", d.name, log)
@@ -189,7 +189,7 @@ func (d database) awaitRenewal(logged func() string) {
 	})
 }
 
-func (r release) require(w *world) {
+func (r release) require(w *sandbox) {
 	if _, err := os.Stat(r.dir + "/patroni"); err != nil {
 		w.Fatalf("scripts/programs.sh long fetches this release of Patroni: %v", err)
 	}

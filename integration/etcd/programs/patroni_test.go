@@ -14,7 +14,7 @@ func TestPatroni(t *testing.T) {
 	for _, authMethod := range authMethods {
 		t.Run(authMethod.name, func(t *testing.T) {
 			t.Parallel()
-			isolated(t, func(w *world) {
+			isolated(t, func(w *sandbox) {
 				s := w.store(*subject, authMethod)
 				primary, replica := s.pair(debian, settings{"ttl": 20, "loop_wait": 2, "retry_timeout": 9})
 				watched := replica.watched(s)

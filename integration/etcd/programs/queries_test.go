@@ -27,7 +27,7 @@ import (
 // docs/install.md says. A wrong name is no error to Prometheus, so each metric and label is also looked up by itself.
 func TestQueries(t *testing.T) {
 	t.Parallel()
-	isolated(t, func(w *world) {
+	isolated(t, func(w *sandbox) {
 		deploy, err := filepath.Abs("../../../deploy")
 		w.must(err)
 		w.scrapedNode(filepath.Join(deploy, "prometheus/alerts.yaml"))
@@ -48,7 +48,7 @@ func TestQueries(t *testing.T) {
 }
 
 // scrapedNode starts a node with a keyspace and its standby, and a Prometheus with these rules.
-func (w *world) scrapedNode(rules string) {
+func (w *sandbox) scrapedNode(rules string) {
 	flotilla := path(w.T, rig.Flotilla)
 	run := func(line string) { w.run(append([]string{flotilla}, strings.Fields(line)...)...) }
 	run("cert init --out ca")
@@ -73,7 +73,7 @@ func (w *world) scrapedNode(rules string) {
 }
 
 // shortenCA makes the node's copy of the CA expire before its certificate. Only then is there a metric of that end.
-func (w *world) shortenCA() {
+func (w *sandbox) shortenCA() {
 	pair, err := tls.LoadX509KeyPair(home+"/ca/ca.crt", home+"/ca/ca.key")
 	w.must(err)
 	ca := pair.Leaf
@@ -93,7 +93,7 @@ type query struct {
 }
 
 // alertQueries returns the rules as Prometheus has read them.
-func (w *world) alertQueries() (list []query) {
+func (w *sandbox) alertQueries() (list []query) {
 	var data struct {
 		Groups []struct {
 			Rules []struct{ Name, Query string }
@@ -122,7 +122,7 @@ var (
 	grafana = strings.NewReplacer("$__rate_interval", "1m", "$instance", ".*")
 )
 
-func (w *world) dashboardQueries(file string) (list []query) {
+func (w *sandbox) dashboardQueries(file string) (list []query) {
 	var dashboard struct {
 		Panels     []panel
 		Templating struct {

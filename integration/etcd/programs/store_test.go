@@ -12,7 +12,7 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// A way is how clients authenticate.
+// An authMethod is how clients authenticate.
 type authMethod struct {
 	name        string
 	tls         bool
@@ -46,7 +46,7 @@ const serverCertificates = home + "/server-certificates"
 // A store is three nodes of flotilla or etcd with default timings, each on its own host.
 type store struct {
 	authMethod
-	w      *world
+	w      *sandbox
 	server string // "flotilla" or "etcd"
 	nodes  []*host
 	// keyspace is the tenant's. A certificate chooses it, and clients that dial an address with only a password get "default".
@@ -54,7 +54,7 @@ type store struct {
 }
 
 // store starts the nodes and waits until each serves the tenant. frontIPs are further addresses in the nodes' certificates.
-func (w *world) store(server string, authMethod authMethod, frontIPs ...string) *store {
+func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string) *store {
 	s := &store{authMethod: authMethod, w: w, server: server, keyspace: "default"}
 	if authMethod.certificate {
 		s.keyspace = "team-a"

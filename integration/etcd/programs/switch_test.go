@@ -22,7 +22,7 @@ const etcdName = "dcs.example.test"
 func TestPatroniAcrossSwitch(t *testing.T) {
 	testenv.Require(t, *subject != "etcd", "flotilla as the subject")
 	t.Parallel()
-	isolated(t, func(w *world) {
+	isolated(t, func(w *sandbox) {
 		const ttl = 20
 		s, etcd := w.store("flotilla", byCertificate), w.oldEtcd()
 		primary, replica := database{w.host("pg1", 11)}, database{w.host("pg2", 12)}
@@ -30,7 +30,7 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 			"protocol": "https", "hosts": []string{etcdName + ":2379"},
 			"cacert": home + "/old/ca.crt", "cert": home + "/old/client.crt", "key": home + "/old/client.key",
 		})
-		logged, lock, stop := primary.mark(), w.leaderKey(), primary.keepInserting()
+		logged, lock, stop := primary.logFromNow(), w.leaderKey(), primary.keepInserting()
 
 		s.admin("keyspace", "follow", "prod", "--from", s.url(etcd.ip), "--credentials", home+"/old", "--forward", "--yes")
 		s.admin("keyspace", "trust", "prod", "old/ca.crt")
@@ -46,8 +46,8 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 		primary.awaitMoved(s)
 		primary.keepsLock(logged, ttl*time.Second)
 
-		moved := []func() string{primary.mark(), replica.mark()}
-		w.note("switched: %s", w.run(switchOver...))
+		moved := []func() string{primary.logFromNow(), replica.logFromNow()}
+		w.logf("switched: %s", w.run(switchOver...))
 		primary.awaitRenewal(logged)
 		s.admin("keyspace", "finish", "prod", "--yes")
 		etcd.signal(syscall.SIGKILL)
@@ -70,7 +70,7 @@ func TestPatroniAcrossSwitch(t *testing.T) {
 }
 
 // oldEtcd starts Debian's etcd under etcdName. Its CA and certificates are made without flotilla, in the directory "old".
-func (w *world) oldEtcd() *host {
+func (w *sandbox) oldEtcd() *host {
 	h := w.host("etcd", 20)
 	w.run("mkdir", "old")
 	issue := func(name, flags string) {
@@ -82,7 +82,7 @@ func (w *world) oldEtcd() *host {
 	issue("server", signed+"subjectAltName=DNS:"+etcdName+",IP:"+h.ip)
 	issue("client", signed+"extendedKeyUsage=clientAuth")
 	w.run("chown", "nobody", "old/client.key")
-	w.must(syscall.Mount(w.pointNameAt(h), "/etc/hosts", "", syscall.MS_BIND, "")) // only in the world's mount namespace
+	w.must(syscall.Mount(w.pointNameAt(h), "/etc/hosts", "", syscall.MS_BIND, "")) // only in the sandbox's mount namespace
 	w.start(h.name, h.on("etcd", "--data-dir", h.name,
 		"--listen-client-urls", "https://"+h.ip+":2379", "--advertise-client-urls", "https://"+etcdName+":2379",
 		"--cert-file", "old/server.crt", "--key-file", "old/server.key", "--client-cert-auth", "--trusted-ca-file", "old/ca.crt")...)
@@ -93,8 +93,8 @@ func (w *world) oldEtcd() *host {
 	return h
 }
 
-// pointNameAt writes the world's hosts file, and returns its path.
-func (w *world) pointNameAt(hosts ...*host) string {
+// pointNameAt writes the sandbox's hosts file, and returns its path.
+func (w *sandbox) pointNameAt(hosts ...*host) string {
 	lines := []string{"127.0.0.1 localhost"}
 	for _, h := range hosts {
 		lines = append(lines, h.ip+" "+etcdName)
@@ -111,7 +111,7 @@ func oldEtcdctl(args ...string) []string {
 }
 
 // leaderKey returns Patroni's lock with its revisions and its lease.
-func (w *world) leaderKey() string {
+func (w *sandbox) leaderKey() string {
 	_, key, _ := strings.Cut(w.run(oldEtcdctl("get", prefix+"demo/leader", "-w", "json")...), `"kvs"`)
 	w.must(contains(key, `"lease"`))
 	return key
@@ -135,7 +135,7 @@ func (s *store) takeName(keyspace string) {
 // awaitMoved waits until Patroni has completed a round at the store.
 func (d database) awaitMoved(s *store) {
 	d.watched(s)
-	logged := d.mark()
+	logged := d.logFromNow()
 	d.w.until(d.name+" has moved", func() error { return contains(logged(), "no action") })
 }
 

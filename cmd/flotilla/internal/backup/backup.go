@@ -121,14 +121,14 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		if before != nil && !bucket.IsS3(b.To) {
-			sh.PrintNotes([]string{noteOnNewDirectory(b.To)})
+			sh.PrintNotes([]string{newDirectoryWarning(b.To)})
 		}
-		return sh.DoneAs(c.Mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
+		return sh.ShowDone(c.Mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
 	})
 }
 
-// noteOnNewDirectory warns of a backup's directory that this machine did not see before. It may be a typo, or a mount that is missing.
-func noteOnNewDirectory(path string) string {
+// newDirectoryWarning warns of a backup's directory that this machine did not see before. It may be a typo, or a mount that is missing.
+func newDirectoryWarning(path string) string {
 	const check = "check that it is on the file system that you meant"
 	if _, err := os.Stat(path); err != nil {
 		return "this machine does not see " + path + "; if the nodes lacked that directory, they have made it: " + check
@@ -191,9 +191,9 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if was.IsZero() {
-			return sh.DoneAs(c.Mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
+			return sh.ShowDone(c.Mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
 		}
-		return sh.DoneAs(c.Mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
+		return sh.ShowDone(c.Mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
 	})
 }
 
@@ -232,7 +232,7 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			return offerOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+			return suggestOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
 		}
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
@@ -413,7 +413,7 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
 		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
-		if shown := sh.DoneAs(c.Mode, message, assembled); err == nil {
+		if shown := sh.ShowDone(c.Mode, message, assembled); err == nil {
 			return shown
 		}
 		return exit.New(exit.Classify(classifyBackupError(err)).Code, err, path+" can be restored, and has all but what is named above")

@@ -4,7 +4,7 @@
 //
 //	backup.go           configures, lists, verifies and assembles the continuous backup
 //	source.go           finds and opens the backup that a command reads
-//	lives.go            lists the lives in a backup, and finds the cluster's own
+//	lives.go            lists the lives (cluster incarnations) in a backup, and finds the cluster's own
 //	purge.go            removes a deleted keyspace from the backup
 //	restore.go          keyspace restore, whose safety rules are in flotilla/internal/admin/restore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation

@@ -15,8 +15,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// ownLife returns the id of the life that the cluster ships to. A life is one incarnation of a cluster, with its own folder in the backup.
-func ownLife(ctx context.Context, c connect.Connection) (string, error) {
+// currentLife returns the id of the life that the cluster ships to. A life is one incarnation of a cluster, with its own folder in the backup.
+func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
 		return "", err
@@ -35,13 +35,13 @@ func isOwnBackup(c connect.Connection, r *backup.Reader, source backup.Source) b
 	}
 	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
 	defer cancel()
-	own, err := ownLife(ctx, c)
+	own, err := currentLife(ctx, c)
 	return err == nil && own == r.Life()
 }
 
-// offerOtherLives names the other lives of the place if err says that this one lacks a keyspace or a moment. After a rebuild, the
+// suggestOtherLives names the other lives at the backup location if err says that this one lacks a keyspace or a moment. After a rebuild, the
 // present life is the latest too, and what the user looks for is in the one before.
-func offerOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
+func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
 	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
 		return err
 	}

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"flotilla/catalog"
-	"flotilla/cmd/flotilla/internal/autopsy"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/datacheck"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/raft/wire"
@@ -43,7 +43,7 @@ func OfflineCommand(sh *shell.Shell) *cli.Command {
 
 func offlineVerify(sh *shell.Shell, mode, dir string) error {
 	bad, unread := 0, 0
-	report := func(f autopsy.Finding) {
+	report := func(f datacheck.Finding) {
 		if f.Unreadable {
 			unread++
 		} else if !f.Harmless {
@@ -51,7 +51,7 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 		}
 		_ = sh.Show(mode, f.String(), f) // fails only if the reader is gone
 	}
-	if err := autopsy.Verify(dir, shell.LockTimeout, report); err != nil {
+	if err := datacheck.Verify(dir, shell.LockTimeout, report); err != nil {
 		return err
 	}
 	if bad > 0 {

@@ -66,24 +66,24 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	}
 	report, err := salvage.Save(ctx, cfg)
 	p.End()
-	switch flags := consentFlags(err); {
+	switch flags := overrideFlags(err); {
 	case flags != "":
 		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
-		return exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), consentHint(&report)+flags)
+		return exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), overrideHint(&report)+flags)
 	case err != nil && ctx.Err() != nil:
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
 	case err != nil:
 		return classifySalvageError(err)
 	}
 	return sh.Done(cfg.Archive+" is saved", func() error {
-		noteDash(sh, cfg.Archive)
+		warnDashFile(sh, cfg.Archive)
 		return printSalvage(sh, mode, cfg.Archive, &report)
 	})
 }
 
-// consentHint is the advice before the flags of consentFlags. A voter also counts as absent if its log is damaged, and then no
+// overrideHint is the advice before the flags of overrideFlags. A voter also counts as absent if its log is damaged, and then no
 // further directory helps.
-func consentHint(r *salvage.Report) string {
+func overrideHint(r *salvage.Report) string {
 	if r.Unreadable {
 		return "a file is unreadable, which may pass: check its disk, and save again with the directories of all voters; only if that does not help, repeat with"
 	}
@@ -96,8 +96,8 @@ func consentHint(r *salvage.Report) string {
 	return "the directories of all voters were read; to save what they still hold, repeat with"
 }
 
-// consentFlags returns the flags with which the command would go on despite err, such as " --accept-loss".
-func consentFlags(err error) (flags string) {
+// overrideFlags returns the flags with which the command would go on despite err, such as " --accept-loss".
+func overrideFlags(err error) (flags string) {
 	if errors.Is(err, salvage.ErrLoss) {
 		flags += " --accept-loss"
 	}
@@ -141,7 +141,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 		if !g.Written.IsZero() {
 			written = g.Written.Format(time.RFC3339)
 		}
-		t.Row(shell.Columns[any](named, []any{g.ID, g.Verdict, g.Index, g.Committed, shell.FormatList(g.Voters), shell.FormatList(g.Absent), shell.OrDash(g.From), written, lacks(&g)}, shell.OrDash(g.Keyspace))...)
+		t.Row(shell.Columns[any](named, []any{g.ID, g.Verdict, g.Index, g.Committed, shell.FormatList(g.Voters), shell.FormatList(g.Absent), shell.OrDash(g.From), written, describeMissing(&g)}, shell.OrDash(g.Keyspace))...)
 	}
 	lines := append([]string{t.String()}, r.Notes...)
 	if saved {
@@ -158,8 +158,8 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 	}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
 }
 
-// lacks says in words what a saved group does not have.
-func lacks(g *salvage.Group) string {
+// describeMissing says in words what a saved group does not have.
+func describeMissing(g *salvage.Group) string {
 	if g.Damaged {
 		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))
 		if g.Index < g.Committed {

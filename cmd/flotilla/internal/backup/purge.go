@@ -46,7 +46,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		case err != nil:
 			return err
 		case len(all) == 0:
-			return offerOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+			return suggestOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
 		case len(ids) == 0 || len(ids) < len(all) && !earlier:
 			return notDeleted(name, left, all, ids)
 		case !yes:
@@ -72,7 +72,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		for _, life := range others {
 			sh.PrintNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
+		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
 			name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }

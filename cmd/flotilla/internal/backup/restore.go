@@ -125,7 +125,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		}
 		r, err := openOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
-			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+fromSurvivor(x.name))
+			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+survivorRestoreHint(x.name))
 		}
 		if err != nil {
 			return err
@@ -135,8 +135,8 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// fromSurvivor returns the commands that bring a keyspace back from a replica that is left.
-func fromSurvivor(name string) string {
+// survivorRestoreHint returns the commands that bring a keyspace back from a replica that is left.
+func survivorRestoreHint(name string) string {
 	return fmt.Sprintf("run 'flotilla keyspace export %s FILE --stale', then 'flotilla keyspace restore %[1]s --from FILE'", name)
 }
 
@@ -147,7 +147,7 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 		return nil
 	}
 	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s "+
-		"(once this restore is done, export %s-replaced-%d instead)", saved, live.Revision, fromSurvivor(live.Name), live.Name, live.Group)}
+		"(once this restore is done, export %s-replaced-%d instead)", saved, live.Revision, survivorRestoreHint(live.Name), live.Name, live.Group)}
 }
 
 // fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
@@ -170,7 +170,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 	}
 	state, err := r.Restore(x.BaseCtx, x.name, m)
 	if err != nil {
-		return offerOtherLives(x.BaseCtx, r, x.name, err)
+		return suggestOtherLives(x.BaseCtx, r, x.name, err)
 	}
 	defer state.Close()
 	if p.End(); live.Group != 0 && state.Group != live.Group {
@@ -253,14 +253,14 @@ func (x *restorer) fromFile(path string) error {
 	}
 }
 
-// send has the cluster restore what in has, after a person has agreed to what it replaces.
+// send streams in to the cluster for a restore, once the user has confirmed what it replaces.
 func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	if x.options.State {
 		if x.head, in, err = peekHead(in); err != nil {
 			return err
 		}
 	}
-	sent := &shell.Meter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
+	sent := &shell.ProgressWriter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
 	r, err := restore.Keyspace(x.BaseCtx, x.Client, restore.Request{
 		Name: x.as, Options: x.options, Source: x.source, DataOnly: x.dataOnly, Timeout: x.Timeout, ConfirmAccess: x.confirmAccess,
 		Confirm: func(replaces bool) error {
@@ -279,15 +279,15 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		return err
 	}
 	defer shell.SurviveBrokenPipes()()
-	made := r.Imported
-	made.Notes = slices.Concat(x.saved.Notes, made.Notes, r.Notes)
+	imported := r.Imported
+	imported.Notes = slices.Concat(x.saved.Notes, imported.Notes, r.Notes)
 	x.saved.GivenBack, x.saved.Withheld = r.Applied, r.Withheld
-	x.sh.PrintNotes(made.Notes)
+	x.sh.PrintNotes(imported.Notes)
 	result := x.saved
-	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes
-	message := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, made.Revision)
+	result.Name, result.Group, result.Revision, result.Notes = x.as, imported.Group, imported.Revision, imported.Notes
+	message := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, imported.Revision)
 	if x.as != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
 	}
-	return x.sh.DoneAs(x.Mode, message, result)
+	return x.sh.ShowDone(x.Mode, message, result)
 }

@@ -16,7 +16,7 @@ import (
 	"flotilla/server/backup"
 )
 
-// confirmReplace has a person agree that what takes the place of the live keyspace.
+// confirmReplace asks the user whether the state that what describes may replace the live keyspace.
 func (x *restorer) confirmReplace(what string) error {
 	if x.yes {
 		x.sh.Warn(x.Effects(effectOfRestore(x.head), x.name))
@@ -48,7 +48,7 @@ func (x *restorer) confirmNew() error {
 	return x.sh.ConfirmRights(x.BaseCtx, "Restore it?", rights, x.yes)
 }
 
-// confirmAccess asks a person before the saved terms let anybody in again.
+// confirmAccess asks a person before the saved access settings (backup.Terms) let anybody in again.
 func (x *restorer) confirmAccess(terms backup.Terms) error {
 	var who []string
 	for _, der := range terms.Access.Authorities {
@@ -68,25 +68,25 @@ func (x *restorer) confirmAccess(terms backup.Terms) error {
 // effectOfRestore returns the effect of restoring a state with this head. saved is nil if the head is unknown.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
-	return func(name string, now ops.AccessSummary) string {
+	return func(name string, current ops.AccessSummary) string {
 		withoutAuth := "clients that have only a password are locked out, and those of a trusted CA or a proxy may do everything"
-		if now.Open {
+		if current.Open {
 			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"
 		}
 		switch {
-		case saved == nil && now.AuthOff:
+		case saved == nil && current.AuthOff:
 			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords", name)
-		case saved == nil && !now.AuthOn: // neither side is known, as when a keyspace without a quorum is restored from an export
+		case saved == nil && !current.AuthOn: // neither side is known, as when a keyspace without a quorum is restored from an export
 			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved == nil:
 			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
-		case saved.Auth.Enabled && now.AuthOff:
+		case saved.Auth.Enabled && current.AuthOff:
 			return fmt.Sprintf("this switches Auth on in keyspace %s: the saved passwords work again, and clients that are no user there are locked out", name)
 		case saved.Auth.Enabled:
 			return fmt.Sprintf("in keyspace %s, %s", name, oldUsers)
-		case now.AuthOn:
+		case current.AuthOn:
 			return fmt.Sprintf("this switches Auth off in keyspace %s: %s", name, withoutAuth)
-		case now.AuthOff:
+		case current.AuthOff:
 			return ""
 		}
 		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s", name, withoutAuth)

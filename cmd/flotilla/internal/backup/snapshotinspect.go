@@ -21,7 +21,7 @@ func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 		return err
 	}
 	defer f.Close()
-	read := &shell.Meter{Progress: sh.Progress(), Verb: "read", Total: shell.SizeOf(f)}
+	read := &shell.ProgressWriter{Progress: sh.Progress(), Verb: "read", Total: shell.SizeOf(f)}
 	sum, err := archive.Inspect(io.TeeReader(f, read))
 	read.Progress.End()
 	if err != nil {

@@ -58,7 +58,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		if r.Keyspaces > 0 && revisions.Long(cfg.BumpRevision+1) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}
-		if strings.HasSuffix(r.From.Program, partialMark) {
+		if strings.HasSuffix(r.From.Program, partialSuffix) {
 			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}
 		return printRestored(sh, mode, &cfg, &r)

@@ -39,7 +39,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		var names string
 		if partial {
 			if without, names = leaderless(c); len(without) > 0 {
-				m.Program = m.Program[:min(len(m.Program), 50)] + partialMark
+				m.Program = m.Program[:min(len(m.Program), 50)] + partialSuffix
 			}
 		}
 		f, err := archive.Create(path, m, policy)
@@ -54,7 +54,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return errors.Join(classifySaveError(c, err), f.Abort())
 		}
 		return sh.Done("saved to "+path, func() error {
-			if noteDash(sh, path); len(without) > 0 {
+			if warnDashFile(sh, path); len(without) > 0 {
 				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
 			}
 			return printSummary(sh, c.Mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
@@ -62,8 +62,8 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	})
 }
 
-// noteDash tells the user that the archive went into a file named "-". Other commands take that name for standard output.
-func noteDash(sh *shell.Shell, path string) {
+// warnDashFile tells the user that the archive went into a file named "-". Other commands take that name for standard output.
+func warnDashFile(sh *shell.Shell, path string) {
 	if path == "-" {
 		fmt.Fprintln(sh.Err, "flotilla: the backup is in the file ./-, not on standard output")
 	}
@@ -81,8 +81,8 @@ func reportSaving(p *progress.Progress, now *client.Saving) {
 	}
 }
 
-// partialMark ends the program's version in the manifest of an archive that lacks groups.
-const partialMark = "+partial"
+// partialSuffix ends the program's version in the manifest of an archive that lacks groups.
+const partialSuffix = "+partial"
 
 // leaderless returns the groups that have no leader and will not soon have one, and all their names.
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {

@@ -42,11 +42,11 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 }
 
 // absolute makes the name of a directory absolute, and leaves a URL alone.
-func absolute(place string) string {
-	if path, err := filepath.Abs(place); err == nil && place != "" && !bucket.IsS3(place) {
+func absolute(location string) string {
+	if path, err := filepath.Abs(location); err == nil && location != "" && !bucket.IsS3(location) {
 		return path
 	}
-	return place
+	return location
 }
 
 func readLocation(s *cmdline.Settings) bucket.Location {
@@ -61,7 +61,7 @@ func readSource(s *cmdline.Settings) backup.Source {
 	}
 }
 
-// openOwnBackup opens the backup that source names. Without a place, it is that of the cluster.
+// openOwnBackup opens the backup that source names. Without a location, it is that of the cluster.
 func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
 	if source.URL == "" {
 		if source, err = ownSource(ctx, c, source); err != nil {
@@ -87,7 +87,7 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
 	}
 	if source.Cluster == "" && source.Life == "" {
-		source.Life, err = ownLife(ctx, c)
+		source.Life, err = currentLife(ctx, c)
 	}
 	return source, err
 }
@@ -101,7 +101,7 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 }
 
 // withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. c.Client is set only for
-// the life that the cluster ships to.
+// the life (the cluster incarnation) that the cluster ships to.
 func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(c connect.Connection, r *backup.Reader) error) error {
 	source, opened := readSource(s), false
 	use := func(ctx context.Context, c connect.Connection) error {

@@ -72,11 +72,11 @@ func (r *loadResult) failure() error {
 	return nil
 }
 
-// leftBehind names the tenants that are not cleaned up, or returns nil.
-func (b *loadRun) leftBehind(cause error) *exit.Error {
+// leftoverError names the tenants that are not cleaned up, or returns nil.
+func (b *loadRun) leftoverError(cause error) *exit.Error {
 	var names []string
 	for _, t := range b.tenants {
-		if t.touched {
+		if t.needsCleanup {
 			names = append(names, t.name)
 		}
 	}

@@ -106,7 +106,7 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 // findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
 	if s.Given("etcd-endpoints") && !s.Given("endpoints") { // a dev in this directory may be another cluster
-		b.note("for the servers' processor time and memory, give --endpoints or --metrics")
+		b.addNote("for the servers' processor time and memory, give --endpoints or --metrics")
 		return
 	}
 	err := connect.WithClient(ctx, b.sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -125,7 +125,7 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 		return err
 	})
 	if err != nil {
-		b.note("for the servers' processor time and memory, give --metrics: %v", err)
+		b.addNote("for the servers' processor time and memory, give --metrics: %v", err)
 	}
 }
 
@@ -135,7 +135,7 @@ func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quo
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
 		defer cancel()
 		_, err := c.CreateKeyspace(ctx, t.name)
-		if t.touched = err == nil || errors.Is(err, client.ErrOutcomeUnknown); err == nil && quota != 0 {
+		if t.needsCleanup = err == nil || errors.Is(err, client.ErrOutcomeUnknown); err == nil && quota != 0 {
 			err = c.SetKeyspaceQuota(ctx, t.name, quota)
 		}
 		return err

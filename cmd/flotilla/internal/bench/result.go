@@ -109,7 +109,7 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
 	}
 	if r.OwnCores > 0.8*float64(runtime.GOMAXPROCS(0)) {
-		b.note("this command used nearly all its processors, so the servers may be faster than measured")
+		b.addNote("this command used nearly all its processors, so the servers may be faster than measured")
 	}
 	b.addServers(r, seconds)
 	return r
@@ -138,7 +138,7 @@ func (b *loadRun) addServers(r *loadResult, seconds float64) {
 		if b.noun == "keyspace" {
 			flags += ", --http-tls and --http-token-file"
 		}
-		b.note("no metrics of %d of %d servers (see %s); %s: %v", len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
+		b.addNote("no metrics of %d of %d servers (see %s); %s: %v", len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
 	} else if len(r.Servers) > 0 {
 		r.Total = use(busy, resident)
 	}

@@ -55,7 +55,7 @@ func newLoadRun(sh *shell.Shell, plan loadPlan, noun string) *loadRun {
 	return b
 }
 
-func (b *loadRun) note(format string, args ...any) {
+func (b *loadRun) addNote(format string, args ...any) {
 	b.notes = append(b.notes, fmt.Sprintf(format, args...))
 }
 
@@ -106,7 +106,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	}
 	defer load.Close()
 	for _, t := range b.tenants {
-		t.touched = true
+		t.needsCleanup = true
 	}
 	b.withProgress(func() string {
 		stored, _, _ := load.Counts()
@@ -118,7 +118,7 @@ func (b *loadRun) measure(ctx context.Context) error {
 	if warm, err := b.runPhase(ctx, load, "warming up", b.warmup); err != nil {
 		return err
 	} else if warm.Failed > 0 {
-		b.note("errors during the warmup, which are not counted: %d", warm.Failed)
+		b.addNote("errors during the warmup, which are not counted: %d", warm.Failed)
 	}
 	b.meter.read(ctx)
 	own := ownProcessorTime()
@@ -134,14 +134,14 @@ func (b *loadRun) measure(ctx context.Context) error {
 func (b *loadRun) newLoad() (*workload.Load, error) {
 	if b.compacts() && !b.temporary && !b.compact {
 		b.Mix = b.Mix.Without(workload.Compact)
-		b.note("the compactions of this load were left out; --compact sends them")
+		b.addNote("the compactions of this load were left out; --compact sends them")
 	}
 	sharing := map[uint64]int64{}
 	for _, t := range b.tenants {
 		sharing[t.clusterID]++
 	}
 	if len(sharing) < len(b.tenants) {
-		b.note("some tenants have the same cluster id; if they are members of one etcd, put commas between them")
+		b.addNote("some tenants have the same cluster id; if they are members of one etcd, put commas between them")
 	}
 	tenants := make([]workload.Tenant, len(b.tenants))
 	for i, t := range b.tenants {
@@ -196,19 +196,19 @@ func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.
 	var consecutiveFailures atomic.Int64
 	_ = b.forTenants(ctx, step, func(ctx context.Context, t *tenant) error { // one failure does not stop the others
 		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
-		if !t.touched || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
+		if !t.needsCleanup || b.noun == "keyspace" && consecutiveFailures.Load() >= connect.MaxParallel {
 			return nil
 		}
 		if err := remove(ctx, t); err != nil {
 			failure.CompareAndSwap(nil, &err)
 			consecutiveFailures.Add(1)
 		} else {
-			t.touched = false
+			t.needsCleanup = false
 			consecutiveFailures.Store(0)
 		}
 		return nil
 	})
-	b.leftovers = b.leftBehind(*cmp.Or(failure.Load(), new(context.Cause(ctx))))
+	b.leftovers = b.leftoverError(*cmp.Or(failure.Load(), new(context.Cause(ctx))))
 }
 
 // forTenants runs do for several tenants at a time. After a failure it begins no more.

@@ -34,8 +34,8 @@ type tenant struct {
 	members int
 	// free is what the quota has left.
 	free int64
-	// touched says that the run may have made something that it must remove.
-	touched bool
+	// needsCleanup says that the run may have made something that it must remove.
+	needsCleanup bool
 }
 
 // checkEndpoints reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.

@@ -104,7 +104,7 @@ func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, grant{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
+	return printWritten(sh, mode, dir, certSummary{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
 }
 
 func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -138,7 +138,7 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, grantOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+	return printWritten(sh, mode, dir, summaryOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
 func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -156,7 +156,7 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	if err != nil {
 		return err
 	}
-	return printWritten(sh, mode, dir, grantOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+	return printWritten(sh, mode, dir, summaryOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
 }
 
 func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
@@ -172,11 +172,11 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 }
 
 // printWritten prints the files written to dir, and what their certificate allows.
-func printWritten(sh *shell.Shell, mode, dir string, g grant, files ...string) error {
-	return sh.DoneAs(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
+func printWritten(sh *shell.Shell, mode, dir string, g certSummary, files ...string) error {
+	return sh.ShowDone(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
 		Dir   string   `json:"dir"`
 		Files []string `json:"files"`
-		grant
+		certSummary
 	}{dir, files, g})
 }
 
@@ -189,9 +189,9 @@ func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
 		return err
 	}
 	for _, c := range infos {
-		var g grant
+		var g certSummary
 		if name, rights, err := pki.ParseRights(c.Name); err == nil {
-			g = grantOf(name, rights, c.NotAfter)
+			g = summaryOf(name, rights, c.NotAfter)
 		}
 		t := shell.NewTable("field", "value")
 		t.Row("name", shell.OrDash(c.Name))

@@ -134,9 +134,9 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 // eachRevocation calls change for one after the other, and prints each success. args are the arguments that named them.
 func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
-	withdrawn := false
+	accessRemoved := false
 	defer func() {
-		if withdrawn {
+		if accessRemoved {
 			c.WarnUnconfirmed(sh)
 		}
 	}()
@@ -146,19 +146,19 @@ func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []
 		if cancel(); err != nil {
 			return fmt.Errorf("%s: %w", r, err)
 		}
-		withdrawn = revoked
+		accessRemoved = revoked
 		message := r.String() + " is revoked"
 		if !revoked {
 			message = r.String() + " is no longer revoked"
 		}
-		g, known := grantIn(args[i])
+		g, known := summaryInFile(args[i])
 		if known {
 			message += "\n" + g.String()
 		}
-		_ = sh.DoneAs(c.Mode, message, struct { // it never fails
+		_ = sh.ShowDone(c.Mode, message, struct { // it never fails
 			Revoked bool   `json:"revoked"`
 			Which   string `json:"which"`
-			grant
+			certSummary
 		}{revoked, r.String(), g})
 	}
 	return nil

@@ -120,22 +120,22 @@ func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 	return []string{"clients can no longer dial this node as " + strings.Join(lost, ", ") + "; without --host, a renewal keeps all hosts"}
 }
 
-// grant is what the certificate commands print about a certificate.
-type grant struct {
+// certSummary is what the certificate commands print about a certificate.
+type certSummary struct {
 	Role     string    `json:"role,omitempty"`
 	Keyspace string    `json:"keyspace,omitempty"`
 	NotAfter time.Time `json:"not_after,omitzero"`
 }
 
-func grantOf(name pki.Name, rights pki.Rights, end time.Time) grant {
+func summaryOf(name pki.Name, rights pki.Rights, end time.Time) certSummary {
 	if name.Role == pki.RoleNode {
-		return grant{Role: "node " + name.Node.String(), NotAfter: end.UTC()}
+		return certSummary{Role: "node " + name.Node.String(), NotAfter: end.UTC()}
 	}
-	return grant{rights.String(), rights.Keyspace, end.UTC()}
+	return certSummary{rights.String(), rights.Keyspace, end.UTC()}
 }
 
 // keyspaceText returns the keyspace for people. The parentheses cannot be part of a keyspace's name.
-func (g grant) keyspaceText() string {
+func (g certSummary) keyspaceText() string {
 	switch {
 	case g.Keyspace != "":
 		return g.Keyspace
@@ -147,22 +147,22 @@ func (g grant) keyspaceText() string {
 	return "(all)"
 }
 
-func (g grant) String() string {
+func (g certSummary) String() string {
 	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.keyspaceText(), g.NotAfter.Format(time.RFC3339))
 }
 
-// grantIn describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.
-func grantIn(path string) (grant, bool) {
+// summaryInFile describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.
+func summaryInFile(path string) (certSummary, bool) {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read a second time
-		return grant{}, false
+		return certSummary{}, false
 	}
 	infos, _ := pki.Inspect(path)
 	for _, info := range infos {
 		if name, rights, err := pki.ParseRights(info.Name); err == nil {
-			return grantOf(name, rights, info.NotAfter), true
+			return summaryOf(name, rights, info.NotAfter), true
 		} else if !info.CA {
-			return grant{Role: "foreign", NotAfter: info.NotAfter}, true
+			return certSummary{Role: "foreign", NotAfter: info.NotAfter}, true
 		}
 	}
-	return grant{}, false
+	return certSummary{}, false
 }

@@ -98,7 +98,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
-		// The costs are announced like rights, before the run, because one that fails halfway has paid some of them.
+		// Losses are printed before the run, like changes of rights, because a run that fails halfway has caused some of them.
 		if err := sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes); err != nil {
 			return err
 		}
@@ -110,9 +110,9 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 }
 
 func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
-	var made []declared.Change
-	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{Timeout: c.Timeout, Done: func(change declared.Change) { made = append(made, change) }})
-	if slices.ContainsFunc(made, declared.Change.TakesAccessAway) {
+	var applied []declared.Change
+	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{Timeout: c.Timeout, Done: func(change declared.Change) { applied = append(applied, change) }})
+	if slices.ContainsFunc(applied, declared.Change.TakesAccessAway) {
 		c.WarnUnconfirmed(sh)
 	}
 	joined, failed := err.(interface{ Unwrap() []error })
@@ -120,12 +120,12 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		return err
 	}
 	failures := slices.SortedStableFunc(slices.Values(joined.Unwrap()), func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
-	if err = errors.Join(connect.GroupFailures(failures)...); len(made) == 0 {
+	if err = errors.Join(connect.GroupFailures(failures)...); len(applied) == 0 {
 		return err
 	}
 	// Any other class would tell a script that nothing was changed.
 	return exit.Named(
-		exit.Unknown, "partly_applied", fmt.Errorf("%d of %d changes were made: %w", len(made), len(plan.Changes), err),
+		exit.Unknown, "partly_applied", fmt.Errorf("%d of %d changes were made: %w", len(applied), len(plan.Changes), err),
 		"apply the file again to finish; --dry-run shows what is left",
 	)
 }

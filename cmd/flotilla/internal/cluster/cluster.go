@@ -76,7 +76,7 @@ func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, settingValue(name, value)) }); err != nil {
 			return err
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)), map[string]string{name: value})
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)), map[string]string{name: value})
 	})
 }
 
@@ -92,7 +92,7 @@ func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		message := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
 		if finalize {
-			return sh.DoneAs(c.Mode, message, u)
+			return sh.ShowDone(c.Mode, message, u)
 		}
 		return sh.Show(c.Mode, message+"\n\n"+upgradeDetails(u), u)
 	})
@@ -124,6 +124,6 @@ func clusterConfirm(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if len(r.Unconfirmed) > 0 {
 			return exit.New(exit.Unhealthy, errors.New("not confirmed by "+survey.Names("node", r.Unconfirmed)), connect.UnconfirmedHint)
 		}
-		return sh.DoneAs(c.Mode, "all nodes know of all changes", map[string]bool{"confirmed": true})
+		return sh.ShowDone(c.Mode, "all nodes know of all changes", map[string]bool{"confirmed": true})
 	})
 }

@@ -70,6 +70,6 @@ func debugBundle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return err
 		}
 		message := fmt.Sprintf("saved %s to %s", shell.Plural(len(m.Files), "file"), path)
-		return sh.DoneAs(c.Mode, message, map[string]any{"file": path, "files": len(m.Files), "missing": m.Missing})
+		return sh.ShowDone(c.Mode, message, map[string]any{"file": path, "files": len(m.Files), "missing": m.Missing})
 	})
 }

@@ -110,8 +110,8 @@ func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
 	}
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	st, asked := c.Status(ctx)
-	if asked != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
+	st, statusErr := c.Status(ctx)
+	if statusErr != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
 		return err
 	}
 	return noSuchGroup(id)
@@ -161,7 +161,7 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) }); err != nil {
 			return err
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("group %d is deleted", group), struct {
+		return sh.ShowDone(c.Mode, fmt.Sprintf("group %d is deleted", group), struct {
 			ID      wire.GroupID `json:"id"`
 			Deleted bool         `json:"deleted"`
 		}{group, true})
@@ -196,7 +196,7 @@ func snapshotReplica(c connect.Connection, sh *shell.Shell, group wire.GroupID, 
 	if err != nil {
 		return err
 	}
-	return sh.DoneAs(c.Mode, fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, shell.GroupLabel(group, keyspace), r.Text), struct {
+	return sh.ShowDone(c.Mode, fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, shell.GroupLabel(group, keyspace), r.Text), struct {
 		Group wire.GroupID `json:"group"`
 		Node  wire.NodeID  `json:"node"`
 		Index json.Number  `json:"index"`

@@ -160,11 +160,11 @@ func transferParts(st *client.Status) (parts []string) {
 	heads := []string{"group", "snapshot", "way", "progress"}
 	own, others, nameOf := shell.NewTable(heads...), shell.NewTable(heads...), st.Names()
 	for _, x := range st.Transfers {
-		way := "from node "
+		direction := "from node "
 		if x.Direction == "out" {
-			way = "to node "
+			direction = "to node "
 		}
-		addTransfer(own, x, nameOf(x.Group), way+x.Peer.String())
+		addTransfer(own, x, nameOf(x.Group), direction+x.Peer.String())
 	}
 	for _, x := range st.AllTransfers {
 		from, to := x.Peer, x.Node
@@ -184,9 +184,9 @@ func transferParts(st *client.Status) (parts []string) {
 	return parts
 }
 
-func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, way string) {
+func addTransfer(t *shell.Table, x client.TransferStatus, keyspace, direction string) {
 	moved, took := int64(x.BytesDone-x.BytesBefore), time.Duration(x.ElapsedMS)*time.Millisecond
-	t.Row(shell.GroupLabel(x.Group, keyspace), x.Index, way, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
+	t.Row(shell.GroupLabel(x.Group, keyspace), x.Index, direction, progress.Bar(int64(x.BytesDone), int64(x.BytesTotal), moved, took))
 }
 
 // movingTo lists the nodes that a group is moving to, or "-" if it is settled.

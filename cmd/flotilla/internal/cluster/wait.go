@@ -79,7 +79,7 @@ func printGroup(ctx context.Context, c connect.Connection, sh *shell.Shell, know
 
 func print(ctx context.Context, c connect.Connection, sh *shell.Shell, message string, pick func(client.Status) any) error {
 	if c.Mode != "json" {
-		return sh.DoneAs(c.Mode, message, nil)
+		return sh.ShowDone(c.Mode, message, nil)
 	}
 	return sh.Done(message, func() error {
 		st, err := c.Status(ctx) // without a status, pick still gives the id

@@ -51,7 +51,7 @@ func newArchive(w io.Writer, program string) *archive {
 // Name returns the name of the folder in an archive of this time.
 func Name(at time.Time) string { return "flotilla-debug-" + at.UTC().Format("20060102T150405Z") }
 
-func (a *archive) lacks(what string, why error) {
+func (a *archive) addMissing(what string, why error) {
 	a.add(what, func() ([]byte, error) { return nil, why })
 }
 

@@ -41,8 +41,8 @@ type Options struct {
 	Program string
 }
 
-// contact is what has answered at one address. An old node has only a status, and one that hangs may have only an index.
-type contact struct {
+// nodeConn is what has answered at one address. An old node has only a status, and one that hangs may have only an index.
+type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
 	status *client.Status
@@ -63,13 +63,13 @@ func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
 	for _, addr := range o.Endpoints {
 		endpoints = append(endpoints, ops.BundleNode{Address: addr})
 	}
-	first := c.contactAll(ctx, endpoints)
+	first := c.connectAll(ctx, endpoints)
 	defer closeAll(first)
 	if err := refusal(first); err != nil {
 		return Manifest{}, err
 	}
-	nodes, unasked := c.identify(first)
-	others := c.contactAll(ctx, unasked)
+	nodes, remaining := c.identify(first)
+	others := c.connectAll(ctx, remaining)
 	defer closeAll(others)
 	nodes = append(nodes, others...)
 	var asking sync.WaitGroup
@@ -92,12 +92,12 @@ func (c collector) request(ctx context.Context, extra time.Duration) (context.Co
 	return context.WithTimeoutCause(ctx, c.Timeout+extra, protocol.NoAnswer(c.Timeout+extra))
 }
 
-func (c collector) contactAll(ctx context.Context, nodes []ops.BundleNode) (all []*contact) {
+func (c collector) connectAll(ctx context.Context, nodes []ops.BundleNode) (all []*nodeConn) {
 	ctx, cancel := c.request(ctx, 0)
 	defer cancel()
 	var asking sync.WaitGroup
 	for _, node := range nodes {
-		n := &contact{BundleNode: node}
+		n := &nodeConn{BundleNode: node}
 		all = append(all, n)
 		asking.Go(func() {
 			reports, err := client.Reports(ctx, c.config(n.Address))
@@ -115,7 +115,7 @@ func (c collector) contactAll(ctx context.Context, nodes []ops.BundleNode) (all 
 	return all
 }
 
-func closeAll(contacts []*contact) {
+func closeAll(contacts []*nodeConn) {
 	for _, n := range contacts {
 		if n.client != nil {
 			_ = n.client.Close() // it does not change the answers
@@ -124,21 +124,21 @@ func closeAll(contacts []*contact) {
 }
 
 // refusal returns why there can be no bundle, or nil.
-func refusal(endpoints []*contact) error {
-	if slices.ContainsFunc(endpoints, func(n *contact) bool { return n.err == nil }) {
+func refusal(endpoints []*nodeConn) error {
+	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.err == nil }) {
 		return nil
 	}
-	if i := slices.IndexFunc(endpoints, func(n *contact) bool { return errors.Is(n.err, client.ErrAuth) }); i >= 0 {
+	if i := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return errors.Is(n.err, client.ErrAuth) }); i >= 0 {
 		return endpoints[i].err
 	}
-	if slices.ContainsFunc(endpoints, func(n *contact) bool { return n.status != nil }) {
+	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.status != nil }) {
 		return nil
 	}
 	return endpoints[0].err
 }
 
 // identify returns one contact for each node among the endpoints, and the further nodes that those know.
-func (c collector) identify(endpoints []*contact) (nodes []*contact, unasked []ops.BundleNode) {
+func (c collector) identify(endpoints []*nodeConn) (nodes []*nodeConn, remaining []ops.BundleNode) {
 	known := map[wire.NodeID]string{}
 	for _, n := range endpoints {
 		if n.ID = n.index.Node; n.status != nil {
@@ -152,30 +152,30 @@ func (c collector) identify(endpoints []*contact) (nodes []*contact, unasked []o
 		for _, m := range n.index.Nodes {
 			known[m.ID] = m.Address
 		}
-		if n.ID != wire.NoNode && !slices.ContainsFunc(nodes, func(m *contact) bool { return m.ID == n.ID }) {
+		if n.ID != wire.NoNode && !slices.ContainsFunc(nodes, func(m *nodeConn) bool { return m.ID == n.ID }) {
 			nodes = append(nodes, n)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(known)) {
-		silent := slices.IndexFunc(endpoints, func(n *contact) bool { return n.ID == wire.NoNode && n.Address == known[id] })
+		silent := slices.IndexFunc(endpoints, func(n *nodeConn) bool { return n.ID == wire.NoNode && n.Address == known[id] })
 		switch {
-		case slices.ContainsFunc(nodes, func(n *contact) bool { return n.ID == id }):
+		case slices.ContainsFunc(nodes, func(n *nodeConn) bool { return n.ID == id }):
 		case silent >= 0: // it is not waited for a second time
 			endpoints[silent].ID, nodes = id, append(nodes, endpoints[silent])
 		default:
-			unasked = append(unasked, ops.BundleNode{ID: id, Address: known[id]})
+			remaining = append(remaining, ops.BundleNode{ID: id, Address: known[id]})
 		}
 	}
 	for _, n := range endpoints {
 		if n.ID == wire.NoNode {
-			c.lacks("endpoint "+n.Address, n.err)
+			c.addMissing("endpoint "+n.Address, n.err)
 		}
 	}
-	return nodes, unasked
+	return nodes, remaining
 }
 
 // survey adds what `flotilla status` shows.
-func (c collector) survey(ctx context.Context, nodes []*contact) {
+func (c collector) survey(ctx context.Context, nodes []*nodeConn) {
 	var addrs []string
 	for _, n := range nodes {
 		if n.status != nil {
@@ -188,14 +188,14 @@ func (c collector) survey(ctx context.Context, nodes []*contact) {
 		addrs = c.Endpoints
 	}
 	if st, err := client.StatusOf(ctx, c.config(addrs...)); err != nil {
-		c.lacks("status.json", err)
+		c.addMissing("status.json", err)
 	} else {
 		c.addJSON("status.json", st)
 	}
 }
 
 // node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch the files.
-func (c collector) node(ctx context.Context, n *contact, peers []*contact) {
+func (c collector) node(ctx context.Context, n *nodeConn, peers []*nodeConn) {
 	folder, via, index, err := fmt.Sprintf("node-%d/", n.ID), n.client, n.index, n.err
 	if n.status != nil {
 		c.addJSON(folder+"status.json", n.status)
@@ -204,14 +204,14 @@ func (c collector) node(ctx context.Context, n *contact, peers []*contact) {
 		c.oldNode(ctx, folder, n)
 		return
 	}
-	if i := slices.IndexFunc(peers, func(p *contact) bool { return p.err == nil }); err != nil && i >= 0 {
+	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.err == nil }); err != nil && i >= 0 {
 		via = peers[i].client
 		if index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID}); err != nil {
 			err = fmt.Errorf("%w; through node %d: %w", n.err, peers[i].ID, err)
 		}
 	}
 	if err != nil {
-		c.lacks(folder, err)
+		c.addMissing(folder, err)
 		return
 	}
 	files := slices.DeleteFunc(index.Files, func(name string) bool { return name == "status.json" && n.status != nil })
@@ -221,12 +221,12 @@ func (c collector) node(ctx context.Context, n *contact, peers []*contact) {
 	}
 }
 
-func (c collector) oldNode(ctx context.Context, folder string, n *contact) {
-	c.lacks(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
+func (c collector) oldNode(ctx context.Context, folder string, n *nodeConn) {
+	c.addMissing(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
 	ctx, cancel := c.request(ctx, 0)
 	defer cancel()
 	if settings, err := n.client.Settings(ctx); err != nil {
-		c.lacks(folder+"settings.json", err)
+		c.addMissing(folder+"settings.json", err)
 	} else {
 		c.addJSON(folder+"settings.json", map[string]any{"cluster": settings})
 	}
@@ -236,7 +236,7 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 	var asking sync.WaitGroup
 	for i, name := range files {
 		if i >= maxFiles || !fileName.MatchString(name) {
-			c.lacks(folder+name, fmt.Errorf("a node may have %d files, with plain names", maxFiles))
+			c.addMissing(folder+name, fmt.Errorf("a node may have %d files, with plain names", maxFiles))
 			continue
 		}
 		asking.Go(func() {
@@ -247,7 +247,7 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 				c.addPacked(folder+name, packed)
 			}
 			if err != nil {
-				c.lacks(folder+name, err)
+				c.addMissing(folder+name, err)
 			}
 		})
 	}

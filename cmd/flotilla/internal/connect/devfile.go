@@ -25,7 +25,7 @@ type DevFile struct {
 	PID       int      `json:"pid"`
 	// Etcd has the nodes' etcd ports, which have no TLS.
 	Etcd []string `json:"etcd"`
-	// Control and Secret are those of devControl.
+	// Control and Secret are the address and the secret of the port for "dev kill" and "dev restart".
 	Control string `json:"control"`
 	Secret  string `json:"secret"`
 }

@@ -84,7 +84,7 @@ func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return err
 		}
 		revision := r.GetHeader().GetRevision()
-		return sh.DoneAs(k.Mode, fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name), struct {
+		return sh.ShowDone(k.Mode, fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name), struct {
 			keyJSON
 			Revision int64  `json:"revision"`
 			Keyspace string `json:"keyspace"`
@@ -172,7 +172,7 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if keys.End != nil {
 			message = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
 		}
-		return sh.DoneAs(k.Mode, message, struct {
+		return sh.ShowDone(k.Mode, message, struct {
 			keyJSON
 			Count    int64 `json:"count"`
 			Revision int64 `json:"revision"`

@@ -89,9 +89,9 @@ func leaseGrant(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		}
 		id := leaseID(r.ID).String()
 		if k.Mode == "raw" {
-			return sh.DoneAs(k.Mode, id, nil)
+			return sh.ShowDone(k.Mode, id, nil)
 		}
-		return sh.DoneAs(k.Mode, fmt.Sprintf("lease %s is granted for %ds", id, r.TTL), leaseJSON{Lease: id, TTL: r.TTL})
+		return sh.ShowDone(k.Mode, fmt.Sprintf("lease %s is granted for %ds", id, r.TTL), leaseJSON{Lease: id, TTL: r.TTL})
 	})
 }
 
@@ -101,7 +101,7 @@ func leaseRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if _, err := etcdclient.Write(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}); err != nil {
 			return err
 		}
-		return sh.DoneAs(k.Mode, "lease "+id.String()+" is revoked", leaseJSON{Lease: id.String(), Revoked: true})
+		return sh.ShowDone(k.Mode, "lease "+id.String()+" is revoked", leaseJSON{Lease: id.String(), Revoked: true})
 	})
 }
 

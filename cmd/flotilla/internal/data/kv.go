@@ -88,7 +88,7 @@ func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
 			Key         string          `json:"key"`
 			KeyEncoding string          `json:"key_encoding,omitempty"`
 			Revision    client.Revision `json:"revision"`
@@ -131,7 +131,7 @@ func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return sh.DoneAs(c.Mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
 			Key         string          `json:"key"`
 			KeyEncoding string          `json:"key_encoding,omitempty"`
 			Deleted     bool            `json:"deleted"`

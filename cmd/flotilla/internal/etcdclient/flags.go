@@ -21,7 +21,7 @@ import (
 // StandardPort is where etcdctl looks by default.
 const StandardPort = 2379
 
-// A watch notices within the sum of these that its node has fallen silent. gRPC does not ping more often.
+// A watch notices within the sum of these that its node has stopped responding. gRPC does not ping more often.
 const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 5 * time.Second

@@ -75,11 +75,11 @@ func HasCause[E error](err error) bool { return errors.As(err, new(E)) }
 // Classify gives any error its exit code and its next step.
 func Classify(err error) *Error {
 	var (
-		known  *Error
-		usage  *cmdline.UsageError
-		cert   *pki.Error
-		asked  *client.Error
-		remote *flotilla.Error
+		known     *Error
+		usage     *cmdline.UsageError
+		cert      *pki.Error
+		clientErr *client.Error
+		remote    *flotilla.Error
 	)
 	switch {
 	case errors.As(err, &known):
@@ -88,8 +88,8 @@ func Classify(err error) *Error {
 		return New(Usage, usage.Err, usage.Hint)
 	case errors.As(err, &cert):
 		return classifyCertificateError(err, cert)
-	case errors.As(err, &asked):
-		return classifyClientError(err, asked)
+	case errors.As(err, &clientErr):
+		return classifyClientError(err, clientErr)
 	case HasCause[*flotilla.ContradictionError](err):
 		return Named(Usage, "contradiction", err, "a data directory that has an identity restarts from it: leave such flags away")
 	case errors.Is(err, flotilla.ErrNotBorn):

@@ -168,7 +168,7 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if _, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name}); err != nil {
 				return err
 			}
-			return sh.DoneAs(c.Mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
+			return sh.ShowDone(c.Mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
 		})
 	})
 }
@@ -308,18 +308,18 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 	}
 }
 
-func effectOfOpen(name string, now ops.AccessSummary) string {
+func effectOfOpen(name string, current ops.AccessSummary) string {
 	switch {
-	case !now.Exists || now.Open:
+	case !current.Exists || current.Open:
 		return ""
-	case now.AuthOn:
+	case current.AuthOn:
 		return fmt.Sprintf("keyspace %s has Auth on: once 'auth disable' or a restore switches it off, callers without a certificate may do everything", name)
 	}
 	return fmt.Sprintf("while keyspace %s has Auth off, callers without a certificate may read and change all keys, and lock others out by switching Auth on", name)
 }
 
-func effectOfClose(name string, now ops.AccessSummary) string {
-	if !now.Open || now.AuthOn {
+func effectOfClose(name string, current ops.AccessSummary) string {
+	if !current.Open || current.AuthOn {
 		return ""
 	}
 	return fmt.Sprintf("while keyspace %s has Auth off, this also locks out the clients that have only a password", name)

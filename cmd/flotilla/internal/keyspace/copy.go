@@ -23,18 +23,18 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 		p := sh.Progress()
 		p.Waiting("the cluster copies it")
-		made, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
+		copied, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
 		if p.End(); err != nil {
 			return err
 		}
-		sh.PrintNotes(made.Notes)
-		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], made.Revision),
-			result{Name: names[1], Group: made.Group, Revision: made.Revision, Notes: made.Notes})
+		sh.PrintNotes(copied.Notes)
+		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], copied.Revision),
+			result{Name: names[1], Group: copied.Group, Revision: copied.Revision, Notes: copied.Notes})
 	})
 }
 
-func effectOfCopy(name string, now ops.AccessSummary) string {
-	if !now.AuthOn {
+func effectOfCopy(name string, current ops.AccessSummary) string {
+	if !current.AuthOn {
 		return ""
 	}
 	return fmt.Sprintf("the passwords of keyspace %s open the copy too, even after they are changed in %[1]s", name)

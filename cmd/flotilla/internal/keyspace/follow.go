@@ -89,23 +89,23 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
 				name)("there is no keyspace %s yet, and --from is missing", name)
 		}
-		var made ops.Followed
+		var followed ops.Followed
 		l := shell.Loss{Question: "Go on?", Rights: append(c.ReusedNames(sh, yes, name), effectsOfForwarding(name, was, q.Source)...), Yes: yes}
 		if was.State == linkwire.Diverged.String() {
 			l.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
 		}
 		if err := sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
-			made, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
+			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
 			return err
 		}); err != nil {
 			return err
 		}
-		sh.PrintNotes(made.Notes)
-		return sh.DoneAs(c.Mode, followedText(q, made), struct {
+		sh.PrintNotes(followed.Notes)
+		return sh.ShowDone(c.Mode, followedText(q, followed), struct {
 			Name string `json:"name"`
 			ops.Source
 			ops.Followed
-		}{name, q.Source, made})
+		}{name, q.Source, followed})
 	})
 }
 
@@ -120,9 +120,9 @@ func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
 	return []string{fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first", name)}
 }
 
-func followedText(q ops.FollowRequest, made ops.Followed) string {
+func followedText(q ops.FollowRequest, followed ops.Followed) string {
 	from := strings.Join(q.Source.Endpoints, ",")
-	message := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, made.Revision)
+	message := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, followed.Revision)
 	if q.Source.Forward {
 		return message + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
 	}

@@ -25,7 +25,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	if err := s.Err(); err != nil {
 		return err
 	}
-	in, sent := sh.In, &shell.Meter{Progress: sh.Progress(), Verb: "sent", Next: "the cluster checks and replicates it"}
+	in, sent := sh.In, &shell.ProgressWriter{Progress: sh.Progress(), Verb: "sent", Next: "the cluster checks and replicates it"}
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -38,23 +38,23 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
 			return err
 		}
-		var made client.Imported
+		var imported client.Imported
 		var err error
 		if in := shell.Interruptible(c.BaseCtx, in); prefix != "" {
-			made, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
+			imported, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
 		} else if in := io.TeeReader(in, sent); bump > 0 {
-			made, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
+			imported, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
 		} else { // a node of version 0.2 knows only this
-			made, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
+			imported, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
 		}
 		sent.Progress.End()
 		if err != nil {
 			return err
 		}
 		defer shell.SurviveBrokenPipes()()
-		sh.PrintNotes(made.Notes)
-		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, made.Revision), result{
-			Name: name, Group: made.Group, Quota: quota, Revision: made.Revision, File: path, Bytes: sent.Done, Notes: made.Notes,
+		sh.PrintNotes(imported.Notes)
+		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, imported.Revision), result{
+			Name: name, Group: imported.Group, Quota: quota, Revision: imported.Revision, File: path, Bytes: sent.Done, Notes: imported.Notes,
 		})
 	})
 }
@@ -66,7 +66,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		got := &shell.Meter{Progress: sh.Progress(), Verb: "received"}
+		got := &shell.ProgressWriter{Progress: sh.Progress(), Verb: "received"}
 		export := func(w io.Writer) (int64, error) {
 			defer got.Progress.End()
 			got.Progress.Waiting("a node writes the file")
@@ -99,6 +99,6 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		message := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
-		return sh.DoneAs(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
+		return sh.ShowDone(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
 	})
 }

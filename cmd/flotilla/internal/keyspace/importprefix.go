@@ -28,22 +28,22 @@ func readImportPrefix(s *cmdline.Settings) string {
 
 // importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other tenants never reach the cluster.
 // The result waits in a temporary file, because a node gives up an import that stalls.
-func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader, o client.RestoreOptions, sent *shell.Meter) (made client.Imported, _ error) {
+func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader, o client.RestoreOptions, sent *shell.ProgressWriter) (imported client.Imported, _ error) {
 	filtered, err := os.CreateTemp("", "flotilla-import-")
 	if err != nil {
-		return made, err
+		return imported, err
 	}
 	defer os.Remove(filtered.Name())
 	defer filtered.Close()
 	sent.Progress.Waiting("the keys of the prefix are read")
 	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
 	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
-		return made, cmdline.Usagef("nothing was imported")("%v", err)
+		return imported, cmdline.Usagef("nothing was imported")("%v", err)
 	} else if err != nil {
-		return made, err
+		return imported, err
 	}
 	sent.Total, o.State = shell.SizeOf(filtered), true
-	made, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o)
-	made.Notes = append(read.Notes, made.Notes...)
-	return made, err
+	imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o)
+	imported.Notes = append(read.Notes, imported.Notes...)
+	return imported, err
 }

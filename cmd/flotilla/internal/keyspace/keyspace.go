@@ -93,9 +93,9 @@ type result struct {
 // missing does not stop the others. After any other failure no more are begun.
 func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state string, do func(context.Context, *result) error) error {
 	var (
-		mu        sync.Mutex
-		failures  []error
-		withdrawn bool
+		mu            sync.Mutex
+		failures      []error
+		accessRemoved bool
 	)
 	running, groupCtx := errgroup.WithContext(c.BaseCtx)
 	running.SetLimit(connect.MaxParallel)
@@ -111,8 +111,8 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 				fmt.Fprintln(sh.Err, "flotilla: warning:", escape.Line(result.Warning))
 			}
 			if err == nil {
-				withdrawn = withdrawn || result.takesAccessAway()
-				return sh.DoneAs(c.Mode, "keyspace "+result.Name+" is "+state, result)
+				accessRemoved = accessRemoved || result.takesAccessAway()
+				return sh.ShowDone(c.Mode, "keyspace "+result.Name+" is "+state, result)
 			}
 			if failures = append(failures, err); connect.Severity(err) == 0 {
 				return nil
@@ -121,7 +121,7 @@ func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state s
 		})
 	}
 	_ = running.Wait() // its error is among the failures
-	if withdrawn {
+	if accessRemoved {
 		c.WarnUnconfirmed(sh)
 	}
 	// The first failure decides the exit code.
@@ -217,7 +217,7 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
 			return err
 		}
-		return sh.DoneAs(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatSize(quota), result{Name: name, Quota: quota})
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatSize(quota), result{Name: name, Quota: quota})
 	})
 }
 

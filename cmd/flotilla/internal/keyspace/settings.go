@@ -45,6 +45,6 @@ func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return err
 		}
 		message := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, connect.SettingHint(name))
-		return sh.DoneAs(c.Mode, message, map[string]string{"name": keyspace, name: value})
+		return sh.ShowDone(c.Mode, message, map[string]string{"name": keyspace, name: value})
 	})
 }

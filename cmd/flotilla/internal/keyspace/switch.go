@@ -147,7 +147,7 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		sh.PrintNotes(r.Notes)
-		return sh.DoneAs(c.Mode, "keyspace "+name+" has no source any more", struct {
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has no source any more", struct {
 			Name string `json:"name"`
 			Done bool   `json:"finished"`
 			ops.Finished

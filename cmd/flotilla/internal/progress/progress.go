@@ -52,7 +52,7 @@ func (p *Progress) Transferred(what string, done, total int64) {
 		return
 	}
 	p.lastPrinted = now
-	p.print(what + ": " + pace(done, total, " of about ", done-p.from, now.Sub(p.since)))
+	p.print(what + ": " + formatTransfer(done, total, " of about ", done-p.from, now.Sub(p.since)))
 }
 
 // Waiting shows what the transfer is waiting for, on a terminal only.
@@ -108,11 +108,11 @@ func Bar(done, total, moved int64, took time.Duration) string {
 	}
 	full := int(barWidth * part)
 	bar := strings.Repeat("#", full) + strings.Repeat(".", barWidth-full)
-	return "[" + bar + "] " + percent + "  " + pace(done, total, " of ", moved, took)
+	return "[" + bar + "] " + percent + "  " + formatTransfer(done, total, " of ", moved, took)
 }
 
-// pace returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took.
-func pace(done, total int64, of string, moved int64, took time.Duration) string {
+// formatTransfer returns a text like "1.5 GiB of about 3.0 GiB, 30.2 MiB/s, 51s left". The rate is moved/took.
+func formatTransfer(done, total int64, of string, moved int64, took time.Duration) string {
 	text := Size(done)
 	if total > done {
 		text += of + Size(total)

@@ -22,7 +22,7 @@ func TestPace(t *testing.T) {
 		{5 << 30, 5 << 30, 5 << 30, 10 * time.Second, "5.0 GiB, 512.0 MiB/s"},
 		{1 << 20, 1 << 40, 1 << 20, time.Second, "1.0 MiB of about 1024.0 GiB, 1.0 MiB/s, 291h16m15s left"},
 	} {
-		if got := pace(c.done, c.total, " of about ", c.moved, c.took); got != c.want {
+		if got := formatTransfer(c.done, c.total, " of about ", c.moved, c.took); got != c.want {
 			t.Errorf("%d of %d in %v: %q, want %q", c.done, c.total, c.took, got, c.want)
 		}
 	}

@@ -65,7 +65,7 @@ func DevCommand(sh *shell.Shell) *cli.Command {
 			if err := d.chooseDirs(s); err != nil {
 				return err
 			}
-			if err := d.adoptEarlierRun(s); err != nil {
+			if err := d.reuseEarlierSettings(s); err != nil {
 				return err
 			}
 			d.etcd = newDevEtcd(d.base, etcdPort)
@@ -80,14 +80,14 @@ type devCluster struct {
 	size, groups int
 	base         int
 	dir, tlsDir  string
-	kept         bool // dir holds data from an earlier run
+	reusesData   bool // dir holds data from an earlier run
 	drain        time.Duration
 	log          *slog.Logger
 	ca           *pki.Authority
 	etcd         *devEtcd
 	control      *devControl
 
-	// Once the cluster is up, only the goroutine of live uses these.
+	// Once the cluster is up, only the goroutine of eventLoop uses these.
 	// nodes are those that run, and killed has the ids of those that can be restarted.
 	nodes  []*node.Node
 	killed []int
@@ -144,7 +144,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		defer func() { err = errors.Join(err, connect.RemoveDevFile()) }()
 	}
 	d.welcome(notFoundReason)
-	return d.live(signals)
+	return d.eventLoop(signals)
 }
 
 // start makes certificates and opens every node.
@@ -227,7 +227,7 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 func (d *devCluster) explain(i int, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		hint := "another dev or serve runs there: stop it, or start this one with --base-port " + strconv.Itoa(d.base+1000)
-		if d.kept {
+		if d.reusesData {
 			hint = "another dev or serve runs there: stop it; the data belongs to these ports"
 		}
 		return exit.Named(exit.Unavailable, "port_busy", fmt.Errorf("node %d: %w", i, err), hint)

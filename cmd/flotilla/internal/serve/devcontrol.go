@@ -104,7 +104,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 		if reply.State == devNodeWaiting {
 			text += " for a majority"
 		}
-		return sh.DoneAs(mode, text, struct {
+		return sh.ShowDone(mode, text, struct {
 			Node  int    `json:"node"`
 			State string `json:"state"`
 		}{id, reply.State})
@@ -115,7 +115,7 @@ func devControlAction(sh *shell.Shell, want string) func(context.Context, *cmdli
 type devControl struct {
 	listener net.Listener
 	secret   string
-	// tasks carries work to devCluster.live, whose goroutine owns the nodes.
+	// tasks carries work to devCluster.eventLoop, whose goroutine owns the nodes.
 	tasks   chan func()
 	running sync.WaitGroup
 }
@@ -163,7 +163,7 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 	_ = json.NewEncoder(conn).Encode(reply) // the command may have given up
 }
 
-// handleRequest has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.live,
+// handleRequest has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.eventLoop,
 // because that may need the restart of another.
 func (d *devCluster) handleRequest(ctx context.Context, r devRequest) (state string, err error) {
 	var started *node.Node

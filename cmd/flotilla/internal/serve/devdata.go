@@ -56,15 +56,15 @@ func (d *devCluster) refuseForeign() error {
 	return nil
 }
 
-// devMark is a copy of ca.crt that dev puts beside each one it writes. The name in a certificate proves nothing, because a real
+// devMarkerFile is a copy of ca.crt that dev puts beside each one it writes. The name in a certificate proves nothing, because a real
 // cluster may be named dev.
-const devMark = ".made-by-dev"
+const devMarkerFile = ".made-by-dev"
 
 func markAsDev(dir string, ca *pki.Authority) error {
-	return fileutil.WriteAtomicMode(filepath.Join(dir, devMark), ca.PEM(), 0o644)
+	return fileutil.WriteAtomicMode(filepath.Join(dir, devMarkerFile), ca.PEM(), 0o644)
 }
 
-func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMark)) }
+func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMarkerFile)) }
 
 // trustsOnly reports whether ca.crt in dir equals the file at path.
 func trustsOnly(dir, path string) bool {
@@ -73,7 +73,7 @@ func trustsOnly(dir, path string) bool {
 	return errHave == nil && errWant == nil && bytes.Equal(have, want)
 }
 
-// madeByDev reports whether dir is the data of a dev. Version 0.1 left no mark, so its data is known by name and layout.
+// madeByDev reports whether dir is the data of a dev. Version 0.1 left no marker file, so its data is known by name and layout.
 func madeByDev(dir string) bool {
 	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
 	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
@@ -91,9 +91,9 @@ func (d *devCluster) foreignCertificates(dir string) bool {
 	return !markedAsDev(dir) && (shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
 }
 
-// adoptEarlierRun takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
+// reuseEarlierSettings takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
 // an error.
-func (d *devCluster) adoptEarlierRun(s *cmdline.Settings) error {
+func (d *devCluster) reuseEarlierSettings(s *cmdline.Settings) error {
 	path := filepath.Join(d.dir, "node-1", "catalog.db")
 	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -109,17 +109,17 @@ func (d *devCluster) adoptEarlierRun(s *cmdline.Settings) error {
 		return nil // not made by dev: opening it will report the problem
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	founders := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
+	initialNodes := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
 	contradicted := false
 	for _, x := range []struct {
 		flag string
 		now  *int
 		made int
-	}{{"nodes", &d.size, founders}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
+	}{{"nodes", &d.size, initialNodes}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
 		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
 		*x.now = x.made
 	}
-	d.kept = true
+	d.reusesData = true
 	if contradicted {
 		return cmdline.Usagef("leave those flags away, or choose another --data")(
 			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)

@@ -74,8 +74,8 @@ func (d *devCluster) welcome(notFoundReason string) {
 `, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, strings.Join(d.etcdEndpoints(), ","), etcdSuffix, crash)
 }
 
-// live carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
-func (d *devCluster) live(signals <-chan os.Signal) error {
+// eventLoop carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
+func (d *devCluster) eventLoop(signals <-chan os.Signal) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {

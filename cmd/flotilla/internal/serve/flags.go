@@ -166,7 +166,7 @@ func readOptions(s *cmdline.Settings) options {
 	if o.node.Dir == "" {
 		s.Refuse("--data is empty")
 	}
-	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxFoundingWait)
+	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
 	if o.node.ElectionTimeout < 3*o.node.Heartbeat {

@@ -31,10 +31,10 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A peer notices a dead node within an election timeout, and dials it within redialBackoff. maxFoundingWait bounds the wait for that.
+// A peer notices a dead node within an election timeout, and dials it within redialBackoff. maxBootstrapWait bounds the wait for that.
 const (
-	redialBackoff   = 1500 * time.Millisecond
-	maxFoundingWait = 10 * time.Second
+	redialBackoff    = 1500 * time.Millisecond
+	maxBootstrapWait = 10 * time.Second
 )
 
 // run runs a node until a signal or its failure.

@@ -17,8 +17,8 @@ func (sh *Shell) Done(message string, show func() error) error {
 	return nil
 }
 
-// DoneAs is Done with result as the JSON form and message as the form for people.
-func (sh *Shell) DoneAs(mode, message string, result any) error {
+// ShowDone is Done with result as the JSON form and message as the form for people.
+func (sh *Shell) ShowDone(mode, message string, result any) error {
 	return sh.Done(message, func() error { return sh.Show(mode, message, result) })
 }
 

@@ -20,8 +20,8 @@ func FileAction(fn func(context.Context, *cmdline.Settings) error) cli.ActionFun
 	return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return exit.ClassifyFileError(fn(ctx, s)) })
 }
 
-// Meter reports the bytes written to it.
-type Meter struct {
+// ProgressWriter reports the bytes written to it.
+type ProgressWriter struct {
 	Progress    *progress.Progress
 	Verb        string
 	Done, Total int64
@@ -29,7 +29,7 @@ type Meter struct {
 }
 
 // Write implements io.Writer.
-func (m *Meter) Write(b []byte) (int, error) {
+func (m *ProgressWriter) Write(b []byte) (int, error) {
 	m.Done += int64(len(b))
 	m.Progress.Transferred(m.Verb, m.Done, m.Total)
 	if m.Done == m.Total && m.Next != "" {

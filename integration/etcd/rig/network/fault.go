@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A Link is the way from one node to another, in that direction only.
+// A Link is the path from one node to another, in that direction only.
 type Link struct{ From, To int }
 
 // OneWay returns the links from each node of from to each other node of to.
@@ -59,7 +59,7 @@ func (f Fault) Validate() error {
 
 // Counts says what faults have done to packets since the network was made. A fault that met no traffic changes nothing here.
 type Counts struct {
-	Seen       uint64 // packets that took the detour
+	Seen       uint64 // packets that went through the detour, the TUN device that applies faults
 	Dropped    uint64
 	Delayed    uint64
 	Duplicated uint64

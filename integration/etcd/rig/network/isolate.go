@@ -23,7 +23,7 @@ import (
 const roleVariable = "FLOTILLA_CHAOS_ROLE"
 
 // The keeper reads this descriptor. Only the outer process holds its other end, so the read returns when that has gone.
-const lifeline = 3
+const parentPipeFD = 3
 
 // exitBroken is the exit code if the namespaces exist but the worker cannot be run in them. env(1) uses the same.
 const exitBroken = 125
@@ -56,7 +56,7 @@ func Isolate() Isolation {
 		_ = os.Unsetenv(roleVariable)
 		return Isolation{inside: true}
 	case role == "keeper" && os.Getpid() == 1:
-		code, err := keep()
+		code, err := keeperMain()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "set up the namespaces:", err)
 			code = exitBroken
@@ -87,7 +87,7 @@ func runKeeper() (code int, err error) {
 	}
 	defer theirs.Close()
 	defer ours.Close()
-	keeper := again("keeper")
+	keeper := reexec("keeper")
 	keeper.ExtraFiles = []*os.File{theirs}
 	// Without a process group of its own, the worker would get a terminal's Ctrl-C three times, and the nodes would get it too.
 	keeper.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID, Setpgid: true}
@@ -100,11 +100,10 @@ func runKeeper() (code int, err error) {
 	return exitCode(keeper.ProcessState.Sys().(syscall.WaitStatus)), nil
 }
 
-// keep is the main function of the keeper.
-func keep() (code int, err error) {
-	unix.CloseOnExec(lifeline)
+func keeperMain() (code int, err error) {
+	unix.CloseOnExec(parentPipeFD)
 	go func() {
-		_, _ = io.Copy(io.Discard, os.NewFile(lifeline, "lifeline"))
+		_, _ = io.Copy(io.Discard, os.NewFile(parentPipeFD, "lifeline"))
 		os.Exit(128 + int(unix.SIGKILL))
 	}()
 	// A new mount namespace still shares mounts with the old one, until they are made private.
@@ -117,7 +116,7 @@ func keep() (code int, err error) {
 	if err := raiseLoopback(); err != nil {
 		return 0, fmt.Errorf("bring up the loopback device: %w", err)
 	}
-	worker := again("worker")
+	worker := reexec("worker")
 	if err := startWithSignals(worker); err != nil {
 		return 0, err
 	}
@@ -133,8 +132,8 @@ func keep() (code int, err error) {
 	}
 }
 
-// again prepares this program to run in another role.
-func again(role string) *exec.Cmd {
+// reexec prepares this program to run in another role.
+func reexec(role string) *exec.Cmd {
 	return &exec.Cmd{
 		Path: "/proc/self/exe", Args: os.Args, Env: append(os.Environ(), roleVariable+"="+role),
 		Stdout: os.Stdout, Stderr: os.Stderr,

@@ -14,7 +14,7 @@ import (
 
 const threadNamespace = "/proc/thread-self/ns/net"
 
-// A Node is a place in the network. It outlives the processes that are started there.
+// A Node is a host in the network, with its own address. It outlives the processes that are started there.
 type Node struct {
 	addr      netip.Addr
 	namespace *os.File // nil on loopback
@@ -31,21 +31,21 @@ func (n *Node) Do(f func() error) error {
 	if n.namespace == nil {
 		return f()
 	}
-	return elsewhere(func() error { return unix.Setns(int(n.namespace.Fd()), unix.CLONE_NEWNET) }, f)
+	return inNamespace(func() error { return unix.Setns(int(n.namespace.Fd()), unix.CLONE_NEWNET) }, f)
 }
 
 // newNamespace makes a network namespace, which lasts while the file is open or a process is in it.
 func newNamespace() (namespace *os.File, err error) {
-	err = elsewhere(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() (err error) {
+	err = inNamespace(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() (err error) {
 		namespace, err = os.Open(threadNamespace)
 		return err
 	})
 	return namespace, err
 }
 
-// elsewhere calls f on a thread that move has put into another network namespace. The thread then returns and lives on,
+// inNamespace calls f on a thread that move has put into another network namespace. The thread then returns and lives on,
 // because a child with Pdeathsig dies with the thread that started it.
-func elsewhere(move, f func() error) error {
+func inNamespace(move, f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	home, err := os.Open(threadNamespace)

@@ -23,7 +23,7 @@ type Parent struct {
 	work      chan func()
 	counters  []*os.File
 	uncounted error
-	holder    *holder // nil without a delay
+	delayer   *delayer // nil without a delay
 }
 
 // NewParent returns a thread whose syncs, and those of its children, begin late by delay. A delay needs Linux 5.19.
@@ -40,7 +40,7 @@ func NewParent(delay time.Duration) (*Parent, error) {
 			p.uncounted = p.count("fdatasync")
 		}
 		if delay > 0 {
-			p.holder, err = startHolder(delay)
+			p.delayer, err = startDelayer(delay)
 		}
 		return err
 	})
@@ -118,8 +118,8 @@ func (p *Parent) Probe(dir string) (time.Duration, error) {
 
 // Close ends the thread. Call it once, after the children have ended: their delayed syncs would fail.
 func (p *Parent) Close() (err error) {
-	if p.holder != nil {
-		err = p.holder.stop()
+	if p.delayer != nil {
+		err = p.delayer.stop()
 	}
 	for _, counter := range p.counters {
 		err = errors.Join(err, counter.Close())

@@ -17,9 +17,9 @@ import (
 // maxHeld syncs wait side by side. Any more wait longer.
 const maxHeld = 4096
 
-// holder is notified of each sync by the kernel, and lets it go on after a delay (seccomp_unotify(2)). The caller sleeps meanwhile, as it
+// delayer is notified of each sync by the kernel, and lets it go on after a delay (seccomp_unotify(2)). The caller sleeps meanwhile, as it
 // would for a slow disk, and then makes the real sync. It pays for one more wake-up. With FUSE it would pay for each read and write.
-type holder struct {
+type delayer struct {
 	listener *os.File
 	raw      syscall.RawConn
 	alarm    *alarm.Alarm
@@ -45,9 +45,9 @@ type (
 	}
 )
 
-// startHolder acts on the calling thread.
-func startHolder(delay time.Duration) (_ *holder, err error) {
-	h := &holder{held: make(chan heldSync, maxHeld)}
+// startDelayer acts on the calling thread.
+func startDelayer(delay time.Duration) (_ *delayer, err error) {
+	h := &delayer{held: make(chan heldSync, maxHeld)}
 	if h.listener, err = installFilter(); err != nil {
 		return nil, fmt.Errorf("delay syncs with a seccomp filter: %w", err)
 	}
@@ -87,7 +87,7 @@ func installFilter() (*os.File, error) {
 }
 
 // receive runs until the listener is closed.
-func (h *holder) receive(delay time.Duration) {
+func (h *delayer) receive(delay time.Duration) {
 	defer close(h.held)
 	_ = h.raw.Read(func(fd uintptr) (done bool) {
 		for pending(fd) {
@@ -112,7 +112,7 @@ func pending(fd uintptr) bool {
 	}
 }
 
-func (h *holder) release() {
+func (h *delayer) release() {
 	for s := range h.held {
 		h.alarm.Set(s.due)
 		time.Sleep(time.Until(s.due))
@@ -125,7 +125,7 @@ func (h *holder) release() {
 	}
 }
 
-func (h *holder) stop() error {
+func (h *delayer) stop() error {
 	err := h.listener.Close()
 	h.running.Wait()
 	return errors.Join(err, h.alarm.Close())

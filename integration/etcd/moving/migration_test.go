@@ -32,31 +32,31 @@ var (
 	kinds         = []kind{etcd34, etcd37, otherFlotilla}
 )
 
-// A setup describes a world. Only source is required.
+// A setup describes a migration. Only source is required.
 type setup struct {
 	source             kind
 	sourceNodes, nodes int  // 0 means one
 	secure             bool // both clusters require mTLS
-	partitions         bool // each node has a network namespace, which world.cut needs; implies secure
+	partitions         bool // each node has a network namespace, which migration.cut needs; implies secure
 	crashpoints        bool // site.crashAt works at the target
 	defaultTimings     bool // otherwise elections are short
 	sourceFlags, flags []string
 }
 
-// A world is a source and the flotilla cluster that is to follow it. Both end with the test.
-type world struct {
+// A migration is a source and the flotilla cluster that is to follow it. Both end with the test.
+type migration struct {
 	t              *testing.T
 	source, target *site
 	credentials    string // the directory for --credentials
 	places         map[*rig.Member]int
 }
 
-func newWorld(t *testing.T, s setup) *world {
+func newMigration(t *testing.T, s setup) *migration {
 	t.Helper()
 	_, err := s.source.build.Path()
 	testenv.Require(t, err == nil, "its source, which scripts/programs.sh --ready fetches: %v", err)
 	testenv.Require(t, !s.partitions || fabric.LeftOut() == "", "partitions: %s", fabric.LeftOut())
-	w := &world{t: t, credentials: filepath.Join(t.TempDir(), "credentials"), places: map[*rig.Member]int{}}
+	w := &migration{t: t, credentials: filepath.Join(t.TempDir(), "credentials"), places: map[*rig.Member]int{}}
 	target := rig.Options{Server: rig.Flotilla, Nodes: s.nodes, Flags: s.flags}
 	if s.crashpoints {
 		target.Build = rig.Crashpoints
@@ -76,12 +76,12 @@ func newWorld(t *testing.T, s setup) *world {
 	return w
 }
 
-func (w *world) addSite(s setup, keyspace string, o rig.Options) *site {
+func (w *migration) addSite(s setup, keyspace string, o rig.Options) *site {
 	w.t.Helper()
 	o.Nodes, o.FastElections, o.Secure = max(o.Nodes, 1), !s.defaultTimings, s.secure || s.partitions
 	var numbers []int
 	for s.partitions && len(numbers) < o.Nodes {
-		number := int(lastPlace.Add(1))
+		number := int(lastNodeID.Add(1))
 		place, err := fabric.Add(number)
 		must(w.t, err)
 		numbers, o.Places = append(numbers, number), append(o.Places, place)
@@ -94,14 +94,14 @@ func (w *world) addSite(s setup, keyspace string, o rig.Options) *site {
 }
 
 // writeCredential writes one file of the link's credentials.
-func (w *world) writeCredential(file, content string) {
+func (w *migration) writeCredential(file, content string) {
 	w.t.Helper()
 	must(w.t, os.MkdirAll(w.credentials, 0o700))
 	must(w.t, os.WriteFile(filepath.Join(w.credentials, file), []byte(content), 0o600))
 }
 
 // cut drops all packets between m and the nodes of the given sites. Clients and commands still reach m.
-func (w *world) cut(m *rig.Member, from ...*site) (heal func()) {
+func (w *migration) cut(m *rig.Member, from ...*site) (heal func()) {
 	w.t.Helper()
 	if len(w.places) == 0 {
 		w.t.Fatal("cut needs a setup with partitions")
@@ -118,14 +118,14 @@ func (w *world) cut(m *rig.Member, from ...*site) (heal func()) {
 }
 
 // boundedContext returns a context that ends a call which hangs.
-func (w *world) boundedContext() context.Context {
+func (w *migration) boundedContext() context.Context {
 	ctx, cancel := context.WithTimeout(w.t.Context(), rig.Timeout)
 	w.t.Cleanup(cancel)
 	return ctx
 }
 
 // within calls try until it succeeds, and returns how long that took. After limit the test fails.
-func (w *world) within(limit time.Duration, what string, try func(context.Context) error) time.Duration {
+func (w *migration) within(limit time.Duration, what string, try func(context.Context) error) time.Duration {
 	w.t.Helper()
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
@@ -142,7 +142,7 @@ func (w *world) within(limit time.Duration, what string, try func(context.Contex
 }
 
 // awaitRevision waits until every running node of the target has the source's present revision, and returns that.
-func (w *world) awaitRevision() int64 {
+func (w *migration) awaitRevision() int64 {
 	w.t.Helper()
 	want := w.source.revision()
 	for _, m := range w.target.running() {

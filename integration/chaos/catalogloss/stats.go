@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// keptFaults bounds the faults in the result. One cause tends to strike all keyspaces.
-const keptFaults = 20
+// maxFailures bounds the failures in the result. One cause tends to strike all keyspaces.
+const maxFailures = 20
 
 // failurePolicy says whether requests may fail in a phase.
 type failurePolicy int
@@ -26,13 +26,13 @@ type longest struct {
 	of string
 }
 
-func (l *longest) note(d time.Duration, of string) {
+func (l *longest) observe(d time.Duration, of string) {
 	if d > l.Duration {
 		*l = longest{d, of}
 	}
 }
 
-// phase has the figures of one part of the run. They count a keyspace only while a majority of its voters runs.
+// phase has the statistics of one part of the run. They count a keyspace only while a majority of its voters runs.
 type phase struct {
 	name             string
 	failurePolicy    failurePolicy
@@ -45,26 +45,26 @@ type phase struct {
 	age, lag longest
 }
 
-// figures collects the phases and the faults. It is safe for concurrent use.
-type figures struct {
-	mu     sync.Mutex
-	phases []*phase
-	faults []error
+// stats collects the phases and the failures. It is safe for concurrent use.
+type stats struct {
+	mu       sync.Mutex
+	phases   []*phase
+	failures []error
 }
 
-func say(format string, args ...any) {
+func logf(format string, args ...any) {
 	fmt.Printf("%s  %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-func (f *figures) begin(name string, d failurePolicy) {
+func (f *stats) begin(name string, d failurePolicy) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.phases = append(f.phases, &phase{name: name, failurePolicy: d, began: time.Now()})
-	say("%s", name)
+	logf("%s", name)
 }
 
 // update changes the present phase. Before the first, it does nothing.
-func (f *figures) update(change func(*phase)) {
+func (f *stats) update(change func(*phase)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.phases) > 0 {
@@ -72,17 +72,17 @@ func (f *figures) update(change func(*phase)) {
 	}
 }
 
-// reject makes err a fault of the run, unless it is nil.
-func (f *figures) reject(err error) {
+// fail makes err a failure of the run, unless it is nil.
+func (f *stats) fail(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err != nil && len(f.faults) < keptFaults {
-		f.faults = append(f.faults, err)
-		say("FAULT: %v", err)
+	if err != nil && len(f.failures) < maxFailures {
+		f.failures = append(f.failures, err)
+		logf("FAULT: %v", err)
 	}
 }
 
-func (f *figures) print(w io.Writer) {
+func (f *stats) print(w io.Writer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -103,11 +103,11 @@ func (f *figures) print(w io.Writer) {
 	}
 }
 
-// result joins the faults and the bounds that were missed.
-func (f *figures) result(o options) error {
+// result joins the failures and the bounds that were missed.
+func (f *stats) result(o options) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	err := errors.Join(f.faults...)
+	err := errors.Join(f.failures...)
 	for _, p := range f.phases {
 		bound := func(l longest, limit time.Duration, what string) {
 			if l.Duration > limit {

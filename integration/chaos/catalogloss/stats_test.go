@@ -41,7 +41,7 @@ func TestEachBoundDecidesTheResult(t *testing.T) {
 		"a gap":                     {phase{requests: 9, gap: above}, false},
 		"an unready node":           {phase{requests: 9, unready: above}, false},
 	} {
-		f := figures{phases: []*phase{&c.phase}}
+		f := stats{phases: []*phase{&c.phase}}
 		if err := f.result(o); (err == nil) != c.passes {
 			t.Errorf("%s: %v", name, err)
 		}

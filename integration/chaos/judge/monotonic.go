@@ -2,9 +2,9 @@ package judge
 
 import "sync"
 
-// Floor watches a number that must never fall, such as the revision of a group or the epoch of a node. It needs no history, so it
+// Monotonic watches a number that must never fall, such as the revision of a group or the epoch of a node. It needs no history, so it
 // finds a stale answer or a lost write at once. It is safe for concurrent use.
-type Floor struct {
+type Monotonic struct {
 	board *Board
 	judge Name
 	what  string
@@ -15,14 +15,14 @@ type Floor struct {
 	suspended int
 }
 
-// NewFloor returns a floor at zero. what names the number in violations.
-func (b *Board) NewFloor(judge Name, what string) *Floor {
-	return &Floor{board: b, judge: judge, what: what}
+// NewMonotonic returns a checker that starts at zero. what names the number in violations.
+func (b *Board) NewMonotonic(judge Name, what string) *Monotonic {
+	return &Monotonic{board: b, judge: judge, what: what}
 }
 
-// Ask records that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to answered.
+// BeginRequest records that a request is about to be sent to a node. If it succeeds, the caller hands the number in the answer to onResponse.
 // That must exceed all numbers known before the request by at least rise, which is 1 for a write and 0 for a read.
-func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
+func (f *Monotonic) BeginRequest(node int) (onResponse func(number, rise int64)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	floor, resets := f.highest, f.resets
@@ -41,7 +41,7 @@ func (f *Floor) Ask(node int) (answered func(number, rise int64)) {
 }
 
 // Suspend lets the number fall until end is called. It then starts again from zero, and answers to earlier requests no longer count.
-func (f *Floor) Suspend() (end func()) {
+func (f *Monotonic) Suspend() (end func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.suspended++

@@ -21,9 +21,9 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// reader is the shell and the machines of somebody who follows one page. It has a directory and a block of loopback ports, to which
+// pageRunner is the shell and the machines of somebody who follows one page. It has a directory and a block of loopback ports, to which
 // localize moves the paths and addresses that the page names.
-type reader struct {
+type pageRunner struct {
 	t    *testing.T
 	dir  string
 	port int
@@ -31,22 +31,22 @@ type reader struct {
 	running map[string]*job
 }
 
-// readerTools are all that the reader's PATH has beside flotilla. So a block that lacks its mark cannot run dpkg or kubectl on the
+// allowedTools are all that the runner's PATH has beside flotilla. So a block that lacks its mark cannot run dpkg or kubectl on the
 // developer's machine.
-const readerTools = "cat cp curl date etcd etcdctl grep head jq ls mkdir mv openssl rm sed seq sleep tail tr"
+const allowedTools = "cat cp curl date etcd etcdctl grep head jq ls mkdir mv openssl rm sed seq sleep tail tr"
 
-func newReader(t *testing.T) *reader {
+func newPageRunner(t *testing.T) *pageRunner {
 	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-manual-")
 	must(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	r := &reader{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
+	r := &pageRunner{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
 	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
 	must(r.t, os.Mkdir(r.path("bin"), 0o700))
 	must(r.t, os.Mkdir(r.path("mnt"), 0o700))
 	program, err := testbed.Crashpoints.Path()
 	must(r.t, err)
 	must(r.t, os.Symlink(program, r.path("bin/flotilla")))
-	for tool := range strings.FieldsSeq(readerTools) {
+	for tool := range strings.FieldsSeq(allowedTools) {
 		if path, err := exec.LookPath(tool); err == nil { // otherwise the page that needs it fails
 			must(r.t, os.Symlink(path, r.path("bin/"+tool)))
 		}
@@ -54,16 +54,16 @@ func newReader(t *testing.T) *reader {
 	return r
 }
 
-func (r *reader) path(name string) string { return filepath.Join(r.dir, name) }
+func (r *pageRunner) path(name string) string { return filepath.Join(r.dir, name) }
 
-func (r *reader) has(name string) bool {
+func (r *pageRunner) has(name string) bool {
 	_, err := os.Stat(r.path(name))
 	return err == nil
 }
 
-func (r *reader) write(name, text string) { must(r.t, os.WriteFile(r.path(name), []byte(text), 0o600)) }
+func (r *pageRunner) write(name, s string) { must(r.t, os.WriteFile(r.path(name), []byte(s), 0o600)) }
 
-func (r *reader) address(offset int) string { return fmt.Sprint("127.0.0.1:", r.port+offset) }
+func (r *pageRunner) address(offset int) string { return fmt.Sprint("127.0.0.1:", r.port+offset) }
 
 var (
 	exampleProgram = regexp.MustCompile(`go run \./examples/(\w+)`)
@@ -71,8 +71,8 @@ var (
 	plainCurl      = regexp.MustCompile(`^curl (?:-X (\w+) )?(http://\S+)$`)
 )
 
-// localize puts the reader's addresses, paths and programs in the place of those in text. /etc/flotilla is that of node 1.
-func (r *reader) localize(text string) string {
+// localize puts the runner's addresses, paths and programs in the place of those in text. /etc/flotilla is that of node 1.
+func (r *pageRunner) localize(text string) string {
 	for _, m := range exampleProgram.FindAllStringSubmatch(text, -1) {
 		if !r.has("bin/" + m[1]) {
 			must(r.t, testenv.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
@@ -93,7 +93,7 @@ func (r *reader) localize(text string) string {
 }
 
 // run runs a command to its end. The variables and functions that it sets stay for later commands.
-func (r *reader) run(command string) (string, error) {
+func (r *pageRunner) run(command string) (string, error) {
 	for _, address := range addressInText.FindAllString(command, -1) {
 		if !strings.HasSuffix(address, "127.0.0.1") {
 			r.t.Fatalf("$ %s\n%s is not on this machine, so the block needs the mark unrun", command, address)
@@ -109,7 +109,7 @@ func (r *reader) run(command string) (string, error) {
 }
 
 // must runs a command that is not on the page.
-func (r *reader) must(format string, args ...any) string {
+func (r *pageRunner) must(format string, args ...any) string {
 	command := r.localize(fmt.Sprintf(format, args...))
 	out, err := r.run(command)
 	if err != nil {
@@ -119,7 +119,7 @@ func (r *reader) must(format string, args ...any) string {
 }
 
 // start runs a command until it is killed or the test ends.
-func (r *reader) start(command string) *job {
+func (r *pageRunner) start(command string) *job {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	cmd := r.shell(ctx, "exec "+command)
 	j := &job{kill: sync.OnceFunc(func() { cancel(); _ = cmd.Wait() })}
@@ -134,7 +134,7 @@ func (r *reader) start(command string) *job {
 	return j
 }
 
-func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
+func (r *pageRunner) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-ec", ". ~/.variables; set -a\n"+script)
 	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, testbed.EndWithParent(), waitTimeout
 	port := strconv.Itoa(r.port)
@@ -148,7 +148,7 @@ func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
 }
 
 // controlNodes carries out "start-node ID..." or "kill-node ID...", and reports whether the command was one of them.
-func (r *reader) controlNodes(command string) bool {
+func (r *pageRunner) controlNodes(command string) bool {
 	verb, list, _ := strings.Cut(command, " ")
 	ids := strings.Fields(list)
 	switch verb {
@@ -174,7 +174,7 @@ func (r *reader) controlNodes(command string) bool {
 
 // installNode copies tls-ID and node-ID.yaml to a node's machine. It makes those that the page has not made.
 // The etcd port is told to use TLS, which is its default only off loopback.
-func (r *reader) installNode(id string) {
+func (r *pageRunner) installNode(id string) {
 	if !r.has("tls-" + id) {
 		r.must("flotilla cert node --ca ca --node-id %[1]s --host 10.0.0.%[1]s --out tls-%[1]s", id)
 	}

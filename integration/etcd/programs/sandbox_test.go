@@ -26,19 +26,19 @@ var (
 	long    = flag.Bool("long", false, "also run Patroni with its default timings, beside etcd")
 )
 
-// Inside a world, its files and the unpacked packages have these fixed paths, which every user can reach.
+// Inside a sandbox, its files and the unpacked packages have these fixed paths, which every user can reach.
 const (
 	home     = "/run/world"
 	packages = "/run/programs"
 )
 
-// homeVariable is set in the process that is inside a world, and names its directory as seen from outside.
+// homeVariable is set in the process that is inside a sandbox, and names its directory as seen from outside.
 const homeVariable = "FLOTILLA_PROGRAMS_WORLD"
 
-// A world is the network, mount and process namespaces of one test. It has no route to the outside, so no default of a program
+// A sandbox is the network, mount and process namespaces of one test. It has no route to the outside, so no default of a program
 // reaches anything but the test's own servers, and every process in it ends with the test. The test itself is a host on the
-// world's bridge, at ownIP.
-type world struct {
+// sandbox's bridge, at ownIP.
+type sandbox struct {
 	*testing.T
 	began time.Time
 }
@@ -47,13 +47,13 @@ const ownIP = "192.0.2.100"
 
 func inside() bool { return os.Getenv(homeVariable) != "" }
 
-// isolated runs body in a new world.
-func isolated(t *testing.T, body func(*world)) {
-	measured(t, func(w *world) time.Duration { body(w); return 0 })
+// isolated runs body in a new sandbox.
+func isolated(t *testing.T, body func(*sandbox)) {
+	measured(t, func(w *sandbox) time.Duration { body(w); return 0 })
 }
 
-// measured runs body in a new world and returns its result. It does so by running this test again in a process inside the world.
-func measured(t *testing.T, body func(*world) time.Duration) (result time.Duration) {
+// measured runs body in a new sandbox and returns its result. It does so by running this test again in a process inside the sandbox.
+func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Duration) {
 	if inside() {
 		w := enter(t)
 		result = body(w)
@@ -65,7 +65,7 @@ func measured(t *testing.T, body func(*world) time.Duration) (result time.Durati
 		t.Fatal(err)
 	}
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
-	// The shell is the world's first process. It collects the orphans, among them PostgreSQL's postmaster.
+	// The shell is the sandbox's first process. It collects the orphans, among them PostgreSQL's postmaster.
 	cmd := exec.Command("unshare", "--net", "--ipc", "--pid", "--mount-proc", "--kill-child", "bash", "-c", `"$@"; exit $?`, "world",
 		os.Args[0], "-test.run", pattern, "-subject", *subject, "-long="+strconv.FormatBool(*long))
 	// Linux shares the processors by session, and Patroni must keep its deadlines beside a build.
@@ -99,8 +99,8 @@ func path(t *testing.T, p *rig.Program) string {
 }
 
 // enter sets up the namespaces that this process was started in.
-func enter(t *testing.T) *world {
-	w := &world{T: t, began: time.Now()}
+func enter(t *testing.T) *sandbox {
+	w := &sandbox{T: t, began: time.Now()}
 	unpacked := os.Getenv("FLOTILLA_PROGRAMS")
 	if unpacked == "" {
 		t.Fatal("run these tests with scripts/programs.sh")
@@ -121,21 +121,21 @@ func enter(t *testing.T) *world {
 	return w
 }
 
-func (w *world) must(err error) {
+func (w *sandbox) must(err error) {
 	w.Helper()
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-// note logs a step with its time, which shows if the test fails.
-func (w *world) note(format string, args ...any) {
+// logf logs a step with its time, which shows if the test fails.
+func (w *sandbox) logf(format string, args ...any) {
 	w.Helper()
 	w.Logf("%s (%.1fs) %s", time.Now().Format(time.TimeOnly), time.Since(w.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // write saves text as it is, and anything else as JSON, which is also YAML. It returns the path.
-func (w *world) write(name string, content any) string {
+func (w *sandbox) write(name string, content any) string {
 	raw, err := json.Marshal(content)
 	w.must(err)
 	if text, ok := content.(string); ok {
@@ -147,7 +147,7 @@ func (w *world) write(name string, content any) string {
 }
 
 // command prepares a program with an environment that has no proxy and no setting of this machine's user.
-func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
+func (w *sandbox) command(ctx context.Context, args ...string) *exec.Cmd {
 	libraries, _ := filepath.Glob(packages + "/usr/lib/*-linux-*")
 	older, _ := filepath.Glob(packages + "/lib/*-linux-*")
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
@@ -161,13 +161,13 @@ func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
 }
 
 // try runs a program to its end and returns its standard output.
-func (w *world) try(args ...string) (string, error) {
+func (w *sandbox) try(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.Context(), rig.Timeout)
 	defer cancel()
 	return testbed.Output(w.command(ctx, args...))
 }
 
-func (w *world) run(args ...string) string {
+func (w *sandbox) run(args ...string) string {
 	w.Helper()
 	out, err := w.try(args...)
 	if err != nil {
@@ -177,7 +177,7 @@ func (w *world) run(args ...string) string {
 }
 
 // start leaves a program running. What it prints goes to NAME.log.
-func (w *world) start(name string, args ...string) *os.Process {
+func (w *sandbox) start(name string, args ...string) *os.Process {
 	log, err := os.OpenFile(filepath.Join(home, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	w.must(err)
 	defer log.Close()
@@ -188,19 +188,19 @@ func (w *world) start(name string, args ...string) *os.Process {
 	return cmd.Process
 }
 
-func (w *world) log(name string) string {
+func (w *sandbox) log(name string) string {
 	raw, err := os.ReadFile(filepath.Join(home, name+".log"))
 	w.must(err)
 	return string(raw)
 }
 
 // until waits for check to pass, and fails the test with its last error after rig.Timeout.
-func (w *world) until(what string, check func() error) {
+func (w *sandbox) until(what string, check func() error) {
 	w.Helper()
 	for deadline := time.Now().Add(rig.Timeout); ; testbed.Sleep(w.Context(), 300*time.Millisecond) {
 		err := check()
 		if err == nil {
-			w.note("%s", what)
+			w.logf("%s", what)
 			return
 		}
 		if time.Now().After(deadline) {
@@ -210,19 +210,19 @@ func (w *world) until(what string, check func() error) {
 }
 
 // ip runs commands of ip(8) in the test's own network namespace.
-func (w *world) ip(commands ...string) {
+func (w *sandbox) ip(commands ...string) {
 	w.Helper()
 	w.run("ip", "-batch", w.write("ip.batch", strings.Join(commands, "\n")+"\n"))
 }
 
-// A host is a network namespace on the world's bridge.
+// A host is a network namespace on the sandbox's bridge.
 type host struct {
-	w    *world
+	w    *sandbox
 	name string
 	ip   string
 }
 
-func (w *world) host(name string, number int) *host {
+func (w *sandbox) host(name string, number int) *host {
 	h := &host{w: w, name: name, ip: "192.0.2." + strconv.Itoa(number)}
 	w.ip("netns add "+name, "link add name "+name+" type veth peer name eth0 netns "+name, "link set "+name+" master bridge0 up")
 	w.run("ip", "-netns", name, "-batch", w.write("ip.batch", "link set lo up\naddress add "+h.ip+"/24 dev eth0\nlink set eth0 up\n"))

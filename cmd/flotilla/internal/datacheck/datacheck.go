@@ -1,10 +1,10 @@
-// Package autopsy verifies the data directory of a stopped node: the catalog, the record of starts, the log, the files of
+// Package datacheck verifies the data directory of a stopped node: the catalog, the file that records its starts, the log, the files of
 // keyspaces, and complete or partial snapshots. It never writes.
 //
 // Damage is reported as a Finding. An error means that something could not be checked; for a running node it is catalog.ErrInUse.
 //
-//	err := autopsy.Verify("flotilla-data", time.Second, func(f autopsy.Finding) { fmt.Println(f) })
-package autopsy
+//	err := datacheck.Verify("flotilla-data", time.Second, func(f datacheck.Finding) { fmt.Println(f) })
+package datacheck
 
 import (
 	"errors"
@@ -92,7 +92,7 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 }
 
 // verifyStarts accepts a missing file, because version 0.1 writes none. A damaged one is not harmless: the node takes its directory for
-// an older copy then, and gives it up.
+// an older copy then, and discards it.
 func verifyStarts(path string, report func(Finding)) error {
 	b, err := os.ReadFile(path)
 	if err == nil {

@@ -380,7 +380,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Incarnation: h.incarnation, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.addrCache.Cache,
+		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.addrCache.Book,
 		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },

@@ -62,7 +62,7 @@ func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (diagnose.Pref
 	return m.largestPrefixes(nil, steps, samples)
 }
 
-func (m *Machine) UsageOfAllKeys() (sum diagnose.PrefixUsage) {
+func (m *Machine) UsageOfAllKeys() (sum diagnose.Usage) {
 	_ = m.read(func(d *draft) error {
 		d.data.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 			sum.Add(d.usageOf(key[1:], readVersion(value), maxCountSteps))

@@ -65,13 +65,13 @@ func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
 
 // usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a deletion counts until it is
 // compacted, and a replaced version until the change that has replaced it is. It gives up once d.work exceeds steps.
-func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.PrefixUsage {
+func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Usage {
 	u := latest.liveUsage()
 	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
 		return u
 	}
 	if !latest.exists() {
-		u.Add(diagnose.PrefixUsage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
+		u.Add(diagnose.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
 	}
 	d.work += seekSteps
 	d.key, d.value = historyKey(d.key[:0], key, latest.position), historyKey(d.value[:0], key, position{})
@@ -80,18 +80,18 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.Prefix
 		d.work++
 		v := readVersion(value)
 		if v.exists() || v.revision > d.Compacted {
-			u.Add(diagnose.PrefixUsage{Versions: 1, HistoryBytes: v.size + recordOverhead})
+			u.Add(diagnose.Usage{Versions: 1, HistoryBytes: v.size + recordOverhead})
 		}
 		return v.revision > d.Compacted && d.work <= steps
 	})
 	return u
 }
 
-func (v version) liveUsage() diagnose.PrefixUsage {
+func (v version) liveUsage() diagnose.Usage {
 	if !v.exists() {
-		return diagnose.PrefixUsage{}
+		return diagnose.Usage{}
 	}
-	return diagnose.PrefixUsage{Keys: 1, LiveBytes: v.size + recordOverhead}
+	return diagnose.Usage{Keys: 1, LiveBytes: v.size + recordOverhead}
 }
 
 // sampledRecord stands for count records of so many bytes together.
@@ -133,9 +133,9 @@ func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 		var count float64
 		count, carried = math.Modf(carried + s.count*scale)
 		if size := int64(s.bytes * scale); s.live {
-			f.Add(s.key, diagnose.PrefixUsage{Keys: int64(count), LiveBytes: size})
+			f.Add(s.key, diagnose.Usage{Keys: int64(count), LiveBytes: size})
 		} else {
-			f.Add(s.key, diagnose.PrefixUsage{Versions: int64(count), HistoryBytes: size})
+			f.Add(s.key, diagnose.Usage{Versions: int64(count), HistoryBytes: size})
 		}
 	}
 	rows := f.Rows()

@@ -67,7 +67,7 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 		if !slices.ContainsFunc(estimate.Rows, func(got diagnose.PrefixRow) bool {
 			return string(got.Prefix) == string(want.Prefix) && near(got.LiveBytes, want.LiveBytes) && near(got.HistoryBytes, want.HistoryBytes)
 		}) {
-			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.PrefixUsage, estimate.Rows)
+			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.Usage, estimate.Rows)
 		}
 	}
 	if _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {

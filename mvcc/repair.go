@@ -33,8 +33,8 @@ func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode 
 	return h
 }
 
-// ReadPiece implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
-func (s storeRepairer) ReadPiece(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
 	}
@@ -78,7 +78,7 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Mach
 	defer h.close()
 	failures := h.err
 	for _, base := range h.all {
-		if at := flotilla.Index(base.applied); at < job.MinIndex || at <= machine.Applied() {
+		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
 			break
 		}
 		others := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool { return r == base })}

@@ -108,17 +108,17 @@ func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Jo
 	whole := false
 	for i := range 2 * len(c.replicas) {
 		r := c.replicas[i%3]
-		job := repairapi.Job{Group: 1, MinIndex: c.logStart[i%3], Wait: func(int) error { return nil }}
+		job := repairapi.Job{Group: 1, Least: c.logStart[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
-			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().ReadPiece(1, 0, q) })
+			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
 		}
 		for _, method := range methods {
-			if r.index < job.MinIndex {
+			if r.index < job.Least {
 				failures = errors.Join(failures, method(r.store.Mender(), job))
 				r.make(1)
 			}
 		}
-		if r.index < job.MinIndex {
+		if r.index < job.Least {
 			continue
 		}
 		if rest := c.log[r.index:]; len(rest) > 0 {
@@ -234,10 +234,10 @@ func TestReplicaServesFragmentsWhileItStitches(t *testing.T) {
 	c.corrupt(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })
 	own, peer := c.replicas[0].store.Mender(), c.replicas[1].store.Mender()
 	ask := func(q []byte) ([]byte, error) {
-		if _, err := own.ReadPiece(1, 0, q); err != nil {
+		if _, err := own.Testify(1, 0, q); err != nil {
 			return nil, err
 		}
-		return peer.ReadPiece(1, 0, q)
+		return peer.Testify(1, 0, q)
 	}
 	must(t, own.Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){ask}}))
 }
@@ -321,11 +321,11 @@ func FuzzTestify(f *testing.F) {
 	must(f, requester.store.Mender().Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
 		func(q []byte) ([]byte, error) {
 			f.Add(q)
-			return r.store.Mender().ReadPiece(1, 0, q)
+			return r.store.Mender().Testify(1, 0, q)
 		},
 	}}))
 	f.Fuzz(func(t *testing.T, q []byte) {
-		if _, err := r.store.Mender().ReadPiece(1, 0, q); err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+		if _, err := r.store.Mender().Testify(1, 0, q); err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {
 			t.Error(err)
 		}
 	})

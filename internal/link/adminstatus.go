@@ -91,7 +91,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	if r.Link.State == linkwire.Diverged {
 		add(diverged, "it differs from its source: "+r.Link.Reason)
 	}
-	for _, problem := range r.Problems {
+	for _, problem := range r.Troubles {
 		add(string(problem.Kind), problem.Detail)
 	}
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {

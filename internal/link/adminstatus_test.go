@@ -16,7 +16,7 @@ import (
 func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
 	r := Report{Link: linkwire.Link{State: state}, Lag: lag}
 	for _, kind := range kinds {
-		r.Problems = append(r.Problems, Problem{Kind: kind, Detail: "why"})
+		r.Troubles = append(r.Troubles, Problem{Kind: kind, Detail: "why"})
 	}
 	return r
 }
@@ -55,7 +55,7 @@ func TestProblemsAreReportedByName(t *testing.T) {
 
 func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 	r := report(linkwire.Diverged, 0, Restored)
-	r.Link.Credentials, r.Link.Reason, r.Problems[0].Detail = "/private", `the key "a \"private" is missing`, `it lacks "private and cut o`
+	r.Link.Credentials, r.Link.Reason, r.Troubles[0].Detail = "/private", `the key "a \"private" is missing`, `it lacks "private and cut o`
 	text, err := json.Marshal(measuredStatus(r))
 	if err != nil || strings.Contains(string(text), "private") || !strings.Contains(string(text), "is missing") {
 		t.Errorf("%s, %v", text, err)

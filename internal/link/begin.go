@@ -199,8 +199,8 @@ func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.Group
 			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
 		case errors.Is(err, ErrNoLink):
 			return none, err
-		case len(report.Problems) > 0:
-			problem := report.Problems[0]
+		case len(report.Troubles) > 0:
+			problem := report.Troubles[0]
 			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}
 		}
 	}

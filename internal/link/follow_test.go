@@ -33,7 +33,7 @@ func (w *testCluster) awaitHealthy() {
 	w.awaitEqual()
 	w.within(10*time.Second, "no problem and no lag", func() bool {
 		r := w.report()
-		return len(r.Problems) == 0 && r.Lag == 0 && r.Confirmed
+		return len(r.Troubles) == 0 && r.Lag == 0 && r.Confirmed
 	})
 }
 

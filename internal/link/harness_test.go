@@ -138,7 +138,7 @@ func (w *testCluster) awaitEqual() {
 func (w *testCluster) awaitProblem(kind link.Kind) {
 	w.t.Helper()
 	w.within(10*time.Second, string(kind), func() bool {
-		return slices.ContainsFunc(w.report().Problems, func(t link.Problem) bool { return t.Kind == kind })
+		return slices.ContainsFunc(w.report().Troubles, func(t link.Problem) bool { return t.Kind == kind })
 	})
 }
 

@@ -31,8 +31,8 @@ type Report struct {
 	Contact time.Duration
 	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a lower bound.
 	Confirmed bool
-	// Problems has the most severe first.
-	Problems []Problem
+	// Troubles has the most severe first.
+	Troubles []Problem
 }
 
 var reportService = newLeaderService[peerrpc.None, Report]("link.report")
@@ -59,7 +59,7 @@ func (m *Manager) Reports() (list []Report) {
 func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) { return r.report(), nil }
 
 func (r *runner) report() Report {
-	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Problems: r.currentProblems()}
+	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.currentProblems()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
 	report.ComparedKeys = r.comparing.keys.Load()
 	if now := time.Now(); report.Link.Follows() {

@@ -54,7 +54,7 @@ type entries struct {
 
 // Keeper maintains the address caches of one node.
 type Keeper struct {
-	Cache dnscache.Cache
+	Book dnscache.Cache
 	// Bucket has the names that the backup dials.
 	Bucket *dnscache.Cache
 	// Aliases are filled by the etcd port.
@@ -72,13 +72,13 @@ func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{Bucket: dnscache.NewBucketCache(), path: filepath.Join(dir, File), storeNow: make(chan struct{}, 1)}
 	var stored entries
 	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
-		k.Cache.Add(stored.Of)
+		k.Book.Add(stored.Of)
 		k.Bucket.Add(stored.Bucket)
 		for _, name := range stored.Aliases {
 			k.Aliases.Add(name)
 		}
 	}
-	k.Cache.Add(dnscache.EntriesOf(ctx))
+	k.Book.Add(dnscache.EntriesOf(ctx))
 	for _, e := range dnscache.EntriesOf(ctx) {
 		k.own = append(k.own, e.Name)
 	}
@@ -87,26 +87,26 @@ func Load(ctx context.Context, dir string) *Keeper {
 
 // Close ends the look-ups of both caches.
 func (k *Keeper) Close() {
-	k.Cache.Close()
+	k.Book.Close()
 	k.Bucket.Close()
 }
 
 // ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up. Call it before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
 	k.own = append(k.own, addr)
-	return dnscache.Listen(ctx, &k.Cache, "udp", addr, udpsock.Listen)
+	return dnscache.Listen(ctx, &k.Book, "udp", addr, udpsock.Listen)
 }
 
 // ListenTCP is ListenUDP for TCP.
 func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
 	k.own = append(k.own, addr)
-	return dnscache.Listen(ctx, &k.Cache, "tcp", addr, net.Listen)
+	return dnscache.Listen(ctx, &k.Book, "tcp", addr, net.Listen)
 }
 
 // WithAddresses returns a context for opening the node, which then stores the names that k has listened on. It is for a caller that listens
 // before the data directory is locked.
 func (k *Keeper) WithAddresses(ctx context.Context) context.Context {
-	return dnscache.WithEntries(ctx, k.Cache.Entries(k.own...))
+	return dnscache.WithEntries(ctx, k.Book.Entries(k.own...))
 }
 
 // PeerConnected says that a peer has connected, so its address is stored at once. It does not block.
@@ -122,7 +122,7 @@ type Exchange interface {
 func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
 	service.Serve(via, func(context.Context, wire.NodeID, peerrpc.None) (entries, error) {
 		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool { return !p.Connected })
-		return entries{Format: fileFormat, Of: k.Cache.Entries(namesOf(connected)...)}, nil
+		return entries{Format: fileFormat, Of: k.Book.Entries(namesOf(connected)...)}, nil
 	})
 	var storing sync.WaitGroup
 	defer storing.Wait()
@@ -153,7 +153,7 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written again
 	for {
 		known := entries{
-			fileFormat, sortedEntries(&k.Cache, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names()), k.Aliases.sorted(),
+			fileFormat, sortedEntries(&k.Book, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names()), k.Aliases.sorted(),
 		}
 		if len(known.Of)+len(known.Bucket)+len(known.Aliases) > 0 {
 			b := codec.Marshal(&known)
@@ -188,7 +188,7 @@ func (k *Keeper) askForMissing(ctx context.Context, via peerrpc.Caller, peers []
 	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], peerrpc.None{}) // the next round asks again
 	for _, e := range theirs.Of {
 		if slices.Contains(missing, e.Name) {
-			k.Cache.Hint(e.Name, e.Reached)
+			k.Book.Hint(e.Name, e.Reached)
 		}
 	}
 }
@@ -198,3 +198,9 @@ func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID
 	known, _ := service.Call(ctx, via, self, peerrpc.None{}) // without them, the client looks the names up
 	return dnscache.WithEntries(ctx, known.Of)
 }
+
+// Pass is the released name of WithAddresses, which programs reach through Host.Names.
+func (k *Keeper) Pass(ctx context.Context) context.Context { return k.WithAddresses(ctx) }
+
+// Met is the released name of PeerConnected.
+func (k *Keeper) Met() { k.PeerConnected() }

@@ -57,7 +57,7 @@ func (f *testCluster) start(id wire.NodeID, subnet int) {
 	f.check(err)
 	ctx, cancel := context.WithCancel(f.t.Context())
 	k, dead := Load(ctx, f.nodes[id].dir), f.dead
-	k.Cache.Resolve = func(ctx context.Context, _ net.Addr, name string) ([]*net.UDPAddr, error) {
+	k.Book.Resolve = func(ctx context.Context, _ net.Addr, name string) ([]*net.UDPAddr, error) {
 		if dead {
 			return nil, syncutil.Sleep(ctx, time.Hour)
 		}
@@ -66,7 +66,7 @@ func (f *testCluster) start(id wire.NodeID, subnet int) {
 	f.starts++
 	t, err := quictransport.New(quictransport.Config{
 		Cluster: wire.ClusterID{1}, ClusterName: "test", Self: id, Incarnation: f.starts, Generation: 1, Fence: epoch.NewHolder(1),
-		Conn: f.net.Listen(f.t, fmt.Sprintf("127.0.%d.%d:7400", subnet, id)), TLS: pki.NewSource(credentials), Names: &k.Cache,
+		Conn: f.net.Listen(f.t, fmt.Sprintf("127.0.%d.%d:7400", subnet, id)), TLS: pki.NewSource(credentials), Names: &k.Book,
 	})
 	f.check(err)
 	for _, peer := range []wire.NodeID{id%3 + 1, (id+1)%3 + 1} {

@@ -212,3 +212,6 @@ func (g *Guard) AllLeftClosed() (ids []wire.GroupID) {
 	}
 	return ids
 }
+
+// Note is the released name of RecordCaught, which programs reach through keyspaces.Node.Guard.
+func (g *Guard) Note(id wire.GroupID, work string, err error) { g.RecordCaught(id, work, err) }

@@ -45,7 +45,7 @@ func (r *Repairer) serveChunk(ctx context.Context, _ wire.NodeID, q chunkRequest
 	case <-ctx.Done():
 		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
 	}
-	return r.cfg.Files.ReadPiece(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
+	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Entry(q.Group).ReplicaSince(r.cfg.Self), q.Request)
 }
 
 // recoverState gets a state for the replica of group id that its log continues, by the cheapest method that works. If none
@@ -76,7 +76,7 @@ func (r *reopener) repairFile(ctx context.Context, id wire.GroupID, method func(
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.stateTransfers.beginRepair(id, r.cfg.ElectionTimeout) })
 	defer r.stateTransfers.endRepair(id)
-	job := repairapi.Job{Group: id, MinIndex: max(first, 1) - 1, Since: entry.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
+	job := repairapi.Job{Group: id, Least: max(first, 1) - 1, Since: entry.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
 		announce()
 		if unpaced += bytes; unpaced < repairStep {
 			return context.Cause(ctx)

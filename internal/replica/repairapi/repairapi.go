@@ -18,18 +18,18 @@ type FileRepairer interface {
 	Patch(Job) error
 	// Stitch builds a new file from what is intact here and at the peers.
 	Stitch(Job) error
-	// ReadPiece answers a request of a peer's Patch or Stitch. since is as in Job.
-	ReadPiece(g wire.GroupID, since wire.Index, request []byte) (response []byte, err error)
+	// Testify answers a request of a peer's Patch or Stitch. since is as in Job.
+	Testify(g wire.GroupID, since wire.Index, request []byte) (response []byte, err error)
 }
 
 // Job is one attempt to repair a replica.
 type Job struct {
 	Group wire.GroupID
-	// MinIndex is the index that a state must include for the log to continue it.
-	MinIndex wire.Index
+	// Least is the index that a state must include for the log to continue it.
+	Least wire.Index
 	// Since is the index at which the replica was added. A file that was set aside before is not its own.
 	Since wire.Index
-	// Peers call ReadPiece at the other replicas.
+	// Peers call Testify at the other replicas.
 	Peers []func(request []byte) (response []byte, err error)
 	// Wait is called with the size of each chunk. It may wait, and its error ends the attempt.
 	Wait func(bytes int) error

@@ -37,8 +37,8 @@ type Entry struct {
 // Cache remembers where names have led, so that Dial and Listen work while the name servers are dead or out of date. The zero value is
 // ready for use. Its methods are safe for concurrent use. An address with a literal IP is never looked up, and never replaced by another.
 type Cache struct {
-	// Timeout is how long Dial waits for a look-up before it uses what it remembers. The default is 50 ms.
-	Timeout time.Duration
+	// Patience is the timeout of a look-up, after which Dial uses what it remembers. The default is 50 ms.
+	Patience time.Duration
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
@@ -53,7 +53,7 @@ type Cache struct {
 
 // NewBucketCache returns a Cache for the servers of a bucket. They may not prove their identity, and one name has many. So it does
 // not depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
-func NewBucketCache() *Cache { return &Cache{Timeout: bucketTimeout, keepsAnswers: true} }
+func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
 
 // record is an Entry with what is not stored. The Cache's mutex guards it.
 type record struct {

@@ -31,7 +31,7 @@ func Dial[C any](ctx context.Context, cache *Cache, local net.Addr, addr string,
 		return Race(ctx, addrs, dial, discard)
 	}
 	q := cache.startLookUp(local, addr)
-	q.wait(ctx, cache.Timeout)
+	q.wait(ctx, cache.Patience)
 	addrs, fromDNS := cache.candidates(addr)
 	hasMoved := func() bool {
 		now, n := cache.candidates(addr)

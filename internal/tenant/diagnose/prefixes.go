@@ -19,8 +19,8 @@ const (
 	separators = "/:|#\\"
 )
 
-// PrefixUsage is what some keys add to the size of their keyspace.
-type PrefixUsage struct {
+// Usage is what some keys add to the size of their keyspace.
+type Usage struct {
 	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced versions and deletions.
 	Keys         int64 `json:"keys"`
 	LiveBytes    int64 `json:"live_bytes"`
@@ -29,11 +29,11 @@ type PrefixUsage struct {
 }
 
 // Bytes returns live data and history together.
-func (u PrefixUsage) Bytes() int64 { return u.LiveBytes + u.HistoryBytes }
+func (u Usage) Bytes() int64 { return u.LiveBytes + u.HistoryBytes }
 
 // Add adds other to u.
-func (u *PrefixUsage) Add(other PrefixUsage) {
-	*u = PrefixUsage{u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions, u.HistoryBytes + other.HistoryBytes}
+func (u *Usage) Add(other Usage) {
+	*u = Usage{u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions, u.HistoryBytes + other.HistoryBytes}
 }
 
 // PrefixRow is the usage of all keys that begin with Prefix or, with SingleKey, of that key alone.
@@ -42,7 +42,7 @@ type PrefixRow struct {
 	SingleKey bool   `json:"single_key,omitzero"`
 	// Depth is the number of earlier rows that include this one.
 	Depth uint8 `json:"depth"`
-	PrefixUsage
+	Usage
 }
 
 // MarshalJSON adds the prefix as text, in which bytes that are not printable are spelled out.
@@ -82,7 +82,7 @@ type PrefixFinder struct {
 // prefixNode stands for the keys that begin with last[:length]. With a length of len(last)+1, it stands for that key alone.
 type prefixNode struct {
 	length int
-	PrefixUsage
+	Usage
 	parts []part
 }
 
@@ -92,13 +92,13 @@ type part struct {
 	parts []part
 }
 
-// NewPrefixFinder returns a PrefixFinder for keys whose PrefixUsage.Bytes add up to total.
+// NewPrefixFinder returns a PrefixFinder for keys whose Usage.Bytes add up to total.
 func NewPrefixFinder(total int64) *PrefixFinder {
 	return &PrefixFinder{total: total, path: []prefixNode{{}}}
 }
 
 // Add counts a key, which must not sort before the previous one. It does not keep the slice.
-func (f *PrefixFinder) Add(key []byte, u PrefixUsage) {
+func (f *PrefixFinder) Add(key []byte, u Usage) {
 	key = key[:min(len(key), MaxLength)]
 	if !bytes.Equal(key, f.last) {
 		shared := 0
@@ -120,7 +120,7 @@ func (f *PrefixFinder) leave(length int) {
 			f.path = append(f.path, prefixNode{length: length})
 		}
 		parent := &f.path[len(f.path)-1]
-		parent.Add(n.PrefixUsage)
+		parent.Add(n.Usage)
 		if n.Bytes() > 0 && n.Bytes()*100 >= f.total {
 			parent.parts = append(parent.parts, f.partsOf(n, parent.length)...)
 		}
@@ -131,7 +131,7 @@ func (f *PrefixFinder) leave(length int) {
 // Only a name that is longer than its parent's stands for the same keys as n.
 func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	if n.length > len(f.last) {
-		return []part{{PrefixRow: PrefixRow{Prefix: bytes.Clone(f.last), SingleKey: len(f.last) < MaxLength, PrefixUsage: n.PrefixUsage}}}
+		return []part{{PrefixRow: PrefixRow{Prefix: bytes.Clone(f.last), SingleKey: len(f.last) < MaxLength, Usage: n.Usage}}}
 	}
 	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
 	if end <= 1 { // a leading slash separates nothing
@@ -140,7 +140,7 @@ func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
 	if end <= parentLength {
 		return n.parts
 	}
-	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), PrefixUsage: n.PrefixUsage}, n.parts}}
+	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), Usage: n.Usage}, n.parts}}
 }
 
 // wordEnd returns the length of the name of a node without a separator, such as "user" for user0001 to user0999, or 0 if it has none.

@@ -43,19 +43,19 @@ func TestRowsHaveAUsefulDepthAndExactSums(t *testing.T) {
 		}
 		f := NewPrefixFinder(int64(total))
 		for _, key := range slices.Sorted(maps.Keys(sizes)) {
-			f.Add([]byte(key), PrefixUsage{Keys: 1, LiveBytes: sizes[key]})
+			f.Add([]byte(key), Usage{Keys: 1, LiveBytes: sizes[key]})
 		}
 		var got []string
 		for _, r := range f.Rows() {
 			got = append(got, strings.Repeat(">", int(r.Depth))+string(r.Prefix)+map[bool]string{true: "$"}[r.SingleKey])
-			var want PrefixUsage
+			var want Usage
 			for key, size := range sizes {
 				if key == string(r.Prefix) || !r.SingleKey && strings.HasPrefix(key, string(r.Prefix)) {
-					want.Add(PrefixUsage{Keys: 1, LiveBytes: size})
+					want.Add(Usage{Keys: 1, LiveBytes: size})
 				}
 			}
-			if r.PrefixUsage != want {
-				t.Errorf("%s: %q has %+v, want %+v", c.name, r.Prefix, r.PrefixUsage, want)
+			if r.Usage != want {
+				t.Errorf("%s: %q has %+v, want %+v", c.name, r.Prefix, r.Usage, want)
 			}
 		}
 		if strings.Join(got, " ") != c.want {
@@ -67,7 +67,7 @@ func TestRowsHaveAUsefulDepthAndExactSums(t *testing.T) {
 func TestOnlyTheLargestRowsAreKept(t *testing.T) {
 	f := NewPrefixFinder(26 * 27 / 2)
 	for i := range 26 {
-		f.Add([]byte{'a' + byte(i)}, PrefixUsage{LiveBytes: int64(i + 1)})
+		f.Add([]byte{'a' + byte(i)}, Usage{LiveBytes: int64(i + 1)})
 	}
 	if rows := f.Rows(); len(rows) != maxRows || rows[0].LiveBytes != 26 || rows[maxRows-1].LiveBytes != 27-maxRows {
 		t.Errorf("got %+v", rows)

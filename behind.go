@@ -7,9 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lastingElections is for how many election timeouts a replica must stay behind before it makes a ready node unready. A burst of
+// laggingElections is for how many election timeouts a replica must stay behind before it makes a ready node unready. A burst of
 // writes can put some replica on every node behind for a moment, and must not make all nodes unready.
-const lastingElections = 10
+const laggingElections = 10
 
 // lagTracker finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
 // have changed or whose state is uncertain.
@@ -37,7 +37,7 @@ func (c *lagTracker) update(changed []GroupID, local func(GroupID) (GroupStatus,
 			if since.IsZero() {
 				since = time.Now()
 			}
-			if uncertain[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
+			if uncertain[id] = since; !ready || time.Since(since) >= laggingElections*c.election {
 				behind = append(behind, id)
 			}
 		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.firstStart):

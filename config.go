@@ -55,7 +55,7 @@ type Config struct {
 	// nodes at other addresses moves them there (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
-	// FoundingWait is how long a node that founds a cluster alone listens before it is ready. If a member of an earlier cluster
+	// FoundingWait is how long a node that bootstraps a cluster alone listens before it is ready. If a member of an earlier cluster
 	// dials it, then or later, it fails with an *UnsafeError. Running members dial within ElectionTimeout plus 1.5 s. Default 0.
 	FoundingWait time.Duration
 	// Join lists addresses of members of a running cluster. At the first start from Dir one of them admits this node, which then

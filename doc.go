@@ -79,9 +79,9 @@
 //
 //	config.go        Config and its defaults
 //	host.go          Host; the steps of Open and Close
-//	identity.go      founding a cluster, joining one, or recognising it again
+//	identity.go      bootstrapping a cluster, joining one, or recognising it again
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
-//	splitbrain.go    noticing that a cluster was founded over an earlier one
+//	splitbrain.go    noticing that a cluster was bootstrapped over an earlier one
 //	readiness.go     when the node serves, and when it is ready
 //	behind.go        which replicas are so far behind that it is not ready
 //	zone.go          registering the node's zone, and preferring peers in it
@@ -89,7 +89,7 @@
 //
 // Groups and machines:
 //
-//	machine.go       StateMachine and related interfaces; making a group's machine
+//	machine.go       StateMachine and related interfaces; creating a group's machine
 //	sharedmachine.go noticing one machine that serves several groups
 //	foreignstate.go  protecting state that the node did not write
 //	group.go         Group: proposals and queries, here or at another member

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrForeignState says that a Durable machine has state that this node did not write. The machine is not called again and not
-// closed, so the state stays as it is, and the group is out of service on this node. When a cluster is founded, Open returns the
+// closed, so the state stays as it is, and the group is out of service on this node. When a cluster is bootstrapped, Open returns the
 // error if the machine is a StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 

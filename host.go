@@ -103,7 +103,7 @@ type Host struct {
 	alertLog *slog.Logger
 
 	abandonOnce sync.Once
-	// nextGeneration is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
+	// nextGeneration is the generation that replaces this data directory if it is lost. All attempts name the same, so that they count as one.
 	nextGeneration wire.Generation
 	ready          chan struct{}
 	closing        atomic.Bool

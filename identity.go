@@ -40,7 +40,7 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	return h.bootstrapConfig().Plan(nil, h.cfg.Listen).CheckSelf(h.cfg.NodeID, h.cfg.Advertise)
 }
 
-// identify settles the node's id and cluster. At a restart they come from the catalog, and the Config must not contradict it. At a
+// identify determines the node's id and cluster. At a restart they come from the catalog, and the Config must not contradict it. At a
 // first start they come from the Config. The certificate must match in both cases.
 func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	h.identity = view.Identity
@@ -75,7 +75,7 @@ func (h *Host) bootstrapConfig() *birth.Given {
 	}
 }
 
-// bootstrapOrJoin checks the directory at a restart, and joins or founds a cluster at a first start. A bootstrap node writes its logs, then the
+// bootstrapOrJoin checks the directory at a restart, and joins or bootstraps a cluster at a first start. Bootstrap writes the logs, then the
 // catalog. A crash in between leaves untouched logs, which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	bootstrapConfig, ca := h.bootstrapConfig(), birth.AuthorityOf(h.tls.Current())
@@ -106,7 +106,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 }
 
 // A node that bootstraps from a list cannot tell a new cluster from an old one whose disk it has lost. Two such nodes of three would
-// be a majority, and found a second cluster over the first. So a newly bootstrapped node takes no part in elections until every
+// be a majority, and bootstrap a second cluster over the first. So a newly bootstrapped node takes no part in elections until every
 // listed node has accepted it once. A node of an old cluster refuses it for its generation, and it joins instead.
 
 // bootstrapReminder is how often a newly bootstrapped node logs which nodes it waits for.
@@ -157,7 +157,7 @@ func (h *Host) awaitInitialMembers() {
 }
 
 // expectedGeneration returns the data directory with which a peer must come, 0 for any. Until a listed node has registered, it is
-// the one that the cluster was founded with: that one may have voted.
+// the one that the cluster was bootstrapped with: that one may have voted.
 func (h *Host) expectedGeneration(id NodeID) wire.Generation {
 	n, _ := h.catalog.View().Topology.Find(id)
 	if n.State == catalog.NodeListed && !h.bootstrapping.Load() {

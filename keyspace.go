@@ -45,7 +45,7 @@ type (
 // KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node looks for it in
 // Config.EtcdFiles, which package server/keyspaces sets.
 type KeyspaceFiles interface {
-	// Identify tells the store the cluster whose files it holds. Open calls it before the first machine is created.
+	// Identify gives the store the cluster whose files it holds. Open calls it before the first machine is created.
 	Identify(cluster wire.ClusterID)
 	// Scrub reads all files once, and returns how many bytes it read and how many files it found damaged. It reports those
 	// itself. It calls wait with the size of each chunk, and ends if that fails. One call runs at a time.

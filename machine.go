@@ -68,7 +68,7 @@ type Snapshotter interface {
 //     may be made durable as one.
 //   - When Freeze returns, all of the state is durable: the log that led to it may be discarded.
 //   - Restore is one transaction with the index at, and durable when it returns.
-//   - The state lasts only as long as the replica. A machine that is an io.Closer is closed when its replica was taken away from this
+//   - The state lasts only as long as the replica. A machine that is an io.Closer is closed when its replica was removed from this
 //     node, and removes what it keeps; rebuilt, it begins at 0. Host.Close does not close it, and a machine may be created and never
 //     used. So the program should own the files, and close them after Host.Close.
 //   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState and StateReporter.
@@ -94,8 +94,8 @@ func (c *Config) kind(name string) (Kind, error) {
 	return k, nil
 }
 
-// makeMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine for the group.
-func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
+// createMachine fills in c.Machine, c.Vet and c.Applied, or returns why the program has no machine for the group.
+func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	k, err := h.cfg.kind(kind)
 	if err != nil {
 		return err
@@ -211,7 +211,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		h.guard.LeaveClosed(g.ID)
 	}
 	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but learns that it must keep the file.
-	if c.Fault = h.makeMachine(&c, g.Kind); h.guard.LeftClosed(g.ID) {
+	if c.Fault = h.createMachine(&c, g.Kind); h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}
 	if c.Fault == nil && h.checker.IsMarked(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state

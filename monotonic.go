@@ -73,7 +73,7 @@ func (g *Group) recordLocalRead() {
 }
 
 // recordOutage raises the watermark. It is called before another replica answers. If the one here is out of service, it may have
-// shown all that it knew to be committed, even before the node was started and the handle was made.
+// shown all that it knew to be committed, even before the node was started and the handle was created.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
 		stored, _ := g.host.store.State(g.id)

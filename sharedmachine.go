@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Shared is a StateMachine that is made to serve several groups as one object. Those call it concurrently, each with indexes and
+// Shared is a StateMachine that is designed to serve several groups as one object. Those call it concurrently, each with indexes and
 // snapshots of its own. If a constructor returns any other machine with state for a second group, the node logs an error.
 type Shared interface {
 	StateMachine

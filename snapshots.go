@@ -70,7 +70,7 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "no replica lives on this node, which can only guess the leader"}
 	}
 	// Once the barrier is applied here, so is everything acknowledged before the call.
-	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) { // without a leader, the newest catalog in reach will do
+	if g.id == wire.MetadataGroup && catalogsync.IsBestEffort(ctx) { // without a leader, the newest reachable catalog will do
 		if err := g.host.meta.CatchUp(ctx); err != nil {
 			return snapshotstream.Header{}, err
 		}

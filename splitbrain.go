@@ -8,7 +8,7 @@ import (
 	"flotilla/quictransport"
 )
 
-// A node that founds a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
+// A node that bootstraps a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
 // of that cluster dials it. Once the new cluster has a second node, such a caller is treated as stale and stops nothing.
 
 // alone reports whether the cluster has never had another node.

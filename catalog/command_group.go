@@ -76,7 +76,7 @@ func (c ReplicaEnded) apply(s *pendingView, _ wire.Term) Result {
 	case c.Index == 0 || s.Groups[i].LeftAt(c.Node) != c.Index:
 		return Result{Unchanged, uint64(c.Index)}
 	}
-	s.putGroup(s.Groups[i].withReplicaEnded(c.Node))
+	s.putGroup(s.Groups[i].withReplicaDestroyed(c.Node))
 	return Result{Done, uint64(c.Index)}
 }
 
@@ -114,7 +114,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 
 func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	if i, found := s.FindImport(c.ID); found {
-		s.endImport(i, false)
+		s.finishImport(i, false)
 		return Result{Done, s.Topology.Version}
 	}
 	i, found := s.searchGroup(c.ID)
@@ -169,7 +169,7 @@ func (c ReportMembers) apply(s *pendingView, _ wire.Term) Result {
 	g = g.withMembers(c.Members)
 	for _, left := range g.Left { // a removed node reports nothing any more, and is never added again
 		if n, _ := s.Topology.Find(left.Node); n.State == NodeRemoved {
-			g = g.withReplicaEnded(left.Node)
+			g = g.withReplicaDestroyed(left.Node)
 		}
 	}
 	s.putGroup(g)

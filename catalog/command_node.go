@@ -98,7 +98,7 @@ func (c SetNodeState) apply(s *pendingView, _ wire.Term) Result {
 	}
 	if n.State = c.State; n.State == NodeRemoved { // it never comes back
 		s.forgetRemovedReplicas(n.ID)
-		s.endImports(n.ID)
+		s.cancelImports(n.ID)
 	}
 	s.Topology.put(n)
 	return Result{Done, s.Topology.Version}
@@ -139,7 +139,7 @@ func (c AdmitNode) apply(s *pendingView, _ wire.Term) Result {
 	n.parseVersion(c.Version)
 	s.Topology.put(n)
 	s.forgetRemovedReplicas(c.ID)
-	s.endImports(c.ID)
+	s.cancelImports(c.ID)
 	for i, g := range s.Groups {
 		if g.Members.Contains(c.ID) {
 			s.Groups[i] = g.withLost(c.ID)
@@ -179,7 +179,7 @@ func (s *pendingView) forgetRemovedReplicas(n wire.NodeID) {
 	s.ownGroups()
 	for i, g := range s.Groups {
 		if g.LeftAt(n) != 0 {
-			s.Groups[i] = g.withReplicaEnded(n)
+			s.Groups[i] = g.withReplicaDestroyed(n)
 		}
 	}
 }

@@ -23,9 +23,9 @@ type Group struct {
 	Members wire.Membership
 	// Since has the join index of each member added after Origin: that of the first reported membership with it. Sorted by node.
 	Since []Since `max:"members"`
-	// Lost are members whose disk is gone, sorted: they are removed before they are placed again.
+	// Lost are members whose disk is lost, sorted: they are removed before they are placed again.
 	Lost []wire.NodeID
-	// Left are nodes that were removed or reported damage (ReplicaBroken) and may still hold their old replica, sorted by node.
+	// Left are the nodes that were removed or reported corruption (ReplicaBroken) and may still hold their old replica, sorted by node.
 	// Index is that of the reported membership. A node is not added again before it has deleted that replica (ReplicaEnded).
 	// Otherwise it could hear of its removal late, delete a replica that has voted since its return, and vote again with a new
 	// one. Left is empty for group 0, whose replicas are never deleted.
@@ -71,7 +71,7 @@ func (g *Group) Hosted(n wire.NodeID) bool {
 // membership (ADR 0006).
 func (g *Group) SinceOf(n wire.NodeID) wire.Index { return indexOf(g.Since, n) }
 
-// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the catalog no longer has its index,
+// ReplicaSince returns raft.Config.Since for n's replica. If the replica is due for deletion, the catalog no longer has its join index,
 // and it may not have caught up. It then gets the highest index, so it never counts. A replica that was reported as damaged counts
 // until its removal: if it runs, the damage has passed, and the group may need its vote.
 func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
@@ -83,7 +83,7 @@ func (g *Group) ReplicaSince(n wire.NodeID) wire.Index {
 	return g.SinceOf(n)
 }
 
-// LeftAt returns the index of the report that removed n, or 0 if n is not in Left.
+// LeftAt returns the removal index: that of the report that removed n, or 0 if n is not in Left.
 func (g *Group) LeftAt(n wire.NodeID) wire.Index { return indexOf(g.Left, n) }
 
 func indexOf(list []Since, n wire.NodeID) wire.Index {
@@ -102,7 +102,7 @@ func (g *Group) Settled() bool {
 
 // withMembers returns g after members were reported.
 func (g Group) withMembers(members wire.Membership) Group {
-	g = g.withLeft(members)
+	g = g.withRemoved(members)
 	var since []Since
 	var lost []wire.NodeID
 	for _, n := range slices.Sorted(slices.Values(members.Members())) {
@@ -122,8 +122,8 @@ func (g Group) withMembers(members wire.Membership) Group {
 	return g
 }
 
-// withLeft returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
-func (g Group) withLeft(members wire.Membership) Group {
+// withRemoved returns g with the nodes that members no longer includes added to Left. Lost nodes are skipped.
+func (g Group) withRemoved(members wire.Membership) Group {
 	for _, n := range g.Members.Members() {
 		if g.ID != wire.MetadataGroup && !members.Contains(n) && !slices.Contains(g.Lost, n) && g.LeftAt(n) == 0 {
 			g.Left = insertNodeIndex(g.Left, Since{n, members.Index})
@@ -139,8 +139,8 @@ func insertNodeIndex(list []Since, s Since) []Since {
 	return list
 }
 
-// withReplicaEnded returns g without n in Left.
-func (g Group) withReplicaEnded(n wire.NodeID) Group {
+// withReplicaDestroyed returns g without n in Left.
+func (g Group) withReplicaDestroyed(n wire.NodeID) Group {
 	g.Left = slices.DeleteFunc(slices.Clone(g.Left), func(s Since) bool { return s.Node == n })
 	if len(g.Left) == 0 {
 		g.Left = nil

@@ -83,7 +83,7 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	if c.Until != 0 && (c.Until < 0 || !s.Upgraded || i.Name == "") {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	s.endImport(i, c.Made)
+	s.finishImport(i, c.Made)
 	if c.Made && c.Until != 0 {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))
@@ -91,24 +91,24 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, s.Topology.Version}
 }
 
-// endImport turns i into a group, or a tombstone.
-func (s *pendingView) endImport(i Import, made bool) {
+// finishImport turns i into a group, or a tombstone.
+func (s *pendingView) finishImport(i Import, created bool) {
 	at, _ := s.searchImport(i.ID)
 	if s.Imports = slices.Delete(slices.Clone(s.Imports), at, at+1); len(s.Imports) == 0 {
 		s.Imports = nil
 	}
 	g := Group{ID: i.ID, Deleted: true}
-	if made {
+	if created {
 		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Spreading: i.Name != "", Voters: []wire.NodeID{i.Node}}.Founded()
 	}
 	s.putGroup(g)
 }
 
-// endImports abandons the imports of a node that was removed or lost its disk.
-func (s *pendingView) endImports(n wire.NodeID) {
+// cancelImports cancels the imports of a node that was removed or lost its disk.
+func (s *pendingView) cancelImports(n wire.NodeID) {
 	for _, i := range s.Imports {
 		if i.Node == n {
-			s.endImport(i, false)
+			s.finishImport(i, false)
 		}
 	}
 }

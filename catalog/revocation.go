@@ -75,9 +75,9 @@ func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
 
-// AfterVersion02 reports whether the cluster was founded after version 0.2, or has reached upgrade level 3. Defaults that would
+// AfterVersion02 reports whether the cluster was bootstrapped after version 0.2, or has reached upgrade level 3. Defaults that would
 // surprise the operators of older versions apply only then.
-func (s *View) AfterVersion02() bool { return s.Upgraded || s.bornUpgraded() }
+func (s *View) AfterVersion02() bool { return s.Upgraded || s.bootstrappedUpgraded() }
 
 func (s *View) accessOf(id wire.GroupID) Access {
 	if i, found := s.searchGroup(id); found {
@@ -144,7 +144,7 @@ func (c SetSuspended) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
 }
 
-// rememberTenant notes the name of a keyspace that is deleted. Below upgrade level 3 it does nothing, as older versions do.
+// rememberTenant records the name of a keyspace that is deleted. Below upgrade level 3 it does nothing, as older versions do.
 func (s *pendingView) rememberTenant(name string) {
 	if name == "" || !s.Upgraded {
 		return

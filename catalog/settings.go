@@ -71,14 +71,14 @@ func (s *View) Replication() uint64 { return cmp.Or(s.Wishes().Replication, s.Se
 func (s *View) ReplicationOf(g *Group) uint64 { return cmp.Or(g.Wishes.Replication, s.Replication()) }
 
 // ReplaceAfter returns how long a node may be down before its replicas are rebuilt elsewhere, or 0 for never. The
-// default is never in a cluster that version 0.2 or older has founded, because its operators do not expect it.
+// default is never in a cluster that version 0.2 or older has bootstrapped, because its operators do not expect it.
 func (s *View) ReplaceAfter() time.Duration {
 	switch seconds := s.Wishes().ReplaceAfter; {
 	case seconds == Never:
 		return 0
 	case seconds > 0:
 		return time.Duration(seconds) * time.Second
-	case s.bornUpgraded():
+	case s.bootstrappedUpgraded():
 		return defaultReplaceAfter
 	}
 	return 0

@@ -13,7 +13,7 @@ import (
 type Level = level.Level
 
 // Level returns the cluster's upgrade level. It never falls. It is at least that of version 0.2, because every node of this
-// version writes that version's log. Whether all programs host keyspaces is a separate question, which UsesKeyspaces settles.
+// version writes that version's log. Whether all programs host keyspaces is a separate question, which UsesKeyspaces answers.
 func (s *View) Level() Level {
 	if s.Upgraded {
 		return max(level.Tenants, s.Finalized)
@@ -49,7 +49,7 @@ func LevelOf(c Change) (needed Level, what string) {
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
-// Doubtful returns the nodes that may be too old for an upgrade: those for which fit is false. It leaves out those that
+// Doubtful returns the nodes that may block an upgrade by being too old: those for which fit is false. It leaves out those that
 // apply no log: removed nodes, and nodes that an operator has only announced, which are checked when they join.
 func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	for _, n := range s.Topology.Nodes {

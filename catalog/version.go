@@ -14,8 +14,8 @@ import (
 const (
 	// levelSuffix is followed by the highest level that the program knows, if that is above 3.
 	levelSuffix = "+l"
-	// foundedSuffix says that the cluster was founded after version 0.2. That is how a cluster at level 2 remembers its age.
-	foundedSuffix = "+born"
+	// bootstrappedSuffix says that the cluster was bootstrapped after version 0.2. That is how a cluster at level 2 remembers its age.
+	bootstrappedSuffix = "+born"
 	// upgradedSuffix says that the program knows level 3.
 	upgradedSuffix = "+c5"
 )
@@ -32,7 +32,7 @@ func (n Node) Registered() string {
 	}
 	suffixes := upgradedSuffix
 	if n.BornUpgraded {
-		suffixes = foundedSuffix + suffixes
+		suffixes = bootstrappedSuffix + suffixes
 	}
 	if n.TopLevel != 0 {
 		suffixes = levelSuffix + strconv.Itoa(int(n.TopLevel)) + suffixes
@@ -46,7 +46,7 @@ func (n *Node) parseVersion(version string) {
 	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedSuffix); !n.Upgraded {
 		return
 	}
-	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, foundedSuffix)
+	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bootstrappedSuffix)
 	if at := strings.LastIndex(n.Version, levelSuffix); at >= 0 {
 		digits := n.Version[at+len(levelSuffix):]
 		if top, err := strconv.ParseUint(digits, 10, 8); err == nil && digits[0] != '0' && Level(top) > level.Tenants {
@@ -63,7 +63,7 @@ func (n Node) Level() Level {
 	return level.Keyspaces
 }
 
-func (s *View) bornUpgraded() bool {
+func (s *View) bootstrappedUpgraded() bool {
 	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
 }
 
@@ -76,7 +76,7 @@ func (s *View) AnyRegistered() bool {
 // adds the suffix of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
 func (s *View) VersionToRegister(suffixed string) string {
 	var n Node
-	if n.parseVersion(suffixed); !n.Upgraded || s.AnyRegistered() && !s.bornUpgraded() {
+	if n.parseVersion(suffixed); !n.Upgraded || s.AnyRegistered() && !s.bootstrappedUpgraded() {
 		return suffixed
 	}
 	n.BornUpgraded = true

@@ -64,7 +64,7 @@ type Node struct {
 	Version string `max:"version"`
 	// Upgraded says that this program is later than version 0.2.
 	Upgraded bool `record:"-"`
-	// BornUpgraded says that the cluster was founded by such a program too. Any one node that says so decides.
+	// BornUpgraded says that the cluster was bootstrapped by such a program too. Any one node that says so decides.
 	BornUpgraded bool `record:"-"`
 	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Level covers all programs.
 	TopLevel Level `record:"-"`
@@ -141,7 +141,7 @@ type View struct {
 // Snapshot is another name of View, kept for programs that use it.
 type Snapshot = View
 
-// Eligible reports whether n may be given replicas: it is active, or a founding member that is still only listed. A node that an
+// Eligible reports whether n may be given replicas: it is active, or an initial member that is still only listed. A node that an
 // operator has added is not eligible until it joins.
 func (s *View) Eligible(n Node) bool {
 	if n.State != NodeListed {

@@ -65,7 +65,7 @@ func touched(g wire.GroupState) bool {
 //
 // Only group 0's log is required. Every node writes it before its catalog and never drops it. A data group's log may be missing
 // because a crash came before it was created. The store quarantines logs that it cannot read, and package starts detects a newest
-// file that was removed or put back.
+// file that was removed or rolled back.
 func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil

@@ -21,7 +21,7 @@ type Given struct {
 	Bootstrap bool
 }
 
-// Plan returns the cluster that g founds. With Bootstrap, the only node's address is Advertise, or else listen.
+// Plan returns the cluster that g bootstraps. With Bootstrap, the only node's address is Advertise, or else listen.
 func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 	p := &Plan{Name: g.Cluster, Authority: ca, Nodes: g.Nodes, Groups: g.Groups, Replication: g.Replication}
 	if g.Bootstrap {
@@ -58,7 +58,7 @@ func (g *Given) Check(view *catalog.View) error {
 	return errors.Join(errs...)
 }
 
-// CheckList checks that the given list is the one the cluster was founded with, by deriving the cluster id from it. A list that
+// CheckList checks that the given list is the one the cluster was bootstrapped with, by deriving the cluster id from it. A list that
 // equals the topology passes too, because a new certificate authority changes the derived id.
 func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) error {
 	plan := Plan{Name: view.Identity.ClusterName, Authority: ca, Nodes: g.Nodes}

@@ -26,7 +26,7 @@ type Refounding struct {
 // clients ignore versions below one that they have seen. They also recognize a restored cluster by this lead.
 const versionMargin = 1_000_000
 
-// IsNew reports whether v is of a cluster that was founded empty and has not served yet. A restored one is not new.
+// IsNew reports whether v is of a cluster that was bootstrapped empty and has not served yet. A restored one is not new.
 func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && v.Routing.Version < versionMargin }
 
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.

@@ -7,7 +7,7 @@ const (
 	// maxMoving bounds the groups that move at once. A move may copy a whole state, and a moving group is less redundant. A group
 	// that lost a member moves regardless.
 	maxMoving = 8
-	// maxMovingData leaves one place for group 0: a node that joins must not wait for data to be copied.
+	// maxMovingData leaves one slot for group 0: a node that joins must not wait for data to be copied.
 	maxMovingData = maxMoving - 1
 	// maxChanges bounds what one Plan returns: each is an entry of group 0's log.
 	maxChanges = 64

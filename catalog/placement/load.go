@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change its own grounds.
+// Weight is the measured load of one group. Neither figure depends on where the group is, so a move does not change the reason for it.
 type Weight struct {
 	// Work is its requests in a minute.
 	Work int64
@@ -45,7 +45,7 @@ func (d Disk) minFree() int64 { return minFreeBytes + d.Held/2 }
 
 func (d Disk) headroom() int64 { return d.Room - d.minFree() }
 
-// with returns d after replicas of that many bytes have come, or gone if that is negative.
+// with returns d after replicas of that many bytes were added, or removed if that is negative.
 func (d Disk) with(bytes int64) Disk { return Disk{d.Room - footprint*bytes, d.Held + bytes} }
 
 // Reading is one node's load report. It travels between nodes, so its fields keep their order.
@@ -61,7 +61,7 @@ type GroupReading struct {
 	Work, Bytes int64
 }
 
-// NewReading makes a node's reading from its free space, and the work and sizes of its replicas. It leaves out sizes that do not matter.
+// NewReading builds a node's load report from its free space, and the work and sizes of its replicas. It leaves out sizes that do not matter.
 func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
 	r := Reading{Disk: Disk{Room: freeBytes}}
 	for _, size := range sizes {
@@ -99,7 +99,7 @@ func (r rounds) medianWeight(bytes int64) Weight {
 	return Weight{Work: r[medianRounds/2], Bytes: bytes, Busy: busy}
 }
 
-// Weigh takes one round of readings. It returns the load, which is nil if there is no data, and Conditions.Tight. While little changes
+// Weigh adds a round of load reports. It returns the load, which is nil if there is no data, and Conditions.Tight. While little changes
 // it returns the same load, so that nothing is planned again.
 //
 // complete says that every node that is up has answered. Otherwise all work is forgotten, because the groups of a silent node would look

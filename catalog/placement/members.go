@@ -70,7 +70,7 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
 		r := rank{
 			boolToInt(s.down), boolToInt(s.full && !g.meta), p.zoneCost(g, members, without, s),
-			boolToInt(s.waiting), boolToInt(!s.hasSpaceFor(g) && !g.meta), boolToInt(reads), g.replicasOn(s),
+			boolToInt(s.unstable), boolToInt(!s.hasSpaceFor(g) && !g.meta), boolToInt(reads), g.replicasOn(s),
 		}
 		if best == nil || r.below(lowest) {
 			best, lowest = s, r
@@ -103,7 +103,7 @@ func (p *planner) findReplacement(g *plannedGroup, voters []wire.NodeID) (from w
 		if other == nil || other.down || other.full && !g.meta {
 			continue
 		}
-		if !s.deadFor(g) && (other.waiting && !g.meta || p.zoneCost(g, voters, n, other) >= zoneCost) {
+		if !s.deadFor(g) && (other.unstable && !g.meta || p.zoneCost(g, voters, n, other) >= zoneCost) {
 			continue
 		}
 		if r := p.removalRank(g, voters, n); to == nil || !r.below(highest) {

@@ -12,7 +12,7 @@ import (
 func (p *planner) planMeta() {
 	g := &p.meta
 	if g.Group == nil {
-		return // the cluster is not founded yet
+		return // the cluster is not bootstrapped yet
 	}
 	voters := filter(g.voters, p.nodeTable.eligible)
 	g.want = p.metaSize(voters)

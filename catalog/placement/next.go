@@ -110,7 +110,7 @@ func (d *stepInput) removeLost() Step {
 // removeDeparted removes a member whose node is permanently removed.
 func (d *stepInput) removeDeparted() Step { return d.removeMembers(d.removed) }
 
-// removeMembers removes the first voter that is gone, or all learners that are. A lost voter stays while the others that serve are no
+// removeMembers removes the first lost or removed voter, or all such learners. A lost voter stays while the others that serve are no
 // quorum: its damage may pass, and a removal that waits in the log would then be committed with its own vote.
 func (d *stepInput) removeMembers(gone func(wire.NodeID) bool) Step {
 	for _, n := range d.m.Voters {
@@ -186,7 +186,7 @@ func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
+// transferToPreferred hands leadership to an eligible preferred leader. Group 0 prefers an initial member: a joiner's log begins where
 // it joined, and lacks the entries that a member needs if it has been down since before then.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.g.Leader

@@ -19,8 +19,8 @@ type nodeLoad struct {
 	// down, full and lowOnSpace come from Conditions. dead: it is down, and its voters are to be replaced.
 	down, full, lowOnSpace, dead bool
 	zone                         string
-	// absent: it is down, and is to lose its vote in group 0. waiting: it is flapping, or back early from an outage.
-	absent, waiting bool
+	// absent: it is down, and is to lose its vote in group 0. unstable: it is flapping, or back early from an outage.
+	absent, unstable bool
 	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
 	replicas, leads int
 	load            [measures]int64
@@ -56,7 +56,7 @@ func (s *nodeLoad) leadsMore(other *nodeLoad) bool {
 }
 
 // acceptsOptionalMove reports whether a replica may move to s although it could stay where it is.
-func (s *nodeLoad) acceptsOptionalMove() bool { return s.eligible && !s.down && !s.full && !s.waiting }
+func (s *nodeLoad) acceptsOptionalMove() bool { return s.eligible && !s.down && !s.full && !s.unstable }
 
 // deadFor reports whether a voter of g on s is to be replaced.
 func (s *nodeLoad) deadFor(g *plannedGroup) bool { return s.dead || g.meta && s.absent }
@@ -73,7 +73,7 @@ func newNodeTable(v *catalog.View, c Conditions) nodeTable {
 		r[i] = nodeLoad{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
 			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), lowOnSpace: slices.Contains(c.Tight, n.ID),
-			absent: c.absent(v, n.ID), waiting: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
+			absent: c.absent(v, n.ID), unstable: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
 		}
 	}
 	if !v.Wishes().CountOnly {

@@ -87,13 +87,13 @@ type planner struct {
 	// moving counts the data groups in motion. One that is stalled does not count, because it copies nothing.
 	moving int
 	limits limits
-	// voting is made by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
+	// voting is built by votingOn. searched has, for each move, the position in such a list at which movable goes on searching.
 	voting   map[wire.NodeID][]*plannedGroup
 	searched map[move]int
 	// chosen are the groups that this Plan changes, in that order.
 	chosen []*plannedGroup
-	// gone are the nodes that have left.
-	gone []wire.NodeID
+	// retired are the leaving nodes that are in no group any more, and that this Plan removes.
+	retired []wire.NodeID
 }
 
 // plannedGroup is a group with its planned members and leader.
@@ -185,9 +185,9 @@ func (p *planner) countReplicas(g *plannedGroup, delta int) {
 }
 
 // mayChangeMore reports whether this Plan may change another group.
-func (p *planner) mayChangeMore() bool { return len(p.chosen)+len(p.gone) < p.limits.changes }
+func (p *planner) mayChangeMore() bool { return len(p.chosen)+len(p.retired) < p.limits.changes }
 
-// change notes that this Plan changes g.
+// change records that this Plan changes g.
 func (p *planner) change(g *plannedGroup) {
 	if !g.changed {
 		g.changed = true
@@ -212,7 +212,7 @@ func (p *planner) changes() []catalog.Change {
 		out = append(out, c)
 		version++
 	}
-	for _, n := range p.gone {
+	for _, n := range p.retired {
 		out = append(out, catalog.SetNodeState{ID: n, State: catalog.NodeRemoved, IfVersion: version})
 		version++
 	}
@@ -231,7 +231,7 @@ func (p *planner) retire() {
 	for _, s := range p.nodeTable {
 		member := p.meta.Group != nil && (p.meta.Members.Contains(s.id) || p.meta.Wants(s.id))
 		if s.state == catalog.NodeLeaving && !p.isInUse(s.id) && !member && p.mayChangeMore() {
-			p.gone = append(p.gone, s.id)
+			p.retired = append(p.retired, s.id)
 		}
 	}
 }

@@ -72,7 +72,7 @@ type Relief struct {
 // Only the former wakes a sleeping group. Call it once for each round of readings, when Plan has nothing to do.
 // Its result is bounded, so the rounds bound the rate of moves.
 //
-// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and a move takes a group's last reserve.
+// While a node with replicas is down, it only sheds. The extra load of the others is temporary, and a move uses up a group's redundancy.
 func (c Conditions) Relieve(v *catalog.View) Relief {
 	r := Relief{from: v}
 	countOnly := v.Wishes().CountOnly

@@ -144,7 +144,7 @@ func (p *planner) nextMove() (g *plannedGroup, from, to *nodeLoad) {
 func (p *planner) movable(from, to *nodeLoad) *plannedGroup {
 	candidates := p.votingOn(from.id)
 	for _, m := range [...]move{{from, to, false}, {from, to, true}} {
-		at := p.searched[m] // groups only start to move during a plan, so none before this has become fit
+		at := p.searched[m] // groups only start to move during a plan, so none before this has become movable
 		for at < len(candidates) && !p.allows(m, candidates[at]) {
 			at++
 		}

@@ -65,7 +65,7 @@ func Check(dir string) error {
 type directory struct {
 	path, building string
 	lock           *os.File
-	made           bool // by this restore
+	created        bool // by this restore
 	published      bool
 }
 
@@ -75,7 +75,7 @@ func lockDirectory(path string) (*directory, error) {
 		return nil, err
 	}
 	_, err := os.Lstat(path)
-	d := &directory{path: path, building: filepath.Join(path, buildingName), made: errors.Is(err, fs.ErrNotExist)}
+	d := &directory{path: path, building: filepath.Join(path, buildingName), created: errors.Is(err, fs.ErrNotExist)}
 	if err := logstore.MakeDir(d.building); err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (d *directory) cleanUp() error {
 		err = d.clear()
 	}
 	err = errors.Join(err, os.Remove(d.building), d.lock.Close())
-	if d.made && !d.published {
+	if d.created && !d.published {
 		return errors.Join(err, os.Remove(d.path))
 	}
 	return errors.Join(err, fileutil.SyncDir(d.path))

@@ -81,7 +81,7 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
-	r, err := m.make(dir.path, dir.building)
+	r, err := m.build(dir.path, dir.building)
 	if err == nil {
 		err = dir.publish()
 	}
@@ -119,8 +119,8 @@ type builder struct {
 	spaceNeeded spaceNeeded
 }
 
-// make writes the parts into dir, and the catalog into building.
-func (m *builder) make(dir, building string) (Restored, error) {
+// build writes the parts into dir, and the catalog into building.
+func (m *builder) build(dir, building string) (Restored, error) {
 	groups := m.plan.Groups()
 	if err := m.writeSnapshots(dir, groups); err != nil {
 		return Restored{}, err

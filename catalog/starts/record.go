@@ -34,7 +34,7 @@ type Record struct {
 	reverted string
 }
 
-// Begin adds the start of a new process. If the catalog or the log alone was put back, Err says so afterwards.
+// Begin adds the start of a new process. If the catalog or the log alone was rolled back, Err says so afterwards.
 func (r *Record) Begin(now wire.Start) {
 	switch last := r.Own(); {
 	case last.Generation != now.Generation:

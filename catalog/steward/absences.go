@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Absences knows since when each node has been out of this one's reach. Its zero value is ready for use. It is not safe for concurrent use.
+// Absences knows since when each node has been unreachable from this one. Its zero value is ready for use. It is not safe for concurrent use.
 type Absences struct {
 	down map[wire.NodeID]absence
 	// early has the nodes that are back from an outage before the others that it took down.

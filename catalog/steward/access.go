@@ -60,7 +60,7 @@ func (a *Admin) validateCA(c *x509.Certificate) error {
 	return nil
 }
 
-// DistrustAuthorities withdraws a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node cuts
+// DistrustAuthorities withdraws a keyspace's trust in the CAs with these fingerprints, or in all if none is given. Each node closes
 // the connections concerned when it learns of it. The call is safe to repeat.
 func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	if len(fingerprints) > catalog.MaxAuthorities {
@@ -75,7 +75,7 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 }
 
 // SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that accept such
-// callers are concerned. Opening is refused like TrustAuthorities, and closing cuts connections like DistrustAuthorities.
+// callers are concerned. Opening is refused like TrustAuthorities, and closing drops connections like DistrustAuthorities.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {

@@ -78,7 +78,7 @@ func (s *Steward) admit(ctx context.Context, q *admitRequest) error {
 			return err
 		}
 		if c.Old != c.Generation {
-			if err := s.awaitGone(ctx, c.ID, c.Old); err != nil {
+			if err := s.awaitDisconnected(ctx, c.ID, c.Old); err != nil {
 				return err
 			}
 		}
@@ -116,9 +116,9 @@ func Admitted(id wire.NodeID, outcome catalog.Outcome) (bool, error) {
 	return true, nil
 }
 
-// awaitGone waits until node id is not connected from the data directory old. The connection of a killed process stands until its
+// awaitDisconnected waits until node id is not connected from the data directory old. The connection of a killed process stands until its
 // silence is noticed, so only one that outlasts that several times shows a running node.
-func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Generation) error {
+func (s *Steward) awaitDisconnected(ctx context.Context, id wire.NodeID, old wire.Generation) error {
 	// Polls are counted instead of time: while this process is suspended, it notices no silence.
 	for left := alivePeerTimeouts * s.cfg.Silence; ; left -= joinPoll {
 		if g, connected := s.cfg.Peers()[id]; !connected || g != old {

@@ -24,7 +24,7 @@ func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
 	return values
 }
 
-// TrySetting makes the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g with the new value.
+// TrySetting runs the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g with the new value.
 func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
 	s, found := tableOf(&g)[name]
 	if !found {
@@ -37,5 +37,5 @@ func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.G
 	return g, requireSetting(v, name)
 }
 
-// TryAuthority makes the checks of TrustAuthorities on one certificate, and proposes nothing.
+// TryAuthority runs the checks of TrustAuthorities on one certificate, and proposes nothing.
 func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.validateCA(c) }

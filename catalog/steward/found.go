@@ -12,12 +12,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errFounded ends an import because another one has created the group meanwhile.
-var errFounded = errors.New("the group has been founded")
+// errAlreadyCreated cancels an import because another one has created the group meanwhile.
+var errAlreadyCreated = errors.New("the group has been founded")
 
 // FoundGroup returns the group of the given kind, and first bootstraps it from an application's existing state if the cluster has none.
 // The kind is a name in Config.Kinds that is used for this group alone. write writes the state as the machine's Restore reads it.
-// A node that does not have the state passes nil, and waits until another one has founded the group.
+// A node that does not have the state passes nil, and waits until another one has bootstrapped the group.
 //
 // Call it on every node at every start, once the node is ready. If the group exists, write is not called. After an error or a
 // crash there is the whole group or none, so the call can be repeated. If several nodes offer a state at once, one of them is taken.
@@ -37,7 +37,7 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 		return g.ID, nil
 	}
 	if !exists && write != nil {
-		if err := a.bootstrapGroup(ctx, kind, write); err != nil && !errors.Is(err, errFounded) {
+		if err := a.bootstrapGroup(ctx, kind, write); err != nil && !errors.Is(err, errAlreadyCreated) {
 			return 0, err
 		}
 	}
@@ -85,7 +85,7 @@ func (a *Admin) bootstrapGroup(ctx context.Context, kind string, write func(io.W
 // onlyOfKind marks a state that may become a group only if there is none of its kind.
 type onlyOfKind struct{ Staged }
 
-// awaitTurn waits until no import of the kind has an id below id. It returns errFounded if there is a group of the kind.
+// awaitTurn waits until no import of the kind has an id below id. It returns errAlreadyCreated if there is a group of the kind.
 // Group 0 reserves ids in rising order, so of two imports the later one sees the earlier one, or the group that it has become.
 func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
 	if err := s.retry(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
@@ -94,7 +94,7 @@ func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) e
 	return s.retry(ctx, func() error {
 		v := s.cfg.Meta.View()
 		if _, exists := groupOfKind(v, kind); exists {
-			return errFounded
+			return errAlreadyCreated
 		}
 		for _, i := range v.Imports {
 			if i.Kind == kind && i.ID < id {

@@ -204,7 +204,7 @@ func (s *Steward) retry(ctx context.Context, do func() error) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-s.ended:
+		case <-s.stopped:
 			return err
 		case <-backoff.C:
 		}

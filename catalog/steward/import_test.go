@@ -57,7 +57,7 @@ func TestRetryEnds(t *testing.T) {
 		t.Error(err)
 	}
 	s := New(Config{})
-	close(s.ended)
+	close(s.stopped)
 	if err := s.retry(t.Context(), func() error { return busy }); !errors.Is(err, busy) {
 		t.Error(err)
 	}

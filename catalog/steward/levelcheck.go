@@ -39,7 +39,7 @@ func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.
 }
 
 // raiseLevelForDelete takes the cluster to level 3 before a keyspace is deleted, because only then does the catalog remember its name.
-// That is left out in a cluster that version 0.2 has founded, which may want to go back. A deletion does not depend on it.
+// That is left out in a cluster that version 0.2 has bootstrapped, which may want to downgrade. A deletion does not depend on it.
 func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
 	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
 		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
@@ -62,7 +62,7 @@ func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
 }
 
 // validateLevel keeps a command above the cluster's level out of group 0's log, whichever way it has come. The error has CodeNotApplied
-// and so may be retried, because a new leader may have yet to apply the rise.
+// and so may be retried, because a new leader may have yet to apply the new level.
 func (s *Steward) validateLevel(c catalog.Change) error {
 	if needed, what := catalog.LevelOf(c); needed > s.cfg.Meta.View().Level() {
 		return &wire.Error{Code: wire.CodeNotApplied, Detail: s.cfg.Meta.View().Level().TooLowFor(needed, what)}

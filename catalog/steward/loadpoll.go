@@ -44,9 +44,9 @@ var loadService = peerrpc.NewService("", peerrpc.Record[loadRequest](&loadCodec)
 type loadState struct {
 	mu sync.Mutex
 	loadRequest
-	// load is nil unless this node leads group 0. fresh says that no rebalancing has been planned since it was measured.
-	load  *placement.Load
-	fresh bool
+	// load is nil unless this node leads group 0. loadReported says that no rebalancing has been planned since it was measured.
+	load         *placement.Load
+	loadReported bool
 	// readAt is when this node last read its request counters, and filling what it found on its disk then.
 	readAt  time.Time
 	filling bool
@@ -70,7 +70,7 @@ func (w *loadState) change(do func()) {
 func (w *loadState) observe(o *Observation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.fresh
+	o.Conditions.Tight, o.Conditions.Shifts, o.Conditions.Load, o.Weighed = w.Tight, w.Shifts, w.load, w.loadReported
 }
 
 // Filling reports whether this node's disk had too little space for the size of its replicas at the last reading.
@@ -103,11 +103,11 @@ func (s *Steward) pollLoad(ctx context.Context) {
 	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			aggregator = placement.Scales{}
-			w.change(func() { w.load, w.fresh = nil, false })
+			w.change(func() { w.load, w.loadReported = nil, false })
 			continue
 		}
 		load, lowOnSpace := aggregator.Weigh(s.gatherReadings(ctx))
-		w.change(func() { w.load, w.fresh, w.Tight = load, load != nil, lowOnSpace })
+		w.change(func() { w.load, w.loadReported, w.Tight = load, load != nil, lowOnSpace })
 		if load != nil {
 			s.Wake()
 		}

@@ -29,7 +29,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, q *replaceReque
 		return done, nil
 	}
 	if q.Addr != n.Addr { // the node has moved, and this may be the directory that it left behind
-		if err := s.awaitGone(ctx, n.ID, n.Generation); err != nil {
+		if err := s.awaitDisconnected(ctx, n.ID, n.Generation); err != nil {
 			return nil, err
 		}
 	}

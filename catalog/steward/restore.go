@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// keepReplaced is how long a keyspace stays after a restore has taken its name.
-	keepReplaced = 24 * time.Hour
+	// replacedTTL is how long a keyspace stays after a restore has taken its name.
+	replacedTTL = 24 * time.Hour
 	// expireInterval is how often the leader of group 0 looks for such keyspaces.
 	expireInterval = time.Minute
 	// swapTimeout bounds the last step of a restore, which goes on even if its caller has left.
@@ -102,8 +102,8 @@ func (a *Admin) CopyKeyspace(ctx context.Context, from, name string, revision in
 	return restorer.CopyKeyspace(ctx, id, name, revision)
 }
 
-// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none either. It takes the most advanced replica
-// in reach, which may lack writes that were acknowledged.
+// ExportRemains is ExportKeyspace for a keyspace without a majority, even if group 0 has none either. It takes the most up-to-date replica
+// that is reachable, which may lack writes that were acknowledged.
 func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	restorer, err := a.restorer()
 	if err != nil {
@@ -195,7 +195,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 		return 0, "", errors.Join(err, staged.Discard())
 	}
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
-	id, err = a.importStaged(ctx, successor, time.Now().Add(keepReplaced).Unix(), staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
+	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, func(id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) })
 	if id == 0 {
 		return 0, "", err
 	}
@@ -241,7 +241,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 // swap moves a name from old, which may be 0, to the successor id. It returns the name that old has then.
 func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, replacedSuffix(old))
-	r, err := s.proposeUntilDone(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
+	r, err := s.proposeUntilDone(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(replacedTTL).Unix()})
 	switch {
 	case err != nil:
 		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "whether the keyspace was replaced is not known"}
@@ -253,9 +253,9 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 	return oldName, nil
 }
 
-// keepExpiring deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. They are suspended, so
+// expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. They are suspended, so
 // they need no closing.
-func (s *Steward) keepExpiring(ctx context.Context) {
+func (s *Steward) expireLoop(ctx context.Context) {
 	for syncutil.Sleep(ctx, expireInterval) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			continue

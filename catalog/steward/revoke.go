@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
+// RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that have shown it. It may be one of the
 // cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {

@@ -80,7 +80,7 @@ type Steward struct {
 	cfg        Config
 	restorer   Restorer // nil unless cfg.EtcdFiles is one
 	woken      chan struct{}
-	ended      chan struct{} // closed when Run ends
+	stopped    chan struct{} // closed when Run ends
 	tasks      sync.WaitGroup
 	chooser    sharedChooser
 	precedence precedence
@@ -105,7 +105,7 @@ type Steward struct {
 
 // New returns a reconciler that does nothing before Run.
 func New(cfg Config) *Steward {
-	s := &Steward{cfg: cfg, queue: NewAgenda(), woken: make(chan struct{}, 1), ended: make(chan struct{})}
+	s := &Steward{cfg: cfg, queue: NewAgenda(), woken: make(chan struct{}, 1), stopped: make(chan struct{})}
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
@@ -128,12 +128,12 @@ func (s *Steward) touch(id wire.GroupID) {
 // Run works until ctx ends and then waits for its tasks. Call it once.
 func (s *Steward) Run(ctx context.Context) {
 	defer s.tasks.Wait()
-	defer close(s.ended)
+	defer close(s.stopped)
 	if s.cfg.Gauge != nil {
 		s.tasks.Go(func() { s.pollLoad(ctx) })
 	}
 	if s.cfg.Keyspaces != nil {
-		s.tasks.Go(func() { s.keepExpiring(ctx) })
+		s.tasks.Go(func() { s.expireLoop(ctx) })
 	}
 	interval := ticks.NewTicker(LookEvery)
 	defer interval.Stop()
@@ -168,7 +168,7 @@ func (s *Steward) startDueTasks(ctx context.Context) {
 		d := Decide(o)
 		s.balanced, s.planned = d.Balanced, placement.Large(o.View) && (s.planned || !o.Planning)
 		if s.queue.Keep(&d); d.Weighed {
-			s.loadState.change(func() { s.loadState.fresh = false })
+			s.loadState.change(func() { s.loadState.loadReported = false })
 		}
 		for i := range d.Tasks {
 			s.start(ctx, &d.Tasks[i])

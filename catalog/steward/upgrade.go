@@ -38,7 +38,7 @@ type NodeVersion struct {
 
 // Obstacle returns the blocker: the reason why FinalizeUpgrade would be refused now, or "".
 //
-// A node that is down blocks the upgrade whatever it ran last, because it may be on its way back to the older version.
+// A node that is down blocks the upgrade whatever it ran last, because it may be downgrading to the older version.
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
@@ -68,7 +68,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		if n.Generation == 0 {
 			row.Level = 0
-		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level { // it has gone back, and has yet to register that
+		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level { // it was downgraded, and has yet to register that
 			row.Version, row.Level = "", advertised
 		}
 		u.Nodes, u.Top = append(u.Nodes, row), max(u.Top, row.Level)

@@ -10,7 +10,7 @@ import (
 )
 
 // The commands about the link between a keyspace and its source. A person may repeat any of them. The client does not repeat a change
-// by itself, because each try of a switch pauses the writes of the source.
+// by itself, because each attempt of a switch pauses the writes of the source.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name: "keyspace follow", Action: "follow", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
@@ -46,7 +46,7 @@ type Links interface {
 	Show(context.Context, KeyspaceRequest) (Link, error)
 	// BeforeDelete fails if an unfinished switch may have left the keyspace's source fenced.
 	BeforeDelete(ctx context.Context, keyspace string) error
-	// BeforeSuspend fails only during a switch. A source that is out of reach must not keep an operator from locking clients out.
+	// BeforeSuspend fails only during a switch. An unreachable source must not keep an operator from locking clients out.
 	BeforeSuspend(ctx context.Context, keyspace string) error
 }
 
@@ -58,7 +58,7 @@ type Source struct {
 	Forward     bool   `json:"forward"`
 }
 
-// FollowRequest makes a keyspace that follows a source, or replaces the Source of one that does. A Quota of 0 is one that fits the source.
+// FollowRequest creates a keyspace that follows a source, or replaces the Source of one that does. A Quota of 0 is one that fits the source.
 type FollowRequest struct {
 	Keyspace string `max:"text"`
 	Source   Source

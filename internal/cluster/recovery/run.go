@@ -17,7 +17,7 @@ import (
 const (
 	// stepInterval is the wait between two steps.
 	stepInterval = 100 * time.Millisecond
-	// callTimeout is how long a node may take to answer before it counts as silent.
+	// callTimeout is how long a node may take to answer before it counts as unreachable.
 	callTimeout = 5 * time.Second
 	// refusalTimeout is how long a reason to refuse must last. The connection of a node that has just died still stands for a moment.
 	refusalTimeout = 2 * time.Second

@@ -170,8 +170,8 @@ var catalogFaults = []Mutant{
 		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/import.go",
-			"if made {",
-			"if !made && FAULT { s.Topology.Version++; return }; if made {",
+			"if created {",
+			"if !created && FAULT { s.Topology.Version++; return }; if created {",
 		}},
 	},
 	{

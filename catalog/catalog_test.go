@@ -291,9 +291,7 @@ func TestRacingCreators(t *testing.T) {
 			if err := c.Bootstrap(testBootstrap()); err != nil && !errors.Is(err, ErrBorn) {
 				t.Error(err)
 			}
-			if err := c.Close(); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, c.Close())
 		})
 	}
 	wg.Wait()

@@ -50,9 +50,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 					// A short timeout: the other one may have been killed.
 					ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 					defer cancel()
-					if err := tr.Close(ctx); err != nil {
-						t.Error(err)
-					}
+					testenv.NoError(t, tr.Close(ctx))
 				}
 			})
 		}
@@ -81,9 +79,7 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() {
-				if err := a.Close(context.Background()); err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, a.Close(context.Background()))
 			})
 		}
 		wg.Wait()

@@ -39,9 +39,7 @@ func TestSlowUpload(t *testing.T) {
 		if w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
-		if err := s.Close(t.Context()); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, s.Close(t.Context()))
 	})
 }
 

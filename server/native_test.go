@@ -464,9 +464,7 @@ func TestClosedClient(t *testing.T) {
 		ended <- err
 	}()
 	<-hung
-	if err := cl.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, cl.Close())
 	if err := <-ended; !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Errorf("put under way: %v", err)
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -60,11 +61,7 @@ func TestAllAtOnce(t *testing.T) {
 	for err := range errs {
 		t.Error(err)
 	}
-	if err := checkStore(s, disk, 4, size); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, checkStore(s, disk, 4, size))
 	restarted := disk.Restart(snapshottest.All)
-	if err := checkStore(open(t, restarted), restarted, 4, size); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, checkStore(open(t, restarted), restarted, 4, size))
 }

@@ -72,9 +72,7 @@ func TestTakenOver(t *testing.T) {
 	if first.Durable() != 0 {
 		t.Errorf("the first one has %d bytes", first.Durable())
 	}
-	if err := first.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, first.Close())
 	if _, err := finish(second, x); err != nil {
 		t.Error(err)
 	}
@@ -95,9 +93,7 @@ func TestAnotherIsOffered(t *testing.T) {
 	if _, err := s.Accept(old.Header()); !errors.Is(err, snapshotstream.ErrOvertaken) {
 		t.Errorf("the old one again: %v", err)
 	}
-	if err := errors.Join(r.Close(), checkStore(s, disk, 4, func(wire.Index) int { return 3 * chunk })); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, errors.Join(r.Close(), checkStore(s, disk, 4, func(wire.Index) int { return 3 * chunk })))
 }
 
 // A newer snapshot that was made here while one came is the one that stays.
@@ -216,9 +212,7 @@ func TestSuccessClearsTheCorruptionCount(t *testing.T) {
 		if err := r.Chunk(flipped(t, x, r.Offset())); !errors.Is(err, snapshotstream.ErrCorrupt) || errors.As(err, &out) {
 			t.Errorf("a first strike: %v", err)
 		}
-		if err := r.Close(); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, r.Close())
 	}
 	sendCorrupt()
 	h, err := receive(s, x)

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -77,9 +78,7 @@ func mustOpen(t testing.TB, s *snapshotstream.Store, h snapshotstream.Header) *s
 	x, err := s.Open(h.Group, h.Index)
 	must(t, err)
 	t.Cleanup(func() {
-		if err := x.Close(); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, x.Close())
 	})
 	return x
 }
@@ -189,9 +188,7 @@ func TestMakeAndRead(t *testing.T) {
 		t.Errorf("kept %v, want the newest two", got)
 	}
 	for _, s := range []*snapshotstream.Store{s, open(t, disk)} { // and after a restart
-		if err := checkStore(s, disk, 4, size); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, checkStore(s, disk, 4, size))
 	}
 	if _, ok := s.Newest(5); ok {
 		t.Error("a group without a snapshot has one")
@@ -218,9 +215,7 @@ func TestOneIsMadeAtATime(t *testing.T) {
 		t.Errorf("a second one: %v", err)
 	}
 	mustMake(t, s, 5, 11, 10) // another group does not wait
-	if err := errors.Join(w.Abort(), w.Abort()); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, errors.Join(w.Abort(), w.Abort()))
 	mustMake(t, s, 4, 11, 10)
 	w, err = s.Create(stateAt(4, 12))
 	must(t, err)
@@ -229,9 +224,7 @@ func TestOneIsMadeAtATime(t *testing.T) {
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrOvertaken) {
 		t.Errorf("made while a newer one came: %v", err)
 	}
-	if err := errors.Join(s.Drop(5), checkStore(s, disk, 4, func(i wire.Index) int { return map[wire.Index]int{11: 10, 20: 100}[i] })); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, errors.Join(s.Drop(5), checkStore(s, disk, 4, func(i wire.Index) int { return map[wire.Index]int{11: 10, 20: 100}[i] })))
 }
 
 // Two nodes whose machines write equal bytes make the same snapshot, whatever their epochs.
@@ -267,9 +260,7 @@ func TestSecondSnapshotDuringInstall(t *testing.T) {
 	if err != nil || !bytes.Equal(append(head, rest...), bodyOf(10, 20*chunk)) {
 		t.Errorf("the first one reads %d bytes: %v", len(head)+len(rest), err)
 	}
-	if err := x.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, x.Close())
 	if err := checkStore(s, disk, 4, func(wire.Index) int { return 5 * chunk }); err != nil || len(s.List(4)) != 2 {
 		t.Errorf("then %v: %v", indexes(s, 4), err)
 	}
@@ -314,18 +305,12 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	if err := feedChunks(r, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("chunk of the former replica: %v", err)
 	}
-	if err := r.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, r.Close())
 	if _, err := again.Commit(); err != nil {
 		t.Error(err)
 	}
-	if err := checkStore(s, disk, 4, func(wire.Index) int { return 0 }); err != nil {
-		t.Error(err)
-	}
-	if err := errors.Join(s.Drop(99), s.Drop(4)); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, checkStore(s, disk, 4, func(wire.Index) int { return 0 }))
+	testenv.NoError(t, errors.Join(s.Drop(99), s.Drop(4)))
 }
 
 // A snapshot that is corrupted on disk is detected when it is read or at the next start, and set aside. The other one stays.
@@ -344,9 +329,7 @@ func TestDamagedSnapshots(t *testing.T) {
 		}
 		restarted := open(t, disk)
 		if name == "body" { // that a start does not read
-			if err := restarted.SetAside(h); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, restarted.SetAside(h))
 			if err := restarted.SetAside(h); !errors.Is(err, snapshotstream.ErrNotHeld) {
 				t.Errorf("twice: %v", err)
 			}
@@ -379,9 +362,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	if _, err := w.Commit(); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("commit of half a body: %v", err)
 	}
-	if err := checkStore(s, disk, 4, func(wire.Index) int { return 10 }); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, checkStore(s, disk, 4, func(wire.Index) int { return 10 }))
 }
 
 // On a disk on which the log has stopped, a small snapshot is what lets a long log or a large state go.

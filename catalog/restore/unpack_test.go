@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -387,9 +388,7 @@ func TestCutOff(t *testing.T) {
 		}
 		must(t, d.lock.Close()) // as a process that dies
 		if moved == len(parts) {
-			if err := Check(cfg.Dir); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, Check(cfg.Dir))
 			var e *NotEmptyError
 			if _, err := Run(t.Context(), cfg); !errors.As(err, &e) {
 				t.Errorf("over one that is whole: %v", err)
@@ -405,13 +404,9 @@ func TestCutOff(t *testing.T) {
 		if _, err := Run(t.Context(), cfg); err != nil {
 			t.Fatalf("%d moved: %v", moved, err)
 		}
-		if err := Check(cfg.Dir); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, Check(cfg.Dir))
 		m := inspect(t, cfg.Dir)
 		checkNode(t, &m, 1)
 	}
-	if err := Check(filepath.Join(t.TempDir(), "missing")); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, Check(filepath.Join(t.TempDir(), "missing")))
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -37,15 +38,11 @@ func TestGateOpensForGroups(t *testing.T) {
 			t.Errorf("group %d is open", id)
 		}
 	}
-	if err := Gate(view, 5, validate)([]byte("x")); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, Gate(view, 5, validate)([]byte("x")))
 	if err := Gate(view, 5, validate)(nil); !errors.Is(err, wrong) {
 		t.Error(err)
 	}
-	if err := Gate(view, 5, nil)(nil); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, Gate(view, 5, nil)(nil))
 }
 
 // Retries end when the caller's context ends, when the node stops, and on a final error.

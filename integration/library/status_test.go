@@ -133,9 +133,7 @@ func TestTopologyOnlyRises(t *testing.T) {
 		sequence := c.hosts[1].Topology(t.Context())
 		check(t, c.hosts[1].Admin().AddNode(t.Context(), 8, "127.0.10.8:1"))
 		time.AfterFunc(time.Second, func() { // when the loop below waits
-			if err := c.hosts[1].Admin().AddNode(t.Context(), 9, "127.0.10.9:1"); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, c.hosts[1].Admin().AddNode(t.Context(), 9, "127.0.10.9:1"))
 		})
 		var last *catalog.View
 		for v := range sequence {

@@ -105,9 +105,7 @@ func TestSlowBbolt(t *testing.T) {
 		})
 		go func() {
 			for range 100 {
-				if err := appendOne(s); err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, appendOne(s))
 			}
 		}()
 		synctest.Wait()

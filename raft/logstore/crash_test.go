@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
@@ -104,13 +105,9 @@ func checkKilled(t *testing.T, dir string, acked int) {
 	}
 	if m.Diff(s, logstoretest.Strict) != nil {
 		m.Batch(6)
-		if err := m.Diff(s, logstoretest.Strict); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, m.Diff(s, logstoretest.Strict))
 	}
-	if err := s.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, s.Close())
 	checkFiles(t, dir)
 }
 
@@ -182,9 +179,7 @@ func TestFailedSyncBeforePowerCut(t *testing.T) {
 	if s = openStore(t, o); s.Commits() != 2 {
 		t.Fatalf("the start finds %d commits", s.Commits())
 	}
-	if err := recoversTo(t, filesAfterPowerCut(t, files, dir), 2, 2); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, recoversTo(t, filesAfterPowerCut(t, files, dir), 2, 2))
 }
 
 func filesAfterPowerCut(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[string][]byte {

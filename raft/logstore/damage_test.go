@@ -322,9 +322,7 @@ func TestQuarantineStays(t *testing.T) {
 			t.Errorf("verify: %v", f)
 		}
 	})
-	if err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, err)
 }
 
 // TestLostGroupIsKeptAside: if a start or a scrub finds that a group has lost an entry, the files with the rest of its log stay

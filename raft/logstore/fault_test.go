@@ -66,9 +66,7 @@ func failWrites(t *testing.T, path string) (repair func()) {
 		must(t, err)
 		must(t, syscall.Dup3(int(full.Fd()), fd, syscall.O_CLOEXEC))
 		return func() {
-			if err := syscall.Dup3(saved, fd, syscall.O_CLOEXEC); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, syscall.Dup3(saved, fd, syscall.O_CLOEXEC))
 			syscall.Close(saved)
 		}
 	}
@@ -103,9 +101,7 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	if _, ok := events[len(events)-1].(logstore.Fenced); !ok {
 		t.Errorf("last event is %T", events[len(events)-1])
 	}
-	if err := s.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, s.Close())
 	s = openStore(t, logstore.Options{Dir: dir}) // the outcome was unknown: either is right
 	if _, last := s.Bounds(1); last != 1 && last != 2 {
 		t.Errorf("last index %d after the restart", last)
@@ -180,9 +176,7 @@ func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	openStore(t, logstore.Options{Dir: dir}).Close()
 	lock := filepath.Join(dir, "lock")
 	must(t, errors.Join(os.Remove(lock), os.Mkdir(lock, 0o700)))
-	if err := logstore.Verify(dir, func(f logstore.Finding) { t.Error(f) }); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, logstore.Verify(dir, func(f logstore.Finding) { t.Error(f) }))
 }
 
 // TestReopenLeavesNothing opens and closes a hundred times, as a host restarted in its process does: no descriptor and no
@@ -262,9 +256,7 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 		mustCommit(t, s, appendEntry(1, i+1, 1<<20))
 	}
 	close(leave)
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, <-done)
 	s.Close()
 	checkFiles(t, dir)
 }
@@ -349,9 +341,7 @@ func TestFailedRotationLeaksNothing(t *testing.T) {
 	if !errors.Is(err, wire.ErrNoSpace) {
 		t.Fatalf("failed commit: %v", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, s.Close())
 	before.Check(t)
 }
 

@@ -211,9 +211,7 @@ func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	if err != nil || res.Damaged[1] == nil {
 		t.Errorf("%+v, %v", res, err)
 	}
-	if err := <-closed; err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, <-closed)
 }
 
 // TestSpaceReturnsAfterCorruption: a file cannot be drained while one group's entry in it is corrupt, and so keeps all later files.

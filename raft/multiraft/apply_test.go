@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -40,9 +41,7 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 		waiting := make(chan Result, 1)
 		go func() {
 			r, err := n.engine.Propose(timeoutCtx(time.Minute), 1, []byte("without space"))
-			if err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, err)
 			waiting <- r
 		}()
 		time.Sleep(10 * time.Second)
@@ -114,9 +113,7 @@ func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
 			waiting <- err
 		}()
 		time.Sleep(time.Second)
-		if err := n.engine.Close(timeoutCtx(time.Minute)); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, n.engine.Close(timeoutCtx(time.Minute)))
 		wantCode(t, <-waiting, wire.CodeUnknownOutcome)
 		if s := n.engine.Stats(); s.WaitingBytes != 0 {
 			t.Errorf("%d bytes wait in a stopped engine", s.WaitingBytes)

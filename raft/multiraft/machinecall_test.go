@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -143,9 +144,7 @@ func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 				for g := range wire.GroupID(blocked) {
 					_ = exercise(e, g+1)
 				}
-				if err := errors.Join(exercise(e, 0), exercise(e, blocked+1)); err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, errors.Join(exercise(e, 0), exercise(e, blocked+1)))
 				if s, _ := e.GroupStatus(1); s.Stuck == nil || !strings.Contains(s.Stuck.Error(), method) {
 					t.Errorf("status says %v", s.Stuck)
 				}
@@ -228,9 +227,7 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 			for _, g := range c.groups[1:] {
 				_ = exercise(e, g)
 			}
-			if err := exercise(e, 0); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, exercise(e, 0))
 			time.Sleep(5 * time.Second)
 			close(gate)
 			time.Sleep(time.Second)

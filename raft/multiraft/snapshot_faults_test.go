@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -73,9 +74,7 @@ func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
 		c.net.isolate(behind.id, false)
 		select {
 		case err := <-made:
-			if err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, err)
 		case <-time.After(10 * time.Minute):
 			t.Error("the caller is not answered although a snapshot is here")
 		}
@@ -190,9 +189,7 @@ func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 				c.net.isolate(3, false)
 				<-slow.began
 				began := time.Now()
-				if err := end(c.nodes[3]); err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, end(c.nodes[3]))
 				if took := time.Since(began); took > 5*time.Second {
 					t.Errorf("it took %v", took)
 				}

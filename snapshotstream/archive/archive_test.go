@@ -271,9 +271,7 @@ func TestFile(t *testing.T) {
 	}
 	f = create(Replace)
 	fill(t, f.Writer)
-	if err := errors.Join(f.Abort(), f.Abort()); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, errors.Join(f.Abort(), f.Abort()))
 	must(t, os.Remove(path))
 	first, second := create(Fresh), create(Fresh)
 	fill(t, first.Writer)

@@ -369,9 +369,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	if list := again.List(4); len(list) != 1 || list[0].ID != h.ID || len(again.Recovered()) != 0 {
 		t.Errorf("after a restart: %v, %v", list, again.Recovered())
 	}
-	if err := again.Drop(4); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, again.Drop(4))
 }
 
 // BenchmarkTransfer is a session over a pipe from one directory to another, making and verifying included.

@@ -31,6 +31,14 @@ func Must(t testing.TB, err error) {
 	}
 }
 
+// NoError is like Must, but lets the test go on. So any goroutine may call it.
+func NoError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 // Context returns a context that ends after the timeout, or with the test.
 func Context(t testing.TB, timeout time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)

@@ -21,7 +21,9 @@ type keyspaceHost struct {
 	keyspaces []protocol.KeyspaceStatus
 }
 
-func (l keyspaceHost) ask(context.Context, []string) ([]client.Report, error) { return nil, nil }
+func (l keyspaceHost) fetchReports(context.Context, []string) ([]client.Report, error) {
+	return nil, nil
+}
 
 func (l keyspaceHost) report() *protocol.Status {
 	st := &protocol.Status{Cluster: "harbour", Node: 1, Verdict: protocol.Healthy, Nodes: []protocol.NodeStatus{{ID: 1, State: "up"}}}

@@ -55,7 +55,7 @@ func TestCheckersFindViolations(t *testing.T) {
 	imports(t)
 	for _, name := range []string{
 		"Elections", "Logs", "Machines", "Durability", "Epochs", "Fence", "Readiness", "Watchers", "Callers", "Outcomes", "Sessions", "Registers",
-		"Identities", "Recreations", "Tombstones", "Placed", "Snapshots", "Imports",
+		"Identities", "Recreations", "Tombstones", "Placement", "Snapshots", "Imports",
 	} {
 		if !exercised[name] {
 			t.Errorf("no bad history for %s", name)

@@ -5,6 +5,7 @@ package mvcc_test
 import (
 	"bytes"
 	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/tenant/filesize"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -149,5 +151,27 @@ func TestRightsFollowTheModel(t *testing.T) {
 	}
 	if min(outcomes[true], outcomes[false]) < 400 {
 		t.Errorf("allowed and refused: %v", outcomes)
+	}
+}
+
+func TestTheFootprintPredictsTheFile(t *testing.T) {
+	for _, shape := range [][2]int{{16, 1}, {200, 1}, {2000, 1}, {9000, 1}, {16, 2000}} {
+		d := onSmallDisk(t, shape[0], shape[1], 64<<10)
+		near := func(what string, estimate, real int64) {
+			t.Helper()
+			if estimate < real*5/6 || estimate > 2*real+64<<10 {
+				t.Errorf("keys and values of %v bytes: %s is estimated as %d, and is %d", shape, what, estimate, real)
+			}
+		}
+		before := d.fileSize()
+		near("the restored file", d.Footprint().File, before)
+		streamed, err := filesize.OfState(d.WriteState)
+		must(t, err)
+		near("the file of the state", streamed, before)
+		cost, err := d.DeleteCost(t.Context(), deleteBelow("\x00"), math.MaxInt64)
+		must(t, err)
+		d.expect(nil, deleteBelow("\x00"))
+		must(t, d.Flush())
+		near("the cost of a delete", cost, d.fileSize()-before)
 	}
 }

@@ -1,6 +1,6 @@
 // Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the repository.
 //
-//	tiers list TAG...   prints "PACKAGE TEST" for each test of the main module that exists only with the first tag, given the others
+//	tiers list TAG...   prints "PACKAGE TEST" for each test of the main module that needs the first tag, given the others, or no tag
 //	tiers turn N        passes on those lines of stdin, each "PACKAGE NAME", whose turn it is: changed packages, and one in N of the rest
 //	tiers print         reads go test -json, appends it to the file $TEST_EVENTS, and prints it as go test would without -v
 //	tiers report TAG... prints the slowest tests in $TEST_EVENTS. With tags, it fails if a test that they select has not passed
@@ -26,10 +26,10 @@ func main() {
 
 func run(command string, args []string) error {
 	switch {
-	case command == "list" && len(args) > 0:
+	case command == "list":
 		tests, err := findTests(".")
 		for _, t := range tests {
-			if t.mainModule && t.builtWith(args...) && !t.builtWith(args[1:]...) {
+			if t.mainModule && t.builtWith(args...) && (len(args) == 0 || !t.builtWith(args[1:]...)) {
 				fmt.Println(t.dir, t.name)
 			}
 		}

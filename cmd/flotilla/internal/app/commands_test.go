@@ -1,3 +1,5 @@
+//go:build integration && !race
+
 package app
 
 import (
@@ -10,22 +12,11 @@ import (
 	"testing"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
 
 	"github.com/urfave/cli/v2"
 )
-
-// printed returns what a command line prints. It must succeed.
-func printed(t *testing.T, words ...string) string {
-	t.Helper()
-	var out strings.Builder
-	if code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)}); code != exit.OK {
-		t.Errorf("%q: exit %d: %s", words, code, &out)
-	}
-	return out.String()
-}
 
 // runInstead runs a command line with action in the place of every command's own. The action gets the command's path.
 func runInstead(line string, action func(path string) cli.ActionFunc) error {

@@ -225,17 +225,17 @@ func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 
 // One file has damage that no read has met. The intact replicas must not go before the one that stays has a copy.
 func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
-	// The keyspace's leader is the one that stays. It differs from one cluster to the next, so the nodes are counted from it.
-	for offset := range flotilla.NodeID(3) {
-		t.Run(fmt.Sprint(offset, " after the leader"), func(t *testing.T) {
+	// The keyspace's leader is the one that stays. The corrupt file is at that node, and then at each of the others.
+	const stays = 1
+	for corrupted := flotilla.NodeID(1); corrupted <= 3; corrupted++ {
+		t.Run(fmt.Sprint("at node ", corrupted), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
-				s, _ := k.hosts[1].Replica(k.id)
-				corrupted := (s.Leader+2+offset)%3 + 1
 				k.stops[corrupted]()
 				corruptValue(t, filepath.Join(k.dirOf(corrupted), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(corrupted)
 				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
+				check(t, k.hosts[1].Admin().TransferLeader(t.Context(), k.id, stays))
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
 				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can repair the last one
 				g, _ := k.hosts[1].View().FindGroup(k.id)

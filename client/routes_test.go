@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -64,9 +65,7 @@ func TestHintToUnknownNode(t *testing.T) {
 		fresh  int
 	}{1: {1, 0}, 9: {wire.NoNode, 1}} {
 		p := newBackoff()
-		if err := c.awaitRetry(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, c.awaitRetry(t.Context(), 3, &p, &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: leader}))
 		if got := c.routes.Load().leaders[3]; got != want.leader || len(c.stale) != want.fresh {
 			t.Errorf("hint to %d: goes to %d, asks for routes %d times; want %+v", leader, got, len(c.stale), want)
 		}

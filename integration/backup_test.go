@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/history"
+	"flotilla/internal/testutil/testenv"
 )
 
 // savedSnapshot is what snapshot save prints.
@@ -98,9 +99,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 
 	now := restoredFrom(t, old, s.File, 3, old.Endpoints()...) // the same list: only the archive tells the two apart
 	fresh := now.stores(t)
-	if err := before.Verify(t.Context(), fresh[0]); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, before.Verify(t.Context(), fresh[0]))
 	if n := now.checkConcurrentWrites(t, during); n == 0 {
 		t.Error("nothing that was written during the save is in it: it was no save under load")
 	}
@@ -139,9 +138,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	} else if l != leader || again != term {
 		missedTiming(t, "group 0 of the new cluster was led by %d in term %d, now by %d in %d", leader, term, l, again)
 	}
-	if err := before.Verify(t.Context(), fresh[1]); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, before.Verify(t.Context(), fresh[1]))
 }
 
 // readLog returns all that node id has logged.
@@ -163,9 +160,7 @@ func (c *testCluster) checkConcurrentWrites(t *testing.T, l *WriteLoad) (n int) 
 			Revision   uint64
 		}
 		must(t, json.Unmarshal([]byte(line), &it))
-		if err := l.CheckRead(time.Now(), it.Key, history.Item{Value: it.Value, Revision: int64(it.Revision)}); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, l.CheckRead(time.Now(), it.Key, history.Item{Value: it.Value, Revision: int64(it.Revision)}))
 		n++
 	}
 	return n

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
 )
 
 var oldBinary = flag.String("old", "", "the program of an older version; scripts/upgrade.sh builds it, and selects the tests that apply to it")
@@ -174,7 +175,5 @@ func TestOlderBackupRestores(t *testing.T) {
 	if _, err := now.Command("kv", "put", "after", "restore"); err != nil {
 		t.Error(err)
 	}
-	if err := writes.Verify(t.Context(), now.dialAll(t)); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, writes.Verify(t.Context(), now.dialAll(t)))
 }

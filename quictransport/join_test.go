@@ -14,6 +14,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -142,9 +143,7 @@ func TestTokenPinsTheCA(t *testing.T) {
 			if err == nil || wire.CodeOf(err) != 0 {
 				t.Errorf("%s: %v", name, err)
 			}
-			if err := conn.Close(); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, conn.Close())
 		}
 	})
 }

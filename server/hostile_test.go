@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 )
@@ -289,9 +290,7 @@ func TestCloseWhileBusy(t *testing.T) {
 	for range 20 {
 		<-hung
 	}
-	if err := c.nodes[0].server.Close(t.Context()); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, c.nodes[0].server.Close(t.Context()))
 	if got := r.awaitCloseCode(t); got != protocol.CloseShutdown {
 		t.Errorf("closed with %#x", got)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -45,9 +46,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 		for _, f := range []fault{faultNoLeader, faultStaleEpoch} {
 			once.Store(uint32(f))
 			before := b.proposals.Load()
-			if err := put(); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, put())
 			if got := b.proposals.Load() - before; got != 2 {
 				t.Errorf("proposed %d times after fault %d, want twice", got, f)
 			}

@@ -18,6 +18,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -95,9 +96,7 @@ func TestForeignNodeAmongEndpoints(t *testing.T) {
 	c.start(t, 1, addr, defaultLimits())
 	cl, err := client.Dial(t.Context(), cfg)
 	check(t, err)
-	if err := cl.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, cl.Close())
 }
 
 func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {

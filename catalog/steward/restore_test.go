@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
@@ -19,9 +20,7 @@ func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
 func TestTemporaryNamesOfLongNamesAreValid(t *testing.T) {
 	for _, name := range []string{"a", strings.Repeat("x", 63), "a" + strings.Repeat("-", 61) + "z"} {
 		for _, derived := range []string{successorName(name), derivedName(name, "-replaced-9223372036854775807")} {
-			if err := catalog.CheckKeyspaceName(derived); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, catalog.CheckKeyspaceName(derived))
 		}
 	}
 }

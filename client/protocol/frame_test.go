@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func frame(body []byte) []byte {
@@ -84,9 +86,7 @@ func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	go func() { ended <- w.Run(g) }()
 	q := Request{Kind: KindGet, Key: []byte("k")}
 	add := func() {
-		if err := w.Request(&q); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, w.Request(&q))
 	}
 	add()
 	<-g.started
@@ -110,9 +110,7 @@ func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	}
 	w.Close()
 	g.release <- nil
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, <-ended)
 	if err := w.Request(&q); err != ErrWriterClosed {
 		t.Errorf("after Close: %v", err)
 	}
@@ -176,9 +174,7 @@ func TestWriterBelow(t *testing.T) {
 	}
 	g.release <- nil
 	for range 3 {
-		if err := <-waits; err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, <-waits)
 	}
 	if err := w.Reply(&p); err != nil {
 		t.Fatal(err)

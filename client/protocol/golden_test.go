@@ -66,9 +66,7 @@ func TestGoldenOverlongStatus(t *testing.T) {
 	s.Findings[0].Text = long
 	b := AppendReply(nil, &Reply{Kind: ReplyStatus, Status: s})
 	testenv.Golden(t, "status-overlong", b)
-	if err := DecodeReply(b, new(Reply)); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, DecodeReply(b, new(Reply)))
 }
 
 func TestGoldenAdministration(t *testing.T) {

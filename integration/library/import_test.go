@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream"
 )
 
@@ -75,9 +76,7 @@ func exported(t *testing.T, c *testCluster, n int, more ...string) (export []byt
 		writers.Go(func() {
 			for i := w; i < n; i += 8 {
 				_, err := propose(c.hosts[1], id, fmt.Sprintf("%d: %s", i, strings.Repeat("x", 40)))
-				if err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, err)
 			}
 		})
 	}

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
+	"flotilla/internal/testutil/testenv"
 )
 
 // preferred returns the preferred leader of each data group.
@@ -51,9 +52,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 						_, failed := c.hosts[3].Group(id).QueryStale(t.Context(), nil)
 						err = errors.Join(err, failed)
 					}
-					if err != nil {
-						t.Error(err)
-					}
+					testenv.NoError(t, err)
 				}
 			})
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestCAFilesInCommonFormats(t *testing.T) {
@@ -71,9 +73,7 @@ func TestVersion1CertificateIsACAOnlyIfRoot(t *testing.T) {
 	client, _ := a.IssueClient("a", time.Hour)
 	root, leaf := *a.Certificate, *client.Certificate
 	root.Version, root.KeyUsage, leaf.Version, leaf.KeyUsage = 1, 0, 1, 0
-	if err := CheckAuthority(&root); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, CheckAuthority(&root))
 	if CheckAuthority(&leaf) == nil {
 		t.Error("a client's certificate passes for a CA")
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -21,9 +22,7 @@ func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 			if err == nil {
 				seen[i], err = pki.LoadCA(dir)
 			}
-			if err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, err)
 		})
 	}
 	if nodes.Wait(); t.Failed() {

@@ -10,6 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/logstoretest"
 )
@@ -115,9 +116,7 @@ func boltCheck(t testing.TB, name string) {
 		}
 		return nil
 	})
-	if err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, err)
 }
 
 // TestStoreConforms runs the suite with the defaults, and with files so small

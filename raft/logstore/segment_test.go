@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -46,9 +47,7 @@ func TestPreparationFails(t *testing.T) {
 	if err := s.Commit(batch); err != nil {
 		t.Errorf("commit with space again: %v", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, s.Close())
 	before.Check(t)
 }
 

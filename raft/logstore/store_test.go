@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -36,9 +37,7 @@ func open(t testing.TB, o Options) *Store {
 	s, err := Open(o)
 	must(t, err)
 	t.Cleanup(func() {
-		if err := s.Close(); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, s.Close())
 	})
 	return s
 }

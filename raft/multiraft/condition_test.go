@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -108,9 +109,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 		}
 		for range 6 {
 			next := c.other(leader)
-			if err := leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, next.id); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, next.id))
 			leader = next
 			time.Sleep(20 * time.Millisecond)
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -262,9 +263,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 		for _, g := range groups { // and it catches up
 			want, _ := c.leaderOf(g, 1, 2).engine.GroupStatus(g)
 			w, _ := n.engine.Watch(g)
-			if err := w.Wait(timeoutCtx(time.Minute), want.Commit); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, w.Wait(timeoutCtx(time.Minute), want.Commit))
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -260,8 +261,6 @@ func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
 		wantCode(t, err, wire.CodeOverloaded)
 		n.log.onCommit(nil)
 		mustProposeSoon(t, n.engine, 2)
-		if err := n.engine.RemoveGroup(timeoutCtx(time.Second), 2); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, n.engine.RemoveGroup(timeoutCtx(time.Second), 2))
 	})
 }

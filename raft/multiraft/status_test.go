@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -48,9 +49,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 			t.Errorf("stuck on nodes %d, want %d", by, leader.id)
 		}
 		lose.Store(false)
-		if err := <-waiting; err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, <-waiting)
 		time.Sleep(time.Second)
 		if by := stuck(); by != nil {
 			t.Errorf("still stuck on nodes %d", by)

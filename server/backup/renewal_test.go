@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/quictest"
 )
@@ -23,9 +24,7 @@ func TestKeepAlivesDoNotQueueForADistantLeader(t *testing.T) {
 		var renewing sync.WaitGroup
 		for range 4096 {
 			renewing.Go(func() {
-				if err := c.write(c.nodes[2], g, mvccwire.Request(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7))); err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, c.write(c.nodes[2], g, mvccwire.Request(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, 1, 7))))
 			})
 		}
 		if renewing.Wait(); time.Since(began) > 2*time.Second {

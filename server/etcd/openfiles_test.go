@@ -4,6 +4,8 @@ import (
 	"net"
 	"syscall"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // It lowers the limit of the whole process for a moment, so it must not be parallel.
@@ -12,9 +14,7 @@ func TestLimitsFollowTheLimitOnOpenFiles(t *testing.T) {
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &usual))
 	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: usual.Max}))
 	defer func() {
-		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &usual); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &usual))
 	}()
 	for _, c := range []struct{ asked, all, ofKeyspace int }{{0, 96, 48}, {1000, 96, 48}, {50, 50, DefaultLimits().KeyspaceConnections}} {
 		cfg := Config{Plain: true, Limits: Limits{Connections: c.asked}}

@@ -13,6 +13,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -223,9 +224,7 @@ func TestStaleSenderIsRefused(t *testing.T) {
 		t.Errorf("offered %v; the sender has observed %d", hosts[2].offered, hosts[1].fence.Observed())
 	}
 	hosts[1].fence.Apply(6)
-	if err := hosts[1].send(10, 1); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, hosts[1].send(10, 1))
 }
 
 // A refusal by the receiver's core reaches the sender with its code.

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
@@ -66,9 +67,7 @@ func newCluster(t *testing.T, n int) *cluster {
 	t.Cleanup(func() {
 		for _, m := range c.members {
 			m.Close()
-			if err := m.transport.Close(context.Background()); err != nil {
-				t.Error(err)
-			}
+			testenv.NoError(t, m.transport.Close(context.Background()))
 		}
 	})
 	for _, m := range c.members {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -51,9 +52,7 @@ func mustOpen(t testing.TB, s *snapshotstream.Store, h snapshotstream.Header) *s
 	x, err := s.Open(h.Group, h.Index)
 	must(t, err)
 	t.Cleanup(func() {
-		if err := x.Close(); err != nil {
-			t.Error(err)
-		}
+		testenv.NoError(t, x.Close())
 	})
 	return x
 }

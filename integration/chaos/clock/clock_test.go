@@ -72,9 +72,7 @@ func newClock(t *testing.T) *Clock {
 }
 
 func drift(t *testing.T, c *Clock, rate float64) {
-	if err := c.Drift(rate); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, c.Drift(rate))
 }
 
 func start(t *testing.T, program string, env ...string) *process {

@@ -19,6 +19,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/testenv"
 )
 
 var (
@@ -84,9 +85,7 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 	if err != nil {
 		t.Fatalf("the test did not run to its end in %s: %v", dir, err)
 	}
-	if err := os.RemoveAll(dir); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, os.RemoveAll(dir))
 	return result
 }
 

@@ -91,9 +91,7 @@ func TestErrorsAreThoseOfPackageNet(t *testing.T) {
 	_ = c.SetDeadline(time.Now())
 	expect(os.ErrDeadlineExceeded)
 	_ = c.SetDeadline(time.Time{})
-	if err := c.Close(); err != nil {
-		t.Error(err)
-	}
+	testenv.NoError(t, c.Close())
 	expect(net.ErrClosed)
 }
 

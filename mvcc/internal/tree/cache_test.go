@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func hotPool() *Pool { return &Pool{MaxCached: 256 << 10, Hot: func([]byte) bool { return true }} }
@@ -92,9 +94,7 @@ func TestFilesThatShareACacheReadWhatWasWritten(t *testing.T) {
 			for i := range 100 {
 				e := Entry{fmt.Appendf(nil, "%06d", i), fmt.Appendf(nil, "%100d", i)}
 				next, err := first.Merge([]Entry{e})
-				if err != nil {
-					t.Error(err)
-				}
+				testenv.NoError(t, err)
 				expect(next, e.Key, e.Value)
 				first.File.Revert()
 			}

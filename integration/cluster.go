@@ -51,7 +51,7 @@ type Status struct {
 
 // NewCluster prepares n initial nodes below dir. certDir may name another cluster's certificates. serveFlags are added to each serve.
 func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
-	bin, err := testbed.Crashpoints.Path()
+	bin, err := testbed.Flotilla.Path()
 	if err != nil {
 		return nil, err
 	}

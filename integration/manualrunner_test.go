@@ -43,7 +43,7 @@ func newPageRunner(t *testing.T) *pageRunner {
 	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
 	must(r.t, os.Mkdir(r.path("bin"), 0o700))
 	must(r.t, os.Mkdir(r.path("mnt"), 0o700))
-	program, err := testbed.Crashpoints.Path()
+	program, err := testbed.Flotilla.Path()
 	must(r.t, err)
 	must(r.t, os.Symlink(program, r.path("bin/flotilla")))
 	for tool := range strings.FieldsSeq(allowedTools) {

@@ -192,7 +192,11 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 // TestKilledWhileInstalling: a node that lacks the log's beginning is killed at each named step of receiving and installing a
 // snapshot; its next start has the old state or the new one and goes on to what the others have.
 func TestKilledWhileInstalling(t *testing.T) {
-	c := startCluster(t, snapshotFlags...)
+	c := prepareCluster(t, 3, snapshotFlags...)
+	bin, err := testbed.Crashpoints.Path()
+	must(t, err)
+	c.bin = bin
+	c.startAll(t)
 	writes, stores := new(WriteLoad), c.stores(t)
 	for round := range *installs {
 		for _, point := range crashpoint.Install() {

@@ -59,8 +59,9 @@ func buildFlotilla(tag string) (string, error) {
 // Build links a main package into Go's build cache, where later runs find it, and returns the executable.
 // It avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every dependency a second time.
 func Build(pkg string, flags ...string) (path string, err error) {
+	const printPath = `/bin/sh -c 'echo "$0"'`
 	for range 2 { // the run that links may name a temporary file
-		if path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", "echo", pkg})...)); err != nil {
+		if path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", printPath, pkg})...)); err != nil {
 			return "", err
 		}
 		path = strings.TrimSpace(path)

@@ -62,7 +62,7 @@ func (f *fake) RestoreKeyspace(_ context.Context, _ string, _ io.Reader, o clien
 func (f *fake) Revocations(context.Context) ([]catalog.Revocation, error) { return f.revoked, nil }
 func (f *fake) Revoke(_ context.Context, r catalog.Revocation) error      { return f.change(r.String()) }
 func (f *fake) SetKeyspace(_ context.Context, _, name, _ string) error    { return f.change(name) }
-func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error { return f.change("suspend") }
+func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error  { return f.change("suspend") }
 
 func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error { return f.change("open") }
 

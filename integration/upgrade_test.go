@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 )
 
 var oldBinary = flag.String("old", "", "the program of an older version; scripts/upgrade.sh builds it, and selects the tests that apply to it")
@@ -127,12 +128,18 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 		c.snapshotPastCommit(t, 0, func() {
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
+			var all sync.WaitGroup // with a node down, each group takes an election timeout, so they must overlap
 			for range 20 {
-				group, err := admin.CreateGroup(ctx, "", nil)
-				must(t, err)
-				// A node of the first release that has not applied the creation yet refuses.
-				c.eventually(t, "delete the group", func() error { return admin.DeleteGroup(ctx, group) })
+				all.Go(func() {
+					group, err := admin.CreateGroup(ctx, "", nil)
+					// A node of the first release that has not applied the creation yet refuses.
+					for err == nil && admin.DeleteGroup(ctx, group) != nil {
+						err = syncutil.Sleep(ctx, 50*time.Millisecond)
+					}
+					testenv.NoError(t, err)
+				})
 			}
+			all.Wait()
 		})
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
 )
 
 var oldBinary = flag.String("old", "", "the program of an older version; scripts/upgrade.sh builds it, and selects the tests that apply to it")
@@ -125,14 +126,18 @@ func (c *testCluster) leadInTurn(t *testing.T, writes *WriteLoad) {
 func (c *testCluster) fillMetadata(t *testing.T) {
 	t.Helper()
 	admin := c.dialAll(t).(kvStore).c
+	var running []wire.NodeID // a group with a replica at the dead node would take an election timeout
+	for _, id := range c.Running() {
+		running = append(running, wire.NodeID(id))
+	}
 	for range 2 { // the log behind the first snapshot may be kept as its tail
 		c.snapshotPastCommit(t, 0, func() {
 			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			defer cancel()
-			var all sync.WaitGroup // with a node down, each group takes an election timeout, so they must overlap
+			var all sync.WaitGroup
 			for range 20 {
 				all.Go(func() {
-					group, err := admin.CreateGroup(ctx, "", nil)
+					group, err := admin.CreateGroup(ctx, "", running)
 					// A node of the first release that has not applied the creation yet refuses.
 					for err == nil && admin.DeleteGroup(ctx, group) != nil {
 						err = syncutil.Sleep(ctx, 50*time.Millisecond)

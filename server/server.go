@@ -58,7 +58,10 @@ type Config struct {
 	Findings func() []protocol.Finding
 	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
-	// PrepareRecovery is called before `flotilla group recover` changes a group. It is meant for Shipper.PrepareRecovery, and may be nil.
+	// CompareBackup tells `flotilla cluster recover` what the backup has. Only `flotilla serve` can set it.
+	CompareBackup ops.CompareBackup
+	// PrepareRecovery is called before a group is recovered of which the backup may have more. It is meant for Shipper.PrepareRecovery,
+	// and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
 	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve` can set it.
 	Links ops.Links

@@ -1,9 +1,6 @@
 package ops
 
 import (
-	"fmt"
-	"strings"
-
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
@@ -153,81 +150,3 @@ type TrustPlan struct {
 var ForgetName = NewCommand[KeyspaceRequest, None](Op{
 	Name: "keyspace forget", Action: "forget the name of keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 })
-
-// The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
-var (
-	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
-		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
-	})
-	Recover = NewCommand[LostNodes, Recovery](Op{
-		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTimeout,
-	})
-)
-
-// LostNodes names the nodes that are permanently lost, sorted.
-type LostNodes struct{ Nodes []wire.NodeID }
-
-// NodeList writes ids as the flag --gone takes them: 1,2,3.
-func NodeList(ids []wire.NodeID) string {
-	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
-}
-
-// Recovery describes a recovery of group 0 that is planned, or Done.
-type Recovery struct {
-	Done      bool          `json:"done"`
-	Gone      []wire.NodeID `json:"gone"`
-	Survivors []wire.NodeID `json:"survivors"`
-	// Source is the node with the most up-to-date replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
-	Source   wire.NodeID `json:"source,omitzero"`
-	KeptUpTo wire.Index  `json:"kept_up_to"`
-	// NewestKeyspace is the one that was created last among those that are kept.
-	NewestKeyspace string `json:"newest_keyspace,omitzero" cut:"text"`
-	Epoch          uint64 `json:"epoch"`
-	// FirstFree is the lowest id for new groups, once the recovery is done.
-	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
-	// Finalizes says that the recovery raises the upgrade level.
-	Finalizes bool `json:"finalizes_upgrade"`
-	// Serving counts the data groups that have a quorum. WithoutQuorum lists the others, and MoreWithoutQuorum counts the overflow.
-	Serving           uint64               `json:"groups_with_majority"`
-	WithoutQuorum     []GroupWithoutQuorum `json:"without_majority,omitzero" max:"groups"`
-	MoreWithoutQuorum uint64               `json:"more_without_majority,omitzero"`
-	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
-	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
-}
-
-// The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
-var (
-	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTimeout,
-	})
-	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
-		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTimeout,
-	})
-)
-
-// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica survives.
-type LostGroup struct {
-	Group       wire.GroupID
-	AcceptEmpty bool
-}
-
-// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a quorum.
-type GroupRecovery struct {
-	Group     wire.GroupID  `json:"group"`
-	Done      bool          `json:"done"`
-	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
-	// Source has the most up-to-date replica, if one is needed and survives. Writes after the entry KeptUpTo of its log are lost.
-	Source   wire.NodeID `json:"source,omitzero"`
-	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
-	// Successor is the empty group that has taken over the shards.
-	Successor wire.GroupID `json:"successor,omitzero"`
-	// NewIncarnation says that the backup has begun another incarnation, because it may have had a later state of the group than Source.
-	NewIncarnation bool `json:"new_backup_life,omitzero"`
-}
-
-// GroupWithoutQuorum is a data group that has lost its quorum. Survivors are the remaining nodes that have a replica of it.
-type GroupWithoutQuorum struct {
-	ID        wire.GroupID  `json:"group"`
-	Keyspace  string        `json:"keyspace,omitzero" cut:"text"`
-	Survivors []wire.NodeID `json:"replicas_left,omitzero"`
-}

@@ -1,0 +1,64 @@
+package disaster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// Cluster is the connection to the survivors. A *client.Client is one. It is used concurrently.
+type Cluster interface{ ops.Sender }
+
+// Request says which nodes are lost, and which losses the operator accepts.
+type Request struct {
+	Gone   []wire.NodeID
+	DryRun bool
+	// AcceptEmpty replaces a group of kv that has no replica left, and that the backup cannot bring back, by an empty one.
+	AcceptEmpty bool
+	// WithoutBackup takes the survivors' state even if the backup has more, or cannot be read.
+	WithoutBackup bool
+	// Timeout bounds each request to the cluster. Zero means a minute.
+	Timeout time.Duration
+	// Confirm gets the plan before any change, unless there is nothing to do. Its error ends the recovery. Nil agrees.
+	Confirm func(*Result) error
+	// Backup brings back the groups of which the backup has the newest state. If it is nil, a plan with such groups is refused.
+	Backup Backup
+}
+
+// Backup restores groups from the backup. It gets only groups that come ops.FromBackup.
+type Backup interface {
+	// Check is part of the plan, and changes nothing. An error refuses the whole recovery. A group that cannot come back gets a
+	// Problem, and ops.FromNothing.
+	Check(ctx context.Context, groups []*ops.GroupRecovery) error
+	// Restore runs once group 0 is back, beside the recoveries in place. It sets Done or Problem of each group.
+	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)
+}
+
+// Result is a plan, or what has become of it. Done says that group 0 works without the lost nodes.
+type Result struct {
+	ops.Recovery
+	// Groups are those that had no quorum, and the keyspaces that only the backup knew.
+	Groups []ops.GroupRecovery `json:"groups,omitzero"`
+	// BackupError says why the backup could not be compared with the survivors.
+	BackupError string   `json:"backup_error,omitzero"`
+	Notes       []string `json:"notes,omitzero"`
+}
+
+// ErrBackupUnreadable refuses a recovery before any change, unless Request.WithoutBackup is set.
+var ErrBackupUnreadable = errors.New("the backup cannot be read, and may have writes that the survivors lack")
+
+// IncompleteError says that a recovery has run, and that some groups are not back. Each has its Problem.
+type IncompleteError struct{ Groups []ops.GroupRecovery }
+
+// Error names the first group.
+func (e *IncompleteError) Error() string {
+	first := &e.Groups[0]
+	if len(e.Groups) == 1 {
+		return fmt.Sprintf("%s is not back: %s", first.Name(), first.Problem)
+	}
+	return fmt.Sprintf("%d groups are not back, among them %s: %s", len(e.Groups), first.Name(), first.Problem)
+}

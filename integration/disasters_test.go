@@ -32,10 +32,6 @@ func TestDisasters(t *testing.T) {
 				}
 			}
 			d.writeAndBackUp(3)
-			// The backup knows when a keyspace was created only to within one of its rounds. So a round must pass between the last
-			// moment and the first restore, or an archive of that moment is reported to lack the restored keyspace.
-			d.inKeyspace("a", "put", "after", "the last moment")
-			d.awaitBackup()
 			lives := regexp.MustCompile(`"life":"([^"]*)"`).FindAllStringSubmatch(d.offline("backup", "lives", "--from", d.bucket, "-o", "json"), -1)
 			if len(lives) != 3 {
 				t.Fatalf("the bucket has the lives %v, want 3", lives)

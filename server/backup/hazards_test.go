@@ -134,6 +134,28 @@ func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
 	})
 }
 
+// The catalog can reach the backup before the first base of a new keyspace does.
+func TestKeyspaceWithoutABaseSpoilsNoEarlierMoment(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.create("a")
+		c.configure(catalog.Backup{})
+		moment, packs := time.Now(), c.files("packs/*")
+		c.wait(time.Second)
+		c.create("late")
+		c.wait(2 * shipInterval)
+		c.killAll()
+		for _, file := range c.files("packs/*") {
+			if !slices.Contains(packs, file) {
+				check(t, os.Remove(file))
+			}
+		}
+		made, err := c.reader().AssembleAt(t.Context(), moment, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
+		if err != nil || !slices.Contains(made.Lacking, "keyspace late is left out: it has no base") {
+			t.Errorf("%+v, %v", made, err)
+		}
+	})
+}
+
 // Sorting deletes the packs, so it must not pass on what it has read wrongly.
 func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

@@ -16,7 +16,8 @@ import (
 type plan struct {
 	*Reader
 	moment    Moment
-	catalog   savedCatalog
+	catalog   savedCatalog // of the moment
+	newest    savedCatalog
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
 	// lacking are the sentences for Assembled.Lacking. faults are those of them that make the archive partial.
@@ -87,7 +88,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	for _, fault := range faults {
 		p.addFault(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
 	}
-	if p.catalog = newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
+	if p.catalog, p.newest = newest, newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
 	}
 	if p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time); err != nil {
@@ -155,6 +156,9 @@ func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
 
 // findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
 // Changes to which nothing leads show a loss too, also before any audit has counted them.
+//
+// A keyspace that still waits for its first base is no loss. That holds for an earlier moment too, whose catalog may have keyspaces that
+// were created afterwards.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning("keyspace %s is left out: its backup begins after that moment", name)
@@ -162,8 +166,10 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	}
 	c, err := p.chainOf(histories)
 	hasChanges := func(l *keyspaceHistory) bool { return len(l.ofKind(kindChanges)) > 0 }
+	now, _ := p.newest.FindGroup(id)
+	waitsForBase := now.Name == name && shipped == 0 && !slices.ContainsFunc(histories, hasChanges)
 	switch {
-	case err != nil && p.moment.Time.IsZero() && shipped == 0 && !slices.ContainsFunc(histories, hasChanges):
+	case err != nil && waitsForBase:
 		p.addWarning("keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
-	s := Over(node{host, cfg.Version.Version, new(kvGroups), started}, cfg)
+	s := Over(node{host, cfg.Version.Version, new(kvGroups), started, cfg.clientSocket}, cfg)
 	s.bundle = s.newBundleSource(host)
 	s.tasks.Go(func() { started.run(s.ctx, host.Ready()) })
 	return s
@@ -29,6 +30,8 @@ type node struct {
 	version string
 	kv      *kvGroups
 	started *startCheck
+	// clientSocket is that of the Config.
+	clientSocket func() net.PacketConn
 }
 
 var _ Host = node{}

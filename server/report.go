@@ -191,7 +191,7 @@ func httpAddress(listener, peer string) string {
 
 // fetchReports implements reporter. The node acts as a client with its own certificate, because nodes of every version answer that, in any epoch.
 func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report, error) {
-	cfg, err := asClient(n.host, addrs)
+	cfg, err := n.asClient(addrs)
 	if err != nil {
 		return nil, err
 	}
@@ -199,8 +199,13 @@ func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report
 }
 
 // asClient returns the configuration with which a node dials others as a client. It has a new socket, which the client closes.
-func asClient(node *flotilla.Host, addrs []string) (client.Config, error) {
-	host, _, _ := net.SplitHostPort(node.Addr())
-	socket, err := net.ListenPacket("udp", net.JoinHostPort(host, "0"))
-	return client.Config{Endpoints: addrs, TLS: node.TLS().DialNode(protocol.ALPN, wire.NoNode), Conn: socket}, err
+func (n node) asClient(addrs []string) (cfg client.Config, err error) {
+	cfg = client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode)}
+	if n.clientSocket != nil {
+		cfg.Conn = n.clientSocket()
+		return cfg, nil
+	}
+	host, _, _ := net.SplitHostPort(n.host.Addr())
+	cfg.Conn, err = net.ListenPacket("udp", net.JoinHostPort(host, "0"))
+	return cfg, err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -79,6 +80,8 @@ type Config struct {
 	guard *guard.Guard
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
+	// clientSocket is that of a test's probe.Node, or nil. Open sets it.
+	clientSocket func() net.PacketConn
 }
 
 // Version is the answer to GET /version.

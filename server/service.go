@@ -20,6 +20,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/testutil/probe"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
 )
@@ -70,6 +71,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
+	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {
 			s.ServeClientConn(conn)
@@ -121,7 +123,7 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 			addrs = append(addrs, n.Addr)
 		}
 	}
-	cfg, err := asClient(s.Host, addrs)
+	cfg, err := node{host: s.Host, clientSocket: s.Server.cfg.clientSocket}.asClient(addrs)
 	if err != nil {
 		return err
 	}

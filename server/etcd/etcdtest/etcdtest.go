@@ -15,9 +15,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"math"
 	"net"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -28,6 +30,7 @@ import (
 	"flotilla"
 	"flotilla/internal/link"
 	"flotilla/internal/node"
+	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
@@ -64,7 +67,7 @@ type Options struct {
 	// Panics allows them. Otherwise a panic that a node has caught fails the test.
 	Panics bool
 	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
-	// Simulate always does, except for the HTTP port, whose status page asks the other nodes through a real socket.
+	// Simulate always does, except for the HTTP port.
 	Complete bool
 }
 
@@ -90,12 +93,13 @@ type Cluster struct {
 	// CA signs the certificates of the cluster "test".
 	CA *pki.Authority
 
-	t            testing.TB
-	options      Options
-	network      network
-	dir          string
-	peers, addrs map[flotilla.NodeID]string
-	nodes        map[flotilla.NodeID]*Node
+	t       testing.TB
+	options Options
+	network network
+	dir     string
+	// peers and addrs have the UDP and the etcd address of every node that has ever run. founders is the initial part of peers.
+	peers, addrs, founders map[flotilla.NodeID]string
+	nodes                  map[flotilla.NodeID]*Node
 }
 
 // Start returns a ready cluster on loopback, with the keyspace "default". It ends with the test.
@@ -115,33 +119,54 @@ func Simulate(t testing.TB, o Options) *Cluster {
 func startOn(t testing.TB, on network, o Options) *Cluster {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
+	must(t, err)
+	c := found(t, on, ca, o)
+	c.Create(etcd.DefaultKeyspace)
+	return c
+}
+
+// Beside returns another ready cluster with the network and the CA of c, and creates no keyspace in it. It can be the source of a link,
+// or replace c after a disaster: o.Host can restore a node's directory before its first start.
+func (c *Cluster) Beside(o Options) *Cluster {
+	c.t.Helper()
+	o.Complete = o.Complete || c.options.Complete
+	return found(c.t, c.network, c.CA, o)
+}
+
+// found starts the first nodes of a cluster, and waits until they are ready.
+func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
+	t.Helper()
 	c := &Cluster{
 		CA: ca, t: t, options: o, network: on, dir: t.TempDir(),
 		peers: map[flotilla.NodeID]string{}, addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Node{},
 	}
-	c.check(err)
 	sockets := map[flotilla.NodeID]net.PacketConn{}
 	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
 		sockets[id] = on.ListenUDP(t, "")
 		c.peers[id] = sockets[id].LocalAddr().String()
 	}
+	c.founders = maps.Clone(c.peers)
 	t.Cleanup(func() {
 		for id := range c.nodes {
 			c.Kill(id)
 		}
 	})
 	for id, socket := range sockets {
-		c.start(id, socket)
+		c.check(c.start(id, socket))
 	}
 	for _, n := range c.nodes {
-		select {
-		case <-n.Host.Ready():
-		case <-time.After(timeout):
-			t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
-		}
+		c.awaitReady(n)
 	}
-	c.Create(etcd.DefaultKeyspace)
 	return c
+}
+
+func (c *Cluster) awaitReady(n *Node) {
+	c.t.Helper()
+	select {
+	case <-n.Host.Ready():
+	case <-time.After(timeout):
+		c.t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
+	}
 }
 
 func (c *Cluster) check(err error) {
@@ -159,15 +184,20 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 	return loaded
 }
 
-func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
+func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
 	cfg := node.Config{EtcdListener: c.listen(c.addrs[id]), Memory: c.options.Memory, FreeSpace: c.options.FreeSpace, Bare: !c.options.Complete}
 	c.addrs[id] = cfg.EtcdListener.Addr().String()
 	cfg.Host = flotilla.Config{
-		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
+		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket,
 		Groups: 1, Heartbeat: 100 * time.Millisecond, ElectionTimeout: c.electionTimeout(), EtcdAddr: c.URL(id),
 		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
+	}
+	if c.founders[id] != "" {
+		cfg.Host.InitialCluster = c.founders
+	} else {
+		cfg.Host.Join = c.runningPeers()
 	}
 	cfg.Etcd.Plain, cfg.DialSource = !c.options.TLS, c.DialTCP
 	if cfg.Bare {
@@ -183,12 +213,41 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	if c.options.Server != nil {
 		c.options.Server(&cfg.Etcd)
 	}
-	n, err := node.Start(c.t.Context(), cfg)
-	c.check(err)
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+	defer cancel()
+	p := probe.From(ctx)
+	if c.network != (loopback{}) {
+		p.ClientSocket = func() net.PacketConn { return c.network.ListenUDP(c.t, "") }
+	}
+	n, err := node.Start(probe.With(ctx, p), cfg)
+	if err != nil {
+		return err
+	}
 	c.nodes[id] = &Node{
 		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
 		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
 	}
+	return nil
+}
+
+// Running returns the nodes that are not killed, sorted.
+func (c *Cluster) Running() []flotilla.NodeID { return slices.Sorted(maps.Keys(c.nodes)) }
+
+func (c *Cluster) runningPeers() (addrs []string) {
+	for _, id := range c.Running() {
+		addrs = append(addrs, c.peers[id])
+	}
+	return addrs
+}
+
+// Join starts a node with the next id and an empty directory, and waits until it is ready. Its replicas arrive later.
+func (c *Cluster) Join() flotilla.NodeID {
+	c.t.Helper()
+	id, socket := flotilla.NodeID(len(c.peers)+1), c.network.ListenUDP(c.t, "")
+	c.peers[id] = socket.LocalAddr().String()
+	c.check(c.start(id, socket))
+	c.awaitReady(c.nodes[id])
+	return id
 }
 
 // Node returns a node, or nil while it is killed.
@@ -202,7 +261,7 @@ func (c *Cluster) URL(id flotilla.NodeID) string {
 	return "http://" + c.addrs[id]
 }
 
-// Kill stops a node as a crash would.
+// Kill stops a node as a crash would. Unless it is restarted, it is lost for good.
 func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
 	n := c.nodes[id]
@@ -216,7 +275,13 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 // Restart starts a killed node. It does not wait until the node is ready.
 func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.t.Helper()
-	c.start(id, c.network.ListenUDP(c.t, c.peers[id]))
+	c.check(c.TryRestart(id))
+}
+
+// TryRestart is Restart for a node that may refuse to start.
+func (c *Cluster) TryRestart(id flotilla.NodeID) error {
+	c.t.Helper()
+	return c.start(id, c.network.ListenUDP(c.t, c.peers[id]))
 }
 
 // atAnyNode tries the running nodes until try succeeds.

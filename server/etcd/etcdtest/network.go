@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,7 +26,7 @@ const anyPort = "127.0.0.1:0"
 
 // network is what a cluster and its clients run on.
 type network interface {
-	// ListenUDP opens the socket of a node. addr is empty at the node's first start.
+	// ListenUDP opens the socket of a node or a client. An empty addr asks for a new port. Any goroutine may call it.
 	ListenUDP(t testing.TB, addr string) net.PacketConn
 	// Listen and Dial are those of TCP.
 	Listen(addr string) (net.Listener, error)
@@ -60,7 +62,9 @@ const (
 type simulated struct {
 	*simtcp.Network
 	udp     *quictest.Network
-	sockets int
+	sockets atomic.Int32
+	// poolsEmptied says that a native client has been configured.
+	poolsEmptied bool
 }
 
 func newSimulated(t testing.TB) *simulated {
@@ -73,8 +77,7 @@ func newSimulated(t testing.TB) *simulated {
 }
 
 func (s *simulated) ListenUDP(t testing.TB, addr string) net.PacketConn {
-	s.sockets++
-	return s.udp.Listen(t, cmp.Or(addr, fmt.Sprint("127.0.0.1:", quictest.FirstPort+s.sockets)))
+	return s.udp.Listen(t, cmp.Or(addr, fmt.Sprint("127.0.0.1:", quictest.FirstPort+s.sockets.Add(1))))
 }
 
 // Listen opens one more TCP port on the cluster's network. The caller closes it.
@@ -99,7 +102,8 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 // NativeConfig returns the configuration of a client of the native protocol at a running node of a complete cluster. It has a new
 // socket on the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
-	if c.network != (loopback{}) { // package client pools channels, which must neither enter nor leave a bubble
+	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied { // package client pools channels, which must neither enter nor leave a bubble
+		s.poolsEmptied = true
 		emptyPools := func() { runtime.GC(); runtime.GC() }
 		emptyPools()
 		c.t.Cleanup(emptyPools)
@@ -107,6 +111,19 @@ func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Con
 	conf := c.ClientTLS(rights)
 	conf.ServerName = Domain
 	return client.Config{Endpoints: []string{c.peers[id]}, TLS: conf, Conn: c.network.ListenUDP(c.t, "")}
+}
+
+// Client returns a native client with all rights, whose endpoints are the running nodes of a complete cluster. It ends with the test.
+func (c *Cluster) Client() *client.Client {
+	c.t.Helper()
+	cfg := c.NativeConfig(0, pki.AllRights())
+	cfg.Endpoints = c.runningPeers()
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+	defer cancel()
+	native, err := client.Dial(ctx, cfg)
+	c.check(err)
+	c.t.Cleanup(func() { _ = native.Close() })
+	return native
 }
 
 // HTTPClient returns a client on the cluster's network. conf is for https, and may be nil. Like curl, the client offers HTTP/1.1 and HTTP/2.
@@ -120,10 +137,18 @@ func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 }
 
 // Isolate cuts a node of a simulated cluster off from its peers. Its clients still reach it.
-func (c *Cluster) Isolate(id flotilla.NodeID) (heal func()) {
+func (c *Cluster) Isolate(id flotilla.NodeID) (heal func()) { return c.Partition(id) }
+
+// Partition cuts some nodes of a simulated cluster off from the others, but not from each other, from clients or from nodes that join
+// later. heal ends all partitions.
+func (c *Cluster) Partition(side ...flotilla.NodeID) (heal func()) {
 	udp := c.network.(*simulated).udp
-	for _, peer := range c.peers {
-		udp.Cut(c.peers[id], peer)
+	for _, id := range side {
+		for other, addr := range c.peers {
+			if !slices.Contains(side, other) {
+				udp.Cut(c.peers[id], addr)
+			}
+		}
 	}
 	return udp.Heal
 }

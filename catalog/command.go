@@ -58,6 +58,8 @@ const (
 
 	kindRaiseLevel = 36
 	kindRecover    = 37
+
+	kindSetMissing = 45
 )
 
 // readers has the function that decodes each kind.
@@ -73,7 +75,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
-	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover],
+	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindSetMissing: read[SetMissing],
 }
 
 // Change is one metadata command, a type of this package.

@@ -128,6 +128,7 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	if s.Groups[i].Until == 0 { // the temporary names of a restore were never a tenant's
 		s.rememberTenant(s.Groups[i].Name)
+		s.forgetMissing(s.Groups[i].Name)
 	}
 	s.putGroup(Group{ID: c.ID, Deleted: true})
 	return Result{Done, s.Topology.Version}

@@ -48,6 +48,8 @@ type Group struct {
 	FormerName string `max:"name" record:",optional"`
 	// Recovery is set only in group 0.
 	Recovery Recovery `record:",optional"`
+	// Missing is set only in group 0, and sorted. See View.Missing.
+	Missing []Missing `max:"missing" record:",optional"`
 }
 
 // Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed) not after Index.

@@ -51,6 +51,9 @@ const (
 	revocationMargin = 24 * 60 * 60
 	// maxFormerNames bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
 	maxFormerNames = 4096
+	// maxMissing bounds Group.Missing, and maxHint the Value of each, so that they take less than 3 MiB.
+	maxMissing = 4096
+	maxHint    = maxText
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
 	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists quantum computers has 2,000 characters.
@@ -86,5 +89,6 @@ var codec = record.Codec{Limits: record.Limits{
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxAssignments, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
 	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames,
+	"missing": maxMissing, "hint": maxHint,
 	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 )
 
@@ -54,10 +55,12 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 	}
 	id, found := s.Keyspace(c.Name)
 	old, _ := s.FindGroup(id)
-	if !found || g.Wishes.Equal(old.Wishes) {
+	successor := g
+	property.Tenant.Carry(property.OverLive, &successor, nil, &old)
+	if !found || g.Wishes.Equal(successor.Wishes) {
 		return Result{Unchanged, s.Topology.Version}
 	}
-	g.Wishes = old.Wishes
+	g.Wishes = successor.Wishes // it stays suspended until the Swap
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
 }
@@ -93,7 +96,7 @@ func (c Swap) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 	if g.Access = (Access{}); holder != 0 {
-		g.Access, g.Wishes = old.Access, old.Wishes
+		property.Tenant.Carry(property.OverLive, &g, nil, &old)
 		old.FormerName = cmp.Or(old.FormerName, c.Name)
 		s.putGroup(old.setAside(c.OldName, c.Until))
 	}

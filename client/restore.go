@@ -26,6 +26,9 @@ type RestoreOptions struct {
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
 	Renumber bool
+	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the cluster no longer knows. The keyspace
+	// then keeps the saved link. If it follows a source, it keeps its revisions too. It needs State and Replace.
+	Recover bool
 }
 
 // RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
@@ -35,7 +38,8 @@ type RestoreOptions struct {
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
-		value:      protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber}.Marshal(), from: r, to: io.Discard,
+		value:      protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber, Recover: o.Recover}.Marshal(),
+		from:       r, to: io.Discard,
 	})
 }
 

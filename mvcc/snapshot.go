@@ -62,6 +62,9 @@ func (m *Machine) Latest() (index flotilla.Index, revision int64) {
 	return flotilla.Index(v.applied), v.Revision
 }
 
+// Head returns the head of the keyspace's state from memory. It is exported for flotilla's own packages, which must not change its alarms.
+func (m *Machine) Head() state.Head { return m.view.Load().Head }
+
 type frozen struct {
 	machine *Machine
 	draft   *draft

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -46,7 +47,14 @@ func trustingText(q ops.TrustRequest) (keyspace, target string) {
 }
 
 func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, error) {
-	return ops.None{}, t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace)
+	if err := t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace); err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, t.host().Admin().SettleMissing(ctx, q.Keyspace, property.Keys)
+}
+
+func noteMissing(ctx context.Context, t *task, q ops.MissingRequest) (ops.None, error) {
+	return ops.None{}, t.host().Admin().NoteMissing(ctx, q.Keyspace, q.Missing, q.Back...)
 }
 
 func distrust(ctx context.Context, t *task) error {

@@ -103,7 +103,7 @@ func restoreKeyspace(ctx context.Context, t *task, in io.Reader) (flotilla.Impor
 	if err != nil {
 		return flotilla.Imported{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	options := flotilla.RestoreOptions{State: r.State, Quota: t.keyspace.Quota, Bump: r.Bump, Replace: r.Replace, Renumber: r.Renumber}
+	options := flotilla.RestoreOptions{State: r.State, Quota: t.keyspace.Quota, Bump: r.Bump, Replace: r.Replace, Renumber: r.Renumber, Recover: r.Recover}
 	return t.host().Admin().RestoreKeyspace(ctx, t.keyspace.Name, in, options)
 }
 

@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/tenant/carry"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -170,7 +171,8 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
-// accessFindings names the keyspaces that are suspended, and says if the node has stopped serving because it has lost contact with the cluster.
+// accessFindings names the keyspaces that are suspended, and what a restore has not brought back. It also says if the node has stopped
+// serving because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {
@@ -182,6 +184,9 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		list = append(list, emit.Finding(findings.KeyspaceSuspended,
 			"suspended: "+survey.Names("keyspace", suspended),
 			"to let the clients in again: flotilla keyspace resume NAME"))
+	}
+	for _, r := range carry.Reports(s.view()) {
+		list = append(list, emit.Finding(findings.ProtectionMissing, r.Text, r.Next))
 	}
 	if s.contact.Err() != nil {
 		list = append(list, emit.OnNode(self, findings.NodeCutOff,

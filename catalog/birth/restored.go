@@ -6,6 +6,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/carry"
 	"flotilla/raft/wire"
 )
 
@@ -20,6 +23,9 @@ type Refounding struct {
 	Epoch epoch.Epoch
 	// BumpRevision is what was added to the revision of each keyspace.
 	BumpRevision int64
+	// Standbys is the number of keyspaces that go on following a source. Missing is what the keyspaces have lost.
+	Standbys int
+	Missing  []catalog.Missing
 }
 
 // versionMargin is added to the saved versions of topology and routing. The old cluster may have gone on after the save, and
@@ -31,26 +37,29 @@ func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && v.Routing.Versio
 
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 //
-// The old cluster's nodes, their tombstones and its join tokens are dropped. Deleted groups stay deleted, because clients may
-// remember their ids.
+// Package property says what it takes from the old cluster. Deleted groups stay deleted, because clients may remember their ids.
 func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
-	return id, catalog.View{
-		Settings: r.Old.Settings, Groups: r.Groups(), Epoch: r.Epoch, EpochTerm: r.Old.EpochTerm, Applied: r.Old.Applied,
-		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent, Upgraded: r.Old.Upgraded, Finalized: r.Old.Finalized,
+	v := catalog.View{
+		Groups: r.Groups(), Epoch: r.Epoch,
 		// Both rise, for clients that remember the other ones.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
-		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin, Shards: r.Old.Routing.Shards},
+		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin},
 	}
+	property.Cluster.Carry(property.WholeCluster, &v, r.Old, nil)
+	return id, v
 }
 
 // ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
 // same list and CA. The epoch counts because nodes restored with different epochs would take each other for stale. BumpRevision
-// counts because replicas restored with different ones would differ.
+// counts because replicas restored with different ones would differ, and Standbys because version 0.4 restores those otherwise.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
 	if r.BumpRevision != 0 {
 		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpRevision))
+	}
+	if r.Standbys > 0 {
+		numbers = append(numbers, 1)
 	}
 	return r.clusterID([]byte("flotilla-refounding-2"), r.Archive[:], numbers)
 }
@@ -62,13 +71,13 @@ func (r *Refounding) Groups() []catalog.Group {
 	plan.Replication = min(int(r.Old.Replication()), len(plan.Nodes))
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
-	out[0].Access = meta.Access // the new cluster may have the same CA
-	out[0].Recovery.FirstFree = meta.Recovery.FirstFree
+	property.Cluster.Carry(property.WholeCluster, &out[0], &meta, nil)
 	for _, f := range meta.Recovery.Forks { // the ids stay skipped, but the nodes and the log are new
 		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{FirstSkipped: f.FirstSkipped, FirstFree: f.FirstFree})
 	}
-	out[0].Wishes = r.Old.Wishes()
-	out[0].Wishes.Maintenance = nil                  // it names nodes of the old cluster
+	if r.Old.Level() >= level.Version05 {
+		out[0].Missing = catalog.WithMissing(meta.Missing, slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)...)
+	}
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply
 		out[0].Wishes.ReplaceAfter = catalog.Never
 	}
@@ -79,10 +88,9 @@ func (r *Refounding) Groups() []catalog.Group {
 		case g.Deleted:
 			out = append(out, catalog.Group{ID: g.ID, Deleted: true})
 		default:
-			out = append(out, catalog.Group{
-				ID: g.ID, Kind: g.Kind, Name: g.Name, Access: g.Access, Wishes: g.Wishes, Until: g.Until, FormerName: g.FormerName,
-				Voters: plan.voters(n),
-			}.Founded())
+			restored := catalog.Group{Voters: plan.voters(n)}
+			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
+			out = append(out, restored.Founded())
 			n += plan.Replication
 		}
 	}

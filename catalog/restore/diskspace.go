@@ -1,18 +1,14 @@
 package restore
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/link/linkwire"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/tenant/filesize"
 	"flotilla/internal/util/byteio"
-	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
 
@@ -41,26 +37,6 @@ func (m *builder) writeKeyspace(to io.Writer, from io.Reader, origin wire.Member
 		r.reclaimable, r.largest = r.reclaimable+snapshot.N, max(r.largest, snapshot.N)
 	}
 	return err
-}
-
-// copyKeyspace copies a state, raises its revision by bump, and strips its link of all that would let it act on the source etcd.
-func copyKeyspace(to io.Writer, from io.Reader, bump int64) error {
-	var peeked bytes.Buffer
-	saved, err := state.NewReader(io.TeeReader(from, &peeked))
-	if err != nil && !errors.Is(err, state.ErrInvalid) {
-		return err
-	}
-	if from = io.MultiReader(&peeked, from); bump == 0 && (err != nil || saved.Head().Link == "") {
-		_, err := io.Copy(to, from)
-		return err
-	}
-	return state.Copy(to, from, func(h *state.Head) error {
-		link, err := linkwire.Read([]byte(h.Link))
-		if h.Link = string(link.Inherit().Append(nil)); err != nil || bump == 0 {
-			return err
-		}
-		return h.Bump(bump)
-	})
 }
 
 // checkSpace refuses a directory in which the node could not build its keyspaces.

@@ -11,11 +11,11 @@ import (
 
 func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 	for was, want := range map[linkwire.State]linkwire.State{
-		linkwire.Following: linkwire.Diverged, linkwire.Switching: linkwire.Diverged, linkwire.Switched: linkwire.None,
+		linkwire.Following: linkwire.Following, linkwire.Switching: linkwire.Diverged, linkwire.Switched: linkwire.None,
 	} {
 		for bump := range int64(2) {
 			var saved, restored bytes.Buffer
-			l := linkwire.Link{State: was, Attempt: 1, Unlifted: []uint64{2}, Staged: linkwire.Staged{Parts: 1}}
+			l := linkwire.Link{Source: linkwire.Source{Forward: true}, State: was, Attempt: 1, Unlifted: []uint64{2}, Staged: linkwire.Staged{Parts: 1}}
 			w := state.NewWriter(&saved, state.Head{Revision: 2, Link: string(l.Append(nil))})
 			must(t, errors.Join(w.Part(0, []byte("staged")), w.Close(), copyKeyspace(&restored, &saved, bump)))
 			hasPart := bytes.Contains(restored.Bytes(), []byte("staged"))
@@ -23,7 +23,11 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 			if err == nil {
 				l, err = linkwire.Read([]byte(r.Head().Link))
 			}
-			if err != nil || l.State != want || l.Attempt != 0 || l.Unlifted != nil || hasPart || r.Head().Revision != 2+bump {
+			revision := 2 + bump
+			if want != linkwire.None { // a standby has the revisions of its source
+				revision = 2
+			}
+			if err != nil || l.State != want || l.Forward || l.Attempt != 0 || l.Unlifted != nil || hasPart || r.Head().Revision != revision {
 				t.Errorf("%v with bump %d has become %+v: %v", was, bump, l, err)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -33,6 +34,8 @@ type Restored struct {
 	Keyspaces int
 	// Bytes of the archive were read.
 	Bytes uint64
+	// Notes says what was not carried over, such as the backup, in one sentence for each line.
+	Notes string
 }
 
 // Run creates the data directory. After an error it removes what it wrote; after a crash the next Run does. Errors:
@@ -117,6 +120,8 @@ type builder struct {
 	last        epoch.Epoch // the highest of the archive
 	bases       []birth.Base
 	spaceNeeded spaceNeeded
+	// keyspaceNotes has the names of the keyspaces to which each note applies.
+	keyspaceNotes map[string][]string
 }
 
 // build writes the parts into dir, and the catalog into building.
@@ -143,7 +148,7 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	}
 	r := Restored{
 		Identity: id, Epoch: m.plan.Epoch, From: m.src.Manifest(), Sum: m.src.Sum(), Bytes: m.src.Bytes(),
-		Nodes: len(m.cfg.Nodes), Here: len(m.bases),
+		Nodes: len(m.cfg.Nodes), Here: len(m.bases), Notes: strings.Join(m.notes(), "\n"),
 	}
 	for g := range view.Live() {
 		r.Groups++
@@ -175,10 +180,16 @@ func (m *builder) writeSnapshots(dir string, groups []catalog.Group) error {
 			return err
 		}
 		group, _ := view.FindGroup(g.Group)
+		var body io.Reader = g
+		if group.Kind == catalog.KeyspaceKind {
+			if body, err = m.noteKeyspace(&group, g); err != nil {
+				return fmt.Errorf("group %d: %w", g.Group, err)
+			}
+		}
 		if !group.Origin.Contains(m.cfg.NodeID) {
 			continue
 		}
-		if err := m.writeSnapshot(store, g, group.Origin); err != nil {
+		if err := m.writeSnapshot(store, g, body, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
 		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
@@ -186,7 +197,7 @@ func (m *builder) writeSnapshots(dir string, groups []catalog.Group) error {
 }
 
 // writeSnapshot writes one group's snapshot with the new membership.
-func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, origin wire.Membership) error {
+func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, body io.Reader, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),
 	})
@@ -194,9 +205,9 @@ func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, o
 		return err
 	}
 	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
-		err = m.writeKeyspace(w, g, origin)
+		err = m.writeKeyspace(w, body, origin)
 	} else {
-		_, err = io.Copy(w, g)
+		_, err = io.Copy(w, body)
 	}
 	if err != nil {
 		return errors.Join(err, w.Abort())

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/property"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -42,7 +43,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
-	})
+	}, property.Trust)
 }
 
 func (a *Admin) validateCA(c *x509.Certificate) error {
@@ -71,7 +72,7 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 			return nil, nil
 		}
 		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)
-	})
+	}, property.Trust)
 }
 
 // SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that accept such
@@ -82,11 +83,12 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 			return nil, nil
 		}
 		return catalog.SetOpen{ID: g.ID, Open: open}, nil
-	})
+	}, property.Open)
 }
 
 // changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open to older versions.
-func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) (catalog.Change, error)) error {
+// The properties named in settles are no longer missing afterwards.
+func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) (catalog.Change, error), settles ...string) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
 	}
@@ -96,12 +98,15 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 	}
 	g, _ := a.s.cfg.Meta.View().FindGroup(id)
 	change, err := decide(&g)
-	if err != nil || change == nil {
-		return err
+	var r catalog.Result
+	if err == nil && change != nil {
+		r, err = a.s.propose(ctx, change)
 	}
-	switch r, err := a.s.propose(ctx, change); {
-	case err != nil || !r.Outcome.Refused():
+	switch {
+	case err != nil:
 		return err
+	case change == nil || !r.Outcome.Refused():
+		return a.SettleMissing(ctx, name, settles...)
 	case r.Outcome == catalog.RefusedUnknown:
 		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	case r.Value == catalog.MaxAuthorities:

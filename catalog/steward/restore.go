@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -40,6 +41,9 @@ type RestoreOptions struct {
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
 	Renumber bool
+	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the cluster no longer knows. The keyspace
+	// then keeps the saved link. If it follows a source, it keeps its revisions too. It needs State and Replace.
+	Recover bool
 }
 
 // Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods of Admin with these names.
@@ -74,6 +78,8 @@ func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o
 		return Imported{}, err
 	case o.Quota < 0 || o.Bump < 0:
 		return Imported{}, badRequest("a quota of %d bytes, and a revision that rises by %d", o.Quota, o.Bump)
+	case o.Recover && (!o.State || !o.Replace):
+		return Imported{}, badRequest("a recovery takes a state of the keyspace, and replaces it")
 	}
 	err = a.admitName(ctx, name)
 	if o.Replace && errors.Is(err, ErrKeyspaceExists) {
@@ -131,7 +137,10 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 
 // SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
-	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
+	if err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil }); err != nil {
+		return err
+	}
+	return a.SettleMissing(ctx, "", property.Backup)
 }
 
 // derivedName returns name with a suffix, cut so that it is still a name.

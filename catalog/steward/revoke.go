@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -119,7 +120,7 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 			return nil, nil
 		}
 		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}, nil
-	})
+	}, property.Suspension, property.Terms)
 }
 
 // DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all certificates that the name has got so far.

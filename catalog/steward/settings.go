@@ -99,7 +99,10 @@ func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) e
 	if err != nil {
 		return err
 	}
-	return a.set(ctx, id, keyspaceSettings, name, value)
+	if err := a.set(ctx, id, keyspaceSettings, name, value); err != nil {
+		return err
+	}
+	return a.SettleMissing(ctx, keyspace, name)
 }
 
 func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]string {

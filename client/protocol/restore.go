@@ -12,6 +12,8 @@ type Restoring struct {
 	Revision int64
 	// Renumber is as in flotilla.RestoreOptions. A node before version 0.4 refuses it.
 	Renumber bool `record:",optional"`
+	// Recover is as in flotilla.RestoreOptions. A node before version 0.5 refuses it.
+	Recover bool `record:",optional"`
 }
 
 // Marshal returns r as a Request.Value.

@@ -8,6 +8,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
 	"flotilla/server/keyspaces"
 )
@@ -109,7 +110,8 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 	}
 	notes, err := a.Manager().Finish(ctx, id, FinishOptions{Force: q.Force})
 	if errors.Is(err, ErrNoLink) {
-		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, nil
+		err = a.Keyspaces.Host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
+		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, err
 	}
 	return ops.Finished{Notes: notes}, err
 }

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -82,7 +83,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	was := s.host.View().Backup()
 	if b.IsZero() {
 		if was.IsZero() {
-			return nil
+			return s.host.Admin().SettleMissing(ctx, "", property.Backup)
 		}
 		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()

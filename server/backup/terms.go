@@ -96,7 +96,8 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 
 // intersectAccess returns the access that admits only the clients that both a and b admit.
 func intersectAccess(a, b catalog.Access) catalog.Access {
-	both := catalog.Access{Open: a.Open && b.Open, Suspended: a.Suspended || b.Suspended}
+	both := b
+	both.Open, both.Suspended, both.Authorities = a.Open && b.Open, a.Suspended || b.Suspended, nil
 	for _, ca := range a.Authorities {
 		if slices.Contains(b.Authorities, ca) {
 			both.Authorities = append(both.Authorities, ca)

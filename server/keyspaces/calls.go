@@ -49,6 +49,8 @@ var (
 	exportChunkService = peerrpc.NewService("keyspace.export.read", recordOf[chunkRequest](), peerrpc.Bytes)
 	// progressService asks for a replica's progress. It needs no quorum.
 	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
+	// headService asks for the head of a replica. It needs no quorum. Versions before 0.5 lack it.
+	headService = peerrpc.NewService("keyspace.head", peerrpc.GroupID, recordOf[replicaHead]())
 	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
 	logEndService = peerrpc.NewService("keyspace.log-end", peerrpc.GroupID, recordOf[logEnd]())
 

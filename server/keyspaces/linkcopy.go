@@ -65,7 +65,11 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 		return flotilla.Imported{}, err
 	}
 	kept := func(l linkwire.Link) linkwire.Link {
-		return linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: clusterID, Unlifted: l.Unlifted}
+		next := linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: clusterID, Unlifted: l.Unlifted}
+		if l.Cause == linkwire.CauseInherited && l.State != linkwire.Diverged { // no operator has asked for this copy
+			next.Cause = l.Cause
+		}
+		return next
 	}
 	seal := func(ctx context.Context, successor flotilla.GroupID) error {
 		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
@@ -144,24 +148,4 @@ func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Read
 		return nil
 	})
 	return commands, fileError(err)
-}
-
-// refuseFollower keeps a restore from replacing a keyspace that follows a source, since both sides would then take writes.
-// A keyspace without a quorum cannot be asked, and may be replaced.
-func (n *Node) refuseFollower(ctx context.Context, name string) error {
-	view := n.host.View()
-	g, found := view.Keyspace(name)
-	if !found || view.Level() < level.Numbered {
-		return nil
-	}
-	if l, here := n.LocalLink(g); here && !l.Follows() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	if l, _, _ := n.ReadLink(ctx, g); !l.Follows() {
-		return nil
-	}
-	return &flotilla.Error{Code: flotilla.CodeConflict, Group: g, Detail: "the keyspace follows a source, and after a restore both would take writes: " +
-		"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`"}
 }

@@ -182,6 +182,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	exportService.Serve(host, n.serveExport)
 	staleExportService.Serve(host, n.serveStaleExport)
 	progressService.Serve(host, n.serveProgress)
+	headService.Serve(host, n.serveHead)
 	dryrun.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)

@@ -1,8 +1,6 @@
 package keyspaces
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"io"
 	"maps"
@@ -10,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla"
+	"flotilla/internal/tenant/carry"
 	"flotilla/internal/tenant/revisions"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -18,45 +16,45 @@ import (
 	"flotilla/raft/wire"
 )
 
-// copyRestored copies a saved state, and gives it the quota and the revisions that it has after a restore. liveRevision is the revision of the
-// keyspace that it replaces, or 0 if there is none or it cannot be asked.
-func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, liveRevision int64, o flotilla.RestoreOptions) (etcdfile.Summary, error) {
-	var peeked bytes.Buffer
-	saved, err := state.NewReader(io.TeeReader(r, &peeked))
+// copyRestored copies a saved state, and gives it the head and the revisions that it has after a restore.
+func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, p *restorePlan) (etcdfile.Summary, error) {
+	saved, r, err := carry.Peek(r)
 	if err != nil {
 		return etcdfile.Summary{}, err
 	}
-	r = io.MultiReader(&peeked, r)
 	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
-	// created again is different: the clients of the lost one may still remember long revisions.
-	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || revisions.FromClock(liveRevision))
-	revisionDrops := o.Renumber && revisions.Long(liveRevision)
+	// created again is different: the clients of the lost one may still remember long revisions. A recovery sets nothing back.
+	liveRevision := p.liveRevision
+	renumbers := revisions.Long(saved.Revision) && !p.Recover && (p.Renumber || revisions.FromClock(liveRevision))
+	revisionDrops := p.Renumber && revisions.Long(liveRevision)
 	if revisionDrops {
 		liveRevision = 0
 	}
-	edit := func(h *state.Head) error {
-		h.Quota = cmp.Or(o.Quota, h.Quota)
+	raise := func(h *state.Head) error {
 		switch {
 		case renumbers:
-			return h.Bump(max(o.Bump, 1))
-		case o.Replace:
-			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, o.Bump))
-		case o.Bump > 0:
-			return h.Bump(o.Bump)
+			return h.Bump(max(p.Bump, 1))
+		case p.Replace:
+			return h.Bump(max(revisions.Fresh(max(liveRevision, h.Revision), time.Now())-h.Revision, p.Bump))
+		case p.Bump > 0:
+			return h.Bump(p.Bump)
 		}
 		return nil
 	}
+	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
+		return copyState(w, r, func(h *state.Head) ([]string, error) { return n.carryHead(ctx, p, h, raise) })
+	}
 	if !renumbers {
-		summary, err := copyState(w, r, edit)
+		summary, err := rewrite(ctx, w, r)
 		if revisionDrops {
 			summary.Notes = append(summary.Notes, "the revision has fallen: restart all clients of the keyspace, or their watches stay silent")
 		}
 		return summary, err
 	}
-	return edited(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+	return rewritten(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		const add = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
 		return etcdfile.Summary{Notes: []string{add}}, renumber(w, r, n.tempFiles.dir, liveRevision)
-	}, edit)(ctx, w)
+	}, rewrite)(ctx, w)
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones. It reads the state twice, so it keeps it

@@ -13,12 +13,13 @@ import (
 	"flotilla"
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/format/property"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/carry"
 	"flotilla/internal/util/byteio"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -36,51 +37,32 @@ var _ steward.Restorer = (*Node)(nil)
 
 // RestoreKeyspace implements steward.Restorer, as do the next methods. Programs call those of Admin.
 func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o flotilla.RestoreOptions) (flotilla.Imported, error) {
-	var live mvccwire.Summary
-	if o.Replace {
-		if err := n.refuseFollower(ctx, name); err != nil {
-			return flotilla.Imported{}, err
-		}
-		live = n.summaryOf(ctx, name)
-	}
-	if !o.State {
-		o.Quota = cmp.Or(o.Quota, live.Quota)
+	plan, err := n.planRestore(ctx, name, o)
+	if err != nil {
+		return flotilla.Imported{}, err
 	}
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
-		return n.copyRestored(ctx, w, r, live.Revision, o)
+		return n.copyRestored(ctx, w, r, plan)
 	}
-	convert := n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, o.Quota)
+	produce := n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.Quota)
 	switch {
 	case o.State:
-		return n.create(ctx, name, o.Replace, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) })
+		produce = func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) }
 	case o.Replace || o.Bump > 0 || o.Renumber:
-		return n.create(ctx, name, o.Replace, rewritten(convert, rewrite))
+		produce = rewritten(produce, rewrite)
 	}
-	return n.create(ctx, name, false, convert)
+	imported, err := n.create(ctx, name, o.Replace, produce)
+	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
+		_ = n.host.Admin().SettleMissing(ctx, name, property.Link) // at worst, status reports a link that is not missing
+	}
+	return imported, err
 }
 
-// summaryOf returns the figures of a keyspace, from the most advanced replica that answers. They are zero if none does.
-func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	if id, found := n.host.View().Keyspace(name); found {
-		progress := progressService.Gather(ctx, n.host, n.membersOf(id), id)
-		if best := furthest(progress); len(best) > 0 {
-			s.Revision, s.Quota = progress[best[0]].Revision, progress[best[0]].Quota
-		}
-	}
-	return s
-}
-
-// copyState copies a state with another head, and describes the result.
-func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
+// copyState copies a state with another head, and describes the result. edit returns notes for the operator.
+func copyState(w io.Writer, r io.Reader, edit func(*state.Head) ([]string, error), added ...state.Lease) (s etcdfile.Summary, err error) {
 	counted := &byteio.CountingWriter{To: w}
-	err = state.Copy(counted, r, func(h *state.Head) error {
-		if h.Link != "" {
-			s.Notes = []string{"the original was linked to a source; this keyspace is not, and takes writes of its own"}
-		}
-		h.Retired, h.Link = false, "" // these hold for the group which had the state
-		err := edit(h)
+	err = state.Copy(counted, r, func(h *state.Head) (err error) {
+		s.Notes, err = edit(h)
 		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err
 	}, added...)
@@ -88,10 +70,13 @@ func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...
 	return s, err
 }
 
-// edited returns a producer of the state that produce writes, with another head and further leases.
+// edited returns a producer of a copy of the state that produce writes, with another head and further leases.
 func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
 	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
-		return copyState(w, r, edit, added...)
+		return copyState(w, r, func(h *state.Head) ([]string, error) {
+			carried, err := carry.Head(property.Copy, h, nil, edit)
+			return carried.Notes, err
+		}, added...)
 	})
 }
 
@@ -193,8 +178,11 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) 
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
+	original, _ := n.host.View().FindGroup(q.From)
 	return n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return writeCopy(ctx, w, machine, q.Revision)
+		s, err := writeCopy(ctx, w, machine, q.Revision)
+		s.Notes = append(s.Notes, carry.TenantNotes(property.Copy, original)...)
+		return s, err
 	})
 }
 

@@ -54,6 +54,7 @@ var (
 	PasswordsLockedOut  = warning("passwords_locked_out", "A client with only a password was refused, because its keyspace has Auth off.")
 	UnsafeForProxy      = warning("unsafe_for_proxy", "Users log in over a certificate that would be unsafe in the hands of a proxy.")
 	ReplacedKept        = warning("replaced_kept", "A restore has replaced a keyspace whose quorum could not be told of it.")
+	ProtectionMissing   = warning("protection_missing", "A restore has not brought back the backup, a link, or a keyspace's access or settings.")
 	MemoryShare         = warning("memory_share", "A keyspace has used up its own share of a node's memory budget.")
 	LeasesOverflow      = warning("leases_overflow", "A node has more leases than it can time in memory.", "FlotillaLeasesOverflow")
 	AuditFailing        = warning("audit_failing", "A node cannot write its audit log.")

@@ -19,7 +19,7 @@ const (
 )
 
 // limits are the names that the tags of a command's records may use. The values are those of the client protocol.
-var limits = record.Limits{"text": 512, "nodes": 128, "groups": 20_002, "replicas": 64}
+var limits = record.Limits{"text": 512, "nodes": 128, "groups": 20_002, "replicas": 64, "properties": 64, "name": 63, "hint": 512}
 
 var (
 	strict   = record.Codec{Limits: limits}

@@ -5,6 +5,7 @@
 //   - A keyspace that replaces a live one keeps the trust and the settings of that one, which are newer.
 //   - A keyspace whose name is free gets its saved ones. Revocations are applied before the data arrives, then whatever restricts
 //     access, and last whatever widens it. Nothing widens it unless the caller has confirmed that.
+//   - What it should get and does not is recorded in the catalog, so that status reports it. Package property has the rules.
 package restore
 
 import (
@@ -18,6 +19,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/carry"
 	"flotilla/server/backup"
 )
 
@@ -75,10 +78,13 @@ func Keyspace(ctx context.Context, c Cluster, q Request) (r Result, err error) {
 		q.Options.Bump = max(q.Options.Bump, bump)
 	}
 	if err = a.prepare(ctx, &q); err == nil {
+		a.announce(ctx)
 		r.Imported, err = c.RestoreKeyspace(ctx, q.Name, q.Data(), q.Options)
 	}
 	if err == nil {
 		a.finish(ctx)
+	} else if !errors.Is(err, client.ErrOutcomeUnknown) {
+		a.withdraw(ctx)
 	}
 	r.Applied, r.Withheld, r.Notes = a.applied, a.withheld, a.notes()
 	return r, err
@@ -101,7 +107,7 @@ func (a *applier) liveRevision(ctx context.Context) int64 {
 // their revocations.
 func (a *applier) prepare(ctx context.Context, q *Request) error {
 	if !q.Options.Replace {
-		return q.Confirm(false)
+		return a.prepareCopy(ctx, q)
 	}
 	err := a.call(ctx, func(ctx context.Context) error { _, err := a.cluster.KeyspaceSettings(ctx, a.name); return err })
 	if err == nil {
@@ -109,11 +115,15 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	} else if !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
-	if err := q.Confirm(false); err != nil || q.Source.terms == nil || q.DataOnly {
+	if q.DataOnly {
+		return a.prepareCopy(ctx, q)
+	}
+	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
 		return err
 	}
 	terms, err := q.Source.terms(ctx)
 	if backup.IsUnsound(err) { // the data is of use without them
+		a.unreadable = true
 		a.withheld = append(a.withheld, fmt.Sprintf("any trust, settings and revocations: %v", err))
 		return nil
 	} else if err != nil {
@@ -123,4 +133,17 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		a.denied = q.ConfirmAccess(terms)
 	}
 	return a.revoke(ctx)
+}
+
+// prepareCopy is prepare for a keyspace that gets none of the saved terms. It reads them only to say what is left out.
+func (a *applier) prepareCopy(ctx context.Context, q *Request) error {
+	if err := q.Confirm(false); err != nil || q.Source.terms == nil {
+		return err
+	}
+	if terms, err := q.Source.terms(ctx); err != nil {
+		a.warnings = append(a.warnings, "not carried over from the original: any "+property.Terms)
+	} else {
+		a.warnings = append(a.warnings, carry.TenantNotes(property.Copy, groupOf(terms))...)
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -30,6 +32,9 @@ type fake struct {
 	bump     int64
 	terms    backup.Terms
 	termsErr error
+	// missing is what is recorded now, and missingAtData what was when the data arrived.
+	missing       []catalog.Missing
+	missingAtData []string
 }
 
 func (f *fake) change(what string) error {
@@ -39,7 +44,31 @@ func (f *fake) change(what string) error {
 	return nil
 }
 
-func (f *fake) Command(context.Context, string, []byte) ([]byte, error) {
+// settle ends the record of a property that is set, as a cluster does.
+func (f *fake) settle(name string, err error) error {
+	if err == nil {
+		f.missing = slices.DeleteFunc(f.missing, func(m catalog.Missing) bool { return m.Name == name })
+	}
+	return err
+}
+
+func (f *fake) missingNames() (names []string) {
+	for _, m := range f.missing {
+		names = append(names, m.Name)
+	}
+	return names
+}
+
+func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, error) {
+	if name == ops.NoteMissing.Name {
+		q, err := ops.NoteMissing.DecodeRequest(request)
+		for _, back := range q.Back {
+			err = f.settle(back, err)
+		}
+		f.missing = catalog.WithMissing(f.missing, q.Missing...)
+		reply, _ := ops.NoteMissing.EncodeReply(ops.None{})
+		return reply, err
+	}
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }
 
@@ -55,19 +84,30 @@ func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, err
 }
 
 func (f *fake) RestoreKeyspace(_ context.Context, _ string, _ io.Reader, o client.RestoreOptions) (client.Imported, error) {
-	f.bump = o.Bump
+	f.bump, f.missingAtData = o.Bump, f.missingNames()
 	return client.Imported{}, f.change("data")
 }
 
 func (f *fake) Revocations(context.Context) ([]catalog.Revocation, error) { return f.revoked, nil }
 func (f *fake) Revoke(_ context.Context, r catalog.Revocation) error      { return f.change(r.String()) }
-func (f *fake) SetKeyspace(_ context.Context, _, name, _ string) error    { return f.change(name) }
-func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error  { return f.change("suspend") }
 
-func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error { return f.change("open") }
+func (f *fake) SetKeyspace(_ context.Context, _, name, value string) error {
+	if value == "" {
+		return errors.New("no such setting")
+	}
+	return f.settle(name, f.change(name))
+}
+
+func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error {
+	return f.settle(property.Suspension, f.change("suspend"))
+}
+
+func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error {
+	return f.settle(property.Open, f.change("open"))
+}
 
 func (f *fake) TrustAuthorities(context.Context, string, ...*x509.Certificate) error {
-	return f.change("trust")
+	return f.settle(property.Trust, f.change("trust"))
 }
 
 func (f *fake) Terms(context.Context, string, wire.GroupID) (backup.Terms, error) {
@@ -155,6 +195,48 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		r, err := Keyspace(t.Context(), f, q)
 		if got := strings.Join(f.changes, " "); got != c.changes || len(r.Withheld) != c.withheld || (err != nil) != c.fails {
 			t.Errorf("%s: changed %q, want %q; withheld %q; error %v", name, got, c.changes, r.Withheld, err)
+		}
+	}
+}
+
+func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
+	ca, err := pki.CreateCA("tenant")
+	if err != nil {
+		t.Fatal(err)
+	}
+	terms := backup.Terms{
+		Access: catalog.Access{Open: true, Suspended: true, Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}},
+		Wishes: catalog.Wishes{AuditWrites: true, Replication: 5, ReadReplicas: 1, LeaderZones: []string{"z"}, HistoryRevisions: 9},
+	}
+	var all []string
+	for _, p := range property.Tenant {
+		if p.Rules[property.FreeName] == property.Saved && len(p.Fields) > 0 && strings.HasPrefix(p.Fields[0], "Group.") {
+			all = append(all, p.Name)
+		}
+	}
+	for name, c := range map[string]struct {
+		arrange         func(*fake, *Request)
+		atData, missing []string
+		note            string
+	}{
+		"all comes back":      {func(*fake, *Request) {}, all, nil, "replication=5"},
+		"a setting fails":     {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not given back: replication=5"},
+		"suspending fails":    {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
+		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
+		"a damaged catalog":   {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, []string{property.Terms}, []string{property.Terms}, "any trust"},
+		"a copy":              {func(_ *fake, q *Request) { q.Options.Replace = false }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"data only":           {func(_ *fake, q *Request) { q.DataOnly = true }, nil, nil, "original: " + strings.Join(all, ", ")},
+		"access declined": {
+			func(_ *fake, q *Request) { q.ConfirmAccess = func(backup.Terms) error { return errors.New("no") } }, all[:len(all)-2], nil, "certificate: no",
+		},
+	} {
+		f := &fake{terms: terms}
+		q := f.request()
+		c.arrange(f, &q)
+		r, _ := Keyspace(t.Context(), f, q)
+		if !slices.Equal(f.missingAtData, slices.Sorted(slices.Values(c.atData))) || !slices.Equal(f.missingNames(), c.missing) ||
+			!strings.Contains(strings.Join(r.Notes, "\n"), c.note) {
+			t.Errorf("%s: missing with the data %q, in the end %q; notes %q", name, f.missingAtData, f.missingNames(), r.Notes)
 		}
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/retention"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -41,10 +41,15 @@ type applier struct {
 	terms backup.Terms
 	// applied and withheld say what was done, and what was not and why.
 	applied, withheld []string
-	// warnings say what the restored trust does to the clients of other keyspaces.
+	// warnings are further notes, such as what the restored trust does to the clients of other keyspaces.
 	warnings []string
 	// denied is the reason why access must not be widened, or nil.
 	denied error
+	// unreadable says that the keyspace should get its saved terms, and that they cannot be read.
+	unreadable bool
+	// announced is what was recorded as missing before the data arrived, unless unrecorded says why it was not.
+	announced  []catalog.Missing
+	unrecorded error
 }
 
 func (a *applier) call(ctx context.Context, request func(context.Context) error) error {
@@ -105,35 +110,111 @@ func (a *applier) concerns(r catalog.Revocation) bool {
 	return r.Node == wire.NoNode
 }
 
-// finish applies the rest once the keyspace is there: first what restricts or records access, and last what widens it.
-func (a *applier) finish(ctx context.Context) {
-	access, wishes := a.terms.Access, a.terms.Wishes
-	suspend := func(ctx context.Context) error { return a.cluster.SetKeyspaceSuspended(ctx, a.name, true) }
-	if access.Suspended && a.apply(ctx, "its suspension", suspend) != nil {
-		a.denied = errors.New("the keyspace should be suspended, and is not")
-	}
-	set := func(wanted bool, name, value string) {
-		if wanted { // a failure is recorded in withheld
-			_ = a.apply(ctx, name+"="+value, func(ctx context.Context) error { return a.cluster.SetKeyspace(ctx, a.name, name, value) })
-		}
-	}
-	set(wishes.AuditWrites, "audit-writes", "on")
-	history, own := retention.Stored(wishes)
-	set(own, "compaction", history.String())
-	set(wishes.Replication > 0, "replication", fmt.Sprint(wishes.Replication))
-	set(wishes.ReadReplicas > 0, "read-replicas", fmt.Sprint(wishes.ReadReplicas))
-	set(len(wishes.LeaderZones) > 0, "leader-zones", strings.Join(wishes.LeaderZones, ","))
-	for _, der := range access.Authorities {
-		authority, err := x509.ParseCertificate([]byte(der))
-		if err != nil {
-			a.withheld = append(a.withheld, fmt.Sprintf("trust in the authority %.8x: %v", der.Fingerprint(), err))
+// item is one request that gives back a property, or a part of it.
+type item struct {
+	property, value string
+	// what describes it in the result.
+	what string
+	// widens says that it lets clients in.
+	widens  bool
+	request func(context.Context) error
+}
+
+// items returns the requests that give back the saved properties, in the order of their table.
+func (a *applier) items() (items []item) {
+	saved := groupOf(a.terms)
+	for _, p := range property.Tenant {
+		if p.Rules[property.FreeName] != property.Saved || p.Value(&saved) == "" {
 			continue
 		}
-		a.widen(ctx, fmt.Sprintf("trust in the authority %.8x, %q", der.Fingerprint(), authority.Subject.String()),
-			func(ctx context.Context) error { return a.trustAgain(ctx, authority) })
+		switch p.Name {
+		case property.Suspension:
+			items = append(items, item{property: p.Name, what: "its suspension", request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceSuspended(ctx, a.name, true)
+			}})
+		case property.Trust:
+			for _, der := range saved.Access.Authorities {
+				items = append(items, a.trustItem(der))
+			}
+		case property.Open:
+			items = append(items, item{property: p.Name, what: "access without a certificate", widens: true, request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)
+			}})
+		default:
+			value := steward.SettingOf(saved.Wishes, p.Name)
+			items = append(items, item{property: p.Name, value: value, what: p.Name + "=" + value, request: func(ctx context.Context) error {
+				return a.cluster.SetKeyspace(ctx, a.name, p.Name, value)
+			}})
+		}
 	}
-	if access.Open {
-		a.widen(ctx, "access without a certificate", func(ctx context.Context) error { return a.cluster.SetKeyspaceOpen(ctx, a.name, true) })
+	return items
+}
+
+func groupOf(t backup.Terms) catalog.Group { return catalog.Group{Access: t.Access, Wishes: t.Wishes} }
+
+func (a *applier) trustItem(der catalog.Authority) item {
+	it := item{property: property.Trust, what: fmt.Sprintf("trust in the authority %.8x", der.Fingerprint()), widens: true}
+	authority, err := x509.ParseCertificate([]byte(der))
+	if it.request = func(context.Context) error { return err }; err == nil {
+		it.what += fmt.Sprintf(", %q", authority.Subject.String())
+		it.request = func(ctx context.Context) error { return a.trustAgain(ctx, authority) }
+	}
+	return it
+}
+
+// announce records all that is to be given back as missing, before the data arrives. So status reports it if the restore is interrupted.
+func (a *applier) announce(ctx context.Context) {
+	var missing []catalog.Missing
+	if a.unreadable {
+		missing = append(missing, catalog.Missing{Name: property.Terms})
+	}
+	for _, it := range a.items() {
+		if !it.widens || a.denied == nil {
+			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
+		}
+	}
+	if a.announced = missing; len(missing) > 0 {
+		a.unrecorded = a.record(ctx, missing)
+	}
+}
+
+// record replaces what announce has recorded.
+func (a *applier) record(ctx context.Context, missing []catalog.Missing) error {
+	q := ops.MissingRequest{Keyspace: a.name, Missing: missing}
+	for _, m := range a.announced {
+		q.Back = append(q.Back, m.Name)
+	}
+	return a.call(ctx, func(ctx context.Context) error { _, err := ops.NoteMissing.Call(ctx, a.cluster, q); return err })
+}
+
+// withdraw takes back what announce has recorded, after the cluster has refused the data.
+func (a *applier) withdraw(ctx context.Context) {
+	if len(a.announced) > 0 && a.unrecorded == nil {
+		_ = a.record(ctx, nil) // status shows the records only while a keyspace has the name
+	}
+}
+
+// finish gives the properties back once the keyspace is there. Setting one ends its record, so only failures stay missing.
+func (a *applier) finish(ctx context.Context) {
+	failed := map[string]bool{property.Terms: a.unreadable}
+	for _, it := range a.items() {
+		if it.widens && a.denied != nil {
+			it.request = func(context.Context) error { return a.denied }
+		}
+		if a.apply(ctx, it.what, it.request) == nil {
+			continue
+		}
+		if failed[it.property] = true; it.property == property.Suspension {
+			a.denied = errors.New("the keyspace should be suspended, and is not")
+		}
+	}
+	missing := slices.DeleteFunc(slices.Clone(a.announced), func(m catalog.Missing) bool { return !failed[m.Name] })
+	if len(missing) == 0 {
+		return
+	}
+	// The trust in one CA has ended the record for all of them.
+	if err := a.record(ctx, missing); err != nil && a.unrecorded != nil {
+		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not given back: %v", err))
 	}
 }
 
@@ -154,14 +235,6 @@ func (a *applier) trustAgain(ctx context.Context, ca *x509.Certificate) error {
 	}
 	a.warnings = append(a.warnings, plan.Warnings...)
 	return nil
-}
-
-// widen applies an item that lets clients in, unless that is denied.
-func (a *applier) widen(ctx context.Context, what string, request func(context.Context) error) {
-	if a.denied != nil {
-		request = func(context.Context) error { return a.denied }
-	}
-	_ = a.apply(ctx, what, request) // a failure is recorded in withheld
 }
 
 func (a *applier) notes() (notes []string) {

@@ -67,6 +67,8 @@ var table = [Top + 1]additions{
 	},
 	Version05: {
 		release: "0.5", summary: "no new features",
-		formats: map[string]uint64{"catalog": 7},
+		commands: []string{"SetMissing"},
+		fields:   []string{"Group.Missing"},
+		formats:  map[string]uint64{"catalog": 7},
 	},
 }

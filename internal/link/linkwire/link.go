@@ -16,7 +16,7 @@ const (
 	maxReason   = 400
 )
 
-// The causes of divergence that are found without asking the source.
+// The causes of divergence that are found without asking the source. A link that follows may have CauseInherited too.
 const (
 	CauseReplay    = "replay"    // an event of the source does not fit the copy
 	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
@@ -90,15 +90,24 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
 // Inherit returns what becomes of l in a cluster that is restored from a snapshot. The original may still run, or may have switched
-// since. So the result has no attempt with which to fence or unfence the source, and takes no writes unless l did.
+// since. So the result has no attempt with which to fence or unfence the source, forwards nothing to it, and takes no writes unless l did.
 func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
 	}
-	return Link{
-		Source: l.Source, State: Diverged, ClusterID: l.ClusterID, Since: l.Since, Cause: CauseInherited,
-		Reason: "the cluster was restored from a snapshot in which this keyspace had not switched, so it is not known which side has the latest writes",
+	next := Link{Source: l.Source, State: l.State, ClusterID: l.ClusterID, AuthRevision: l.AuthRevision, Since: l.Since, Cause: CauseInherited, Reason: l.Reason}
+	if next.Forward = false; l.State == Switching {
+		next.State = Diverged
+		next.Reason = "the cluster was restored from a snapshot in which this keyspace was switching, so it is not known which side has the latest writes"
 	}
+	return next
+}
+
+// Recovered returns what becomes of l in a group that takes the place of a lost one in the same cluster. As after any change of leader,
+// the new group aborts a switch that was under way. Staged parts are sent again, and no other copy is about to take the name.
+func (l Link) Recovered() Link {
+	l.Successor, l.Staged = 0, Staged{}
+	return l
 }
 
 // The fields of a Source.

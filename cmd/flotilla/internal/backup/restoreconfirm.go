@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/carry"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 )
@@ -96,11 +96,9 @@ func effectOfRestore(saved *state.Head) connect.Effect {
 // peekHead returns the head of the state in r, and a reader of the whole state. The head is nil if the state is not valid, which
 // the cluster will report.
 func peekHead(r io.Reader) (head *state.Head, whole io.Reader, _ error) {
-	var seen bytes.Buffer
-	if saved, err := state.NewReader(io.TeeReader(r, &seen)); err == nil {
-		head = new(saved.Head())
-	} else if !errors.Is(err, state.ErrInvalid) {
-		return nil, nil, err
+	saved, whole, err := carry.Peek(r)
+	if errors.Is(err, state.ErrInvalid) {
+		return nil, whole, nil
 	}
-	return head, io.MultiReader(&seen, r), nil
+	return &saved, whole, err
 }

@@ -58,6 +58,9 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		if r.Keyspaces > 0 && revisions.Long(cfg.BumpRevision+1) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}
+		if r.Notes != "" {
+			sh.PrintNotes(strings.Split(r.Notes, "\n"))
+		}
 		if strings.HasSuffix(r.From.Program, partialSuffix) {
 			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}

@@ -1,0 +1,51 @@
+package steward
+
+import (
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/property"
+	"flotilla/raft/wire"
+)
+
+// NoteMissing records that a restore has not brought back some properties of a keyspace, or of the cluster if the name is empty.
+// Status reports them until they are set. It first removes the records of the properties named in back. It needs upgrade level 5,
+// and is exported for flotilla's own packages, as are the next two functions.
+func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []catalog.Missing, back ...string) error {
+	if err := catalog.CheckKeyspaceName(keyspace); err != nil && keyspace != "" {
+		return badRequest("%v", err)
+	}
+	var change catalog.SetMissing
+	for _, m := range missing {
+		if p := property.Of(keyspace).Find(m.Name); p == nil || p.Back == "" {
+			return badRequest("%.64q is no property that can be missing", m.Name)
+		}
+		m.Keyspace = keyspace
+		change.Missing = catalog.WithMissing(change.Missing, m)
+	}
+	for _, name := range back {
+		change.Back = catalog.WithMissing(change.Back, catalog.Missing{Keyspace: keyspace, Name: name})
+	}
+	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return change, nil })
+}
+
+// SettleMissing is called after an operator has set the named properties, even to the values that they had. They are then no longer
+// missing. If none was, nothing is proposed.
+func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...string) error {
+	meta, _ := a.s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
+	if !slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool { return m.Keyspace == keyspace && slices.Contains(names, m.Name) }) {
+		return nil
+	}
+	return a.NoteMissing(ctx, keyspace, nil, names...)
+}
+
+// SettingOf returns the value that Admin.SetKeyspace takes to give a keyspace the setting name as it is in w. It is empty if
+// there is no such setting.
+func SettingOf(w catalog.Wishes, name string) string {
+	s, found := keyspaceSettings[name]
+	if !found {
+		return ""
+	}
+	return s.show(&catalog.View{}, &catalog.Group{ID: wire.MetadataGroup + 1, Wishes: w})
+}

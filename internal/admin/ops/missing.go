@@ -1,0 +1,18 @@
+package ops
+
+import (
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+)
+
+// NoteMissing records what a restore has not brought back, so that status reports it.
+var NoteMissing = NewCommand[MissingRequest, None](Op{
+	Name: "keyspace missing", Action: "record what is missing of keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+})
+
+// MissingRequest has the arguments of steward.Admin.NoteMissing.
+type MissingRequest struct {
+	Keyspace string            `max:"text"`
+	Missing  []catalog.Missing `max:"properties"`
+	Back     []string          `max:"properties"`
+}

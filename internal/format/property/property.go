@@ -1,0 +1,156 @@
+// Package property defines what makes up a tenant and a cluster besides their keys, and what each path of recovery does to each part.
+//
+// table.go names every field of the catalog and of a keyspace's head. The paths copy fields only through Table.Carry, and announce
+// what Table.Dropped returns. To add a field, give it a row there: a test in internal/tenant/carry fails until it has one.
+// docs/reference/properties.md is generated from the table.
+//
+// Fields are found by name, so that package catalog can use the table too.
+package property
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Path is a way in which a keyspace or a cluster comes back.
+type Path int
+
+// The paths.
+const (
+	// InPlace recovers a group from its surviving replicas.
+	InPlace Path = iota
+	// FromBackup recovers a keyspace that has lost its quorum from its latest state in the backup.
+	FromBackup
+	// OverLive restores a saved state in the place of a keyspace that exists.
+	OverLive
+	// FreeName restores a keyspace under its own name, which no keyspace has.
+	FreeName
+	// Copy makes a keyspace beside the original, as `keyspace copy`, `import` and `restore --as` do.
+	Copy
+	// WholeCluster makes a new cluster from an archive.
+	WholeCluster
+
+	// Paths is their number.
+	Paths
+)
+
+// Rule says where a path takes a property from.
+type Rule int
+
+// The rules. Zero is no rule.
+const (
+	// Live leaves the property as it is in the running cluster.
+	Live Rule = iota + 1
+	// Saved takes it from the state that is restored or copied.
+	Saved
+	// Newest is Live if the keyspace exists, and otherwise Saved.
+	Newest
+	// Dropped leaves it unset.
+	Dropped
+	// Adjusted has the path's own code derive it, as Property.Remark says.
+	Adjusted
+	// Own has the path make it anew.
+	Own
+)
+
+// Rules has the rule of each Path.
+type Rules [Paths]Rule
+
+// Property is one part of a tenant or a cluster.
+type Property struct {
+	// Name is what messages call it. That of a setting is the setting's name.
+	Name string
+	// Fields hold it. Each is the name of a type, and the path of a field in it.
+	Fields []string
+	Rules  Rules
+	// Bookkeeping marks what no operator has chosen. A change of it is not announced.
+	Bookkeeping bool
+	// Back is the command that brings the property back, and Dismiss the one that says it is not wanted. NAME stands for the
+	// keyspace. A property that has them is a finding while it is missing.
+	Back, Dismiss string
+	// Remark explains the rules in the reference.
+	Remark string
+}
+
+// Table is Tenant or Cluster.
+type Table []*Property
+
+// Find returns the property with that name, or nil.
+func (t Table) Find(name string) *Property {
+	if i := slices.IndexFunc(t, func(p *Property) bool { return p.Name == name }); i >= 0 {
+		return t[i]
+	}
+	return nil
+}
+
+// Carry sets the fields of to by the rules of a path. All three arguments point to structs of one type. saved and live may be nil,
+// and the fields that would come from them then stay as they are. So do those whose rule is Adjusted or Own.
+func (t Table) Carry(path Path, to, saved, live any) {
+	for _, p := range t {
+		for _, name := range p.Fields {
+			target := field(to, name)
+			if !target.IsValid() {
+				continue
+			}
+			from, rule := field(live, name), p.Rules[path]
+			switch {
+			case rule == Dropped:
+				from = reflect.Zero(target.Type())
+			case rule == Saved, rule == Newest && !from.IsValid():
+				from = field(saved, name)
+			case rule != Live && rule != Newest:
+				continue
+			}
+			if from.IsValid() {
+				target.Set(from)
+			}
+		}
+	}
+}
+
+// Dropped returns the properties that an operator has set in the given structs, and that a path leaves unset.
+func (t Table) Dropped(path Path, structs ...any) (dropped Table) {
+	for _, p := range t {
+		if p.Rules[path] == Dropped && !p.Bookkeeping && p.Value(structs...) != "" {
+			dropped = append(dropped, p)
+		}
+	}
+	return dropped
+}
+
+// Names returns the names of the properties, with commas between them.
+func (t Table) Names() string {
+	var names []string
+	for _, p := range t {
+		names = append(names, p.Name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// Value returns the fields of p that are set in the given structs, as a text that is only good for comparing. It is empty if none is set.
+func (p *Property) Value(structs ...any) string {
+	var set []string
+	for _, s := range structs {
+		for _, name := range p.Fields {
+			if f := field(s, name); f.IsValid() && !f.IsZero() && (f.Kind() != reflect.Slice || f.Len() > 0) {
+				set = append(set, fmt.Sprintf("%s=%v", name[strings.LastIndex(name, ".")+1:], f))
+			}
+		}
+	}
+	return strings.Join(set, " ")
+}
+
+// field returns the named field of the struct that pointer points to. It is not valid if pointer is nil or of another type.
+func field(pointer any, name string) reflect.Value {
+	v := reflect.Indirect(reflect.ValueOf(pointer))
+	root, path, _ := strings.Cut(name, ".")
+	if !v.IsValid() || v.Type().Name() != root {
+		return reflect.Value{}
+	}
+	for step := range strings.SplitSeq(path, ".") {
+		v = v.FieldByName(step)
+	}
+	return v
+}

@@ -1,0 +1,161 @@
+package property
+
+// The names of the properties that code refers to.
+const (
+	Keys        = "keys"
+	Terms       = "access and settings"
+	Quota       = "quota"
+	Alarms      = "alarms"
+	Link        = "link"
+	Suspension  = "suspension"
+	Trust       = "trusted CAs"
+	Open        = "open access"
+	Backup      = "backup"
+	Zones       = "zones of nodes"
+	Tokens      = "join tokens"
+	Revocations = "revocations"
+)
+
+// The rules that several properties share, in the order InPlace, FromBackup, OverLive, FreeName, Copy, WholeCluster.
+var (
+	// withTheData holds for what is part of a keyspace's state.
+	withTheData = Rules{Live, Saved, Saved, Saved, Saved, Saved}
+	// withTheName holds for what the catalog has of a tenant. The commands Swap and PrepareSwap of group 0 apply its rule for
+	// OverLive, so that rule must never change for a field that a release has.
+	withTheName = Rules{Live, Newest, Live, Saved, Dropped, Saved}
+	// withTheCluster holds for what the catalog has of the cluster.
+	withTheCluster = Rules{Live, Live, Live, Live, Live, Saved}
+	// notInANewCluster holds for what belongs to one set of machines.
+	notInANewCluster = Rules{Live, Live, Live, Live, Live, Dropped}
+	madeAnew         = Rules{Own, Own, Own, Own, Own, Own}
+)
+
+// setting returns the property of a keyspace's setting, which has the value unset by default.
+func setting(name, unset string, fields ...string) *Property {
+	set := "flotilla keyspace set NAME " + name + " "
+	return &Property{Name: name, Fields: fields, Rules: withTheName, Back: set + "VALUE", Dismiss: set + unset}
+}
+
+// Tenant has the properties of a keyspace, and of any other data group. A restore gives those of the catalog back in this order:
+// first what restricts or records access, and last what widens it.
+var Tenant = Table{
+	{
+		Name: Keys, Rules: withTheData, Back: "flotilla keyspace restore NAME", Dismiss: "flotilla keyspace forget NAME",
+		Remark: "with their leases",
+	},
+	{
+		Name: "revision", Fields: []string{"Head.Revision", "Head.Compacted"}, Bookkeeping: true,
+		Rules:  Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
+		Remark: "It [rises](backup.md#revisions-after-a-restore), and the history is compacted there. A copy and a keyspace that follows a source keep theirs",
+	},
+	{Name: "sequence of leases", Fields: []string{"Head.Stamp"}, Rules: withTheData, Bookkeeping: true},
+	{
+		Name: Quota, Fields: []string{"Head.Quota"}, Rules: withTheData,
+		Remark: "`--quota` overrides it. A snapshot of etcd has none, and gets that of the keyspace which it replaces",
+	},
+	{Name: "users and roles", Fields: []string{"Head.Auth.Revision", "Head.Auth.Enabled", "Head.Auth.EnabledAt"}, Rules: withTheData},
+	{
+		Name: Alarms, Fields: []string{"Head.Alarms"}, Rules: Rules{Live, Saved, Adjusted, Saved, Saved, Saved},
+		Remark: "A restore adds the [fence](follow.md) of the keyspace which it replaces. A raised revision clears `NOSPACE`. A snapshot of etcd brings none",
+	},
+	{
+		Name: Link, Fields: []string{"Head.Link"}, Rules: Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
+		Back:    "only if the source has all writes, delete the keyspace and run flotilla keyspace follow NAME --from VALUE",
+		Dismiss: "flotilla keyspace finish NAME",
+		Remark:  "See [standbys](#standbys)",
+	},
+	{Name: "retirement", Fields: []string{"Head.Retired"}, Rules: Rules{Live, Dropped, Dropped, Dropped, Dropped, Saved}, Bookkeeping: true},
+	{
+		Name: Terms, Rules: withTheName, Back: "set them by hand, then flotilla keyspace resume NAME", Dismiss: "flotilla keyspace resume NAME",
+		Remark: "stands for the rows below if the saved catalog cannot be read. `--data-only` drops them",
+	},
+	{
+		Name: Suspension, Fields: []string{"Group.Access.Suspended"}, Rules: withTheName,
+		Back: "flotilla keyspace suspend NAME", Dismiss: "flotilla keyspace resume NAME",
+	},
+	setting("audit-writes", "off", "Group.Wishes.AuditWrites"),
+	setting("compaction", "default", "Group.Wishes.HistorySeconds", "Group.Wishes.HistoryRevisions"),
+	setting("replication", "default", "Group.Wishes.Replication"),
+	setting("read-replicas", "0", "Group.Wishes.ReadReplicas"),
+	setting("leader-zones", "default", "Group.Wishes.LeaderZones"),
+	{
+		Name: Trust, Fields: []string{"Group.Access.Authorities"}, Rules: withTheName,
+		Back: "flotilla keyspace trust NAME FILE", Dismiss: "flotilla keyspace distrust NAME all",
+		Remark: "A free name gets them [only if you confirm](backup.md#trust-and-settings)",
+	},
+	{
+		Name: Open, Fields: []string{"Group.Access.Open"}, Rules: withTheName,
+		Back: "flotilla keyspace open NAME", Dismiss: "flotilla keyspace close NAME", Remark: "likewise",
+	},
+	{
+		Name: "identity", Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
+		Rules: Rules{Live, Own, Own, Own, Own, Saved}, Bookkeeping: true, Remark: "the group's number, from which etcd's cluster id derives",
+	},
+	{
+		Name: "placement", Rules: madeAnew, Bookkeeping: true, Fields: []string{
+			"Group.Voters", "Group.Learners", "Group.Leader", "Group.Origin", "Group.Members", "Group.Since", "Group.Lost", "Group.Left", "Group.Spreading",
+		},
+	},
+}
+
+// Cluster has the properties of a cluster. Their fields of a Group are those of group 0.
+var Cluster = Table{
+	{
+		Name: Backup, Rules: notInANewCluster, Back: "flotilla backup configure --to VALUE", Dismiss: "flotilla backup stop",
+		Fields: []string{
+			"Group.Backup.To", "Group.Backup.Endpoint", "Group.Backup.Region", "Group.Backup.Credentials", "Group.Backup.Recipients",
+			"Group.Backup.KeepSeconds", "Group.Backup.EverySeconds",
+		},
+		Remark: "The restore may be a drill, whose nodes must not write to the real cluster's bucket",
+	},
+	{Name: "history of the backup", Fields: []string{"Group.Backup.Series", "Group.Backup.Life"}, Rules: Rules{Own, Own, Live, Live, Live, Dropped}, Bookkeeping: true},
+	{
+		Name: Revocations, Fields: []string{"Group.Access.Revoked"}, Rules: Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
+		Remark: "A free name brings back those that could concern it, before its data. If that fails, nothing is restored",
+	},
+	{Name: "names of deleted keyspaces", Fields: []string{"Group.Access.Former"}, Rules: withTheCluster, Bookkeeping: true},
+	{Name: "replication", Fields: []string{"Group.Wishes.Replication", "View.Settings.Replication"}, Rules: withTheCluster},
+	{Name: "leader-zones", Fields: []string{"Group.Wishes.LeaderZones"}, Rules: withTheCluster},
+	{Name: "compaction", Fields: []string{"Group.Wishes.HistorySeconds", "Group.Wishes.HistoryRevisions"}, Rules: withTheCluster},
+	{Name: "replace-after", Fields: []string{"Group.Wishes.ReplaceAfter"}, Rules: withTheCluster},
+	{Name: "balance", Fields: []string{"Group.Wishes.CountOnly"}, Rules: withTheCluster},
+	{Name: "maintenance", Fields: []string{"Group.Wishes.Maintenance"}, Rules: notInANewCluster, Remark: "It names nodes of the old cluster"},
+	{
+		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true, Remark: "A recovery removes those that are gone",
+		Fields: []string{
+			"View.Topology.Nodes", "Node.ID", "Node.Addr", "Node.HTTP", "Node.Generation", "Node.State", "Node.Version", "Node.Upgraded",
+			"Node.BornUpgraded", "Node.TopLevel",
+		},
+	},
+	{Name: Zones, Fields: []string{"Node.Zone"}, Rules: notInANewCluster, Remark: "Each new node brings its own with `--zone`"},
+	{Name: Tokens, Fields: []string{"View.Tokens"}, Rules: Rules{Dropped, Live, Live, Live, Live, Dropped}, Remark: "One may have been spent"},
+	{
+		Name: "upgrade level", Fields: []string{"View.Upgraded", "View.Finalized"}, Rules: Rules{Adjusted, Live, Live, Live, Live, Saved},
+		Remark: "A recovery may raise it, and its plan says so",
+	},
+	{Name: "shards of kv", Fields: []string{"View.Settings.Groups", "View.Routing.Shards"}, Rules: withTheCluster, Bookkeeping: true},
+	{
+		Name: "missing protections", Fields: []string{"Group.Missing"}, Rules: Rules{Live, Adjusted, Adjusted, Adjusted, Live, Adjusted}, Bookkeeping: true,
+		Remark: "A restore keeps them, and adds [what it could not carry over](#what-is-missing)",
+	},
+	{
+		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true, Remark: "No group's number is given out twice",
+		Fields: []string{"View.Spent", "View.UsesKeyspaces", "View.EpochTerm", "View.Applied", "Group.Recovery.FirstFree"},
+	},
+	{
+		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true, Remark: "A restored cluster has another id. Epochs and versions only rise",
+		Fields: []string{
+			"View.Format", "View.Born", "View.Identity.ClusterID", "View.Identity.ClusterName", "View.Identity.NodeID", "View.Identity.Generation",
+			"View.Incarnation", "View.Topology.Version", "View.Routing.Version", "View.Epoch", "View.Groups", "View.Names", "View.Imports",
+			"Group.Recovery.Index", "Group.Recovery.Epoch", "Group.Recovery.Gone", "Group.Recovery.Forks",
+		},
+	},
+}
+
+// Of returns the table for a keyspace, or that of the cluster if the name is empty.
+func Of(keyspace string) Table {
+	if keyspace == "" {
+		return Cluster
+	}
+	return Tenant
+}

@@ -1,0 +1,98 @@
+package carry
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/property"
+)
+
+const (
+	// maxNamed is how many keyspaces a sentence names.
+	maxNamed = 5
+	// maxKeyBytes is the length up to which advice spells out the public keys of a backup.
+	maxKeyBytes = 200
+)
+
+// ClusterMissing returns the protections of the cluster v that a path drops.
+func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Missing) {
+	for _, p := range property.Cluster.Dropped(path, partsOf(v)...) {
+		if p.Back != "" {
+			missing = append(missing, catalog.Missing{Name: p.Name, Value: hint(p, v)})
+		}
+	}
+	return missing
+}
+
+// hint returns the value with which an operator brings back a property of the cluster v.
+func hint(p *property.Property, v *catalog.View) string {
+	if p.Name != property.Backup {
+		return ""
+	}
+	b := v.Backup()
+	keys := strings.Join(b.Recipients, ",")
+	if len(keys) > maxKeyBytes { // without the flag, the advice would lead to a backup that is not encrypted
+		keys = "KEYS"
+	}
+	text := fmt.Sprintf("%s --keep %v --every %v", b.To, time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second)
+	for _, flag := range [][2]string{{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys}} {
+		if flag[1] != "" {
+			text += " --" + flag[0] + " " + flag[1]
+		}
+	}
+	return text
+}
+
+func withValue(command, value string) string {
+	return strings.Replace(command, "VALUE", cmp.Or(value, "VALUE"), 1)
+}
+
+// Report says that one property is missing, and what to do about it.
+type Report struct{ Text, Next string }
+
+// Reports has a Report for each property that the cluster or any of its keyspaces is missing.
+func Reports(v *catalog.View) (reports []Report) {
+	tenants := map[string][]catalog.Missing{}
+	for _, m := range v.Missing() {
+		if m.Keyspace != "" {
+			tenants[m.Name] = append(tenants[m.Name], m)
+		} else if p := property.Cluster.Find(m.Name); p != nil {
+			reports = append(reports, report(p, "the cluster", m))
+		}
+	}
+	for _, p := range property.Tenant {
+		var names []string
+		for _, m := range tenants[p.Name] {
+			names = append(names, m.Keyspace)
+		}
+		if len(names) == 1 {
+			reports = append(reports, report(p, Keyspaces(names), tenants[p.Name][0]))
+		} else if len(names) > 1 {
+			reports = append(reports, report(p, Keyspaces(names), catalog.Missing{Keyspace: "NAME"}))
+		}
+	}
+	return reports
+}
+
+func report(p *property.Property, whose string, m catalog.Missing) Report {
+	text := fmt.Sprintf("missing since a restore: the %s of %s", p.Name, whose)
+	if m.Value != "" && !strings.Contains(p.Back, "VALUE") {
+		text += ": " + m.Value
+	}
+	next := fmt.Sprintf("to get it back: %s; to do without: %s", p.Back, p.Dismiss)
+	return Report{text, withValue(strings.ReplaceAll(next, "NAME", m.Keyspace), m.Value)}
+}
+
+// Keyspaces names the first few of some keyspaces, and counts the rest.
+func Keyspaces(names []string) string {
+	switch {
+	case len(names) == 1:
+		return "keyspace " + names[0]
+	case len(names) > maxNamed:
+		return fmt.Sprintf("keyspaces %s and %d more", strings.Join(names[:maxNamed], ", "), len(names)-maxNamed)
+	}
+	return "keyspaces " + strings.Join(names, ", ")
+}

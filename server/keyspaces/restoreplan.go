@@ -1,0 +1,135 @@
+package keyspaces
+
+import (
+	"cmp"
+	"context"
+	"sync"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/carry"
+	"flotilla/mvcc/state"
+)
+
+// restorePlan is a restore with its path, and with what is known of the keyspace that it replaces.
+type restorePlan struct {
+	flotilla.RestoreOptions
+	name string
+	path property.Path
+	// live is the head of that keyspace, and nil if there is none or no replica has told it. Likewise, liveRevision may be 0.
+	live         *state.Head
+	liveRevision int64
+	// notedLink says that the restore has recorded the link as missing.
+	notedLink bool
+}
+
+// planRestore refuses to replace a keyspace that follows a source, since both sides would then take writes.
+func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreOptions) (*restorePlan, error) {
+	p := &restorePlan{RestoreOptions: o, name: name, path: property.Copy}
+	id, exists := n.host.View().Keyspace(name)
+	switch {
+	case o.Recover:
+		p.path = property.FromBackup
+	case o.Replace && exists:
+		p.path = property.OverLive
+	case o.Replace:
+		p.path = property.FreeName
+	}
+	if !o.Replace || !exists {
+		return p, nil
+	}
+	progress, head := n.askReplicas(ctx, id)
+	if p.liveRevision = progress.Revision; !o.State {
+		p.Quota = cmp.Or(o.Quota, progress.Quota)
+	}
+	if o.Recover { // the replicas that are left are older than the saved state
+		return p, nil
+	}
+	p.live = head
+	follows, err := n.followsAsKnown(ctx, id, head)
+	if err != nil && progress.Index > 0 {
+		return nil, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: err, Detail: "the keyspace may follow a source, and its replicas " +
+			"do not say: upgrade their nodes, or restore under another name"}
+	} else if follows {
+		return nil, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Detail: "the keyspace follows a source, and after a restore both would take writes: " +
+			"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`; " +
+			"if it has lost its quorum, `flotilla cluster recover` brings it back with its link"}
+	}
+	return p, nil
+}
+
+// replicaHead is the encoded state.Head of a replica, after the command at Index.
+type replicaHead struct {
+	Index flotilla.Index
+	Head  []byte
+}
+
+func (n *Node) serveHead(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaHead, error) {
+	machine, err := n.localMachine(ctx, id)
+	if err != nil {
+		return replicaHead{}, err
+	}
+	index, _ := machine.Latest()
+	return replicaHead{index, machine.Head().Append(nil)}, nil
+}
+
+// askReplicas returns the progress and the head of the most advanced replica that answers. It needs no quorum. The head is nil if
+// no replica that has applied anything tells it.
+func (n *Node) askReplicas(ctx context.Context, id flotilla.GroupID) (best replicaProgress, head *state.Head) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	members := n.membersOf(id)
+	var asking sync.WaitGroup
+	asking.Go(func() {
+		defer n.guard.Recover(guard.NoGroup, "a restore", nil)
+		var newest flotilla.Index
+		for _, r := range headService.Gather(ctx, n.host, members, id) {
+			if h, err := state.ReadHead(r.Head); err == nil && r.Index > newest {
+				head, newest = &h, r.Index
+			}
+		}
+	})
+	progress := progressService.Gather(ctx, n.host, members, id)
+	if nodes := furthest(progress); len(nodes) > 0 {
+		best = progress[nodes[0]]
+	}
+	asking.Wait()
+	return best, head
+}
+
+// followsAsKnown reports whether the keyspace with that head follows a source. Without a head it asks any replica, because those of
+// version 0.4 tell their link but not their head.
+func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *state.Head) (bool, error) {
+	if head != nil {
+		l, err := linkwire.Read([]byte(head.Link))
+		return l.Follows(), err
+	}
+	if n.host.View().Level() < level.Numbered {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	l, _, err := linkIn(n.host.Group(id).QueryStale(ctx, linkwire.InfoQuery()))
+	return l.Follows(), err
+}
+
+// carryHead gives a saved head what the restore's path carries over. If the tenant loses its link by that, status says so before
+// the keyspace can take a write.
+func (n *Node) carryHead(ctx context.Context, p *restorePlan, h *state.Head, raise func(*state.Head) error) ([]string, error) {
+	if h.Quota = cmp.Or(p.Quota, h.Quota); p.live != nil && p.Quota != 0 {
+		p.live.Quota = p.Quota // a change that was asked for needs no note
+	}
+	carried, err := carry.Head(p.path, h, p.live, raise)
+	if p.path == property.OverLive && p.live == nil {
+		carried.Notes = append(carried.Notes, "no replica of the replaced keyspace has said whether it had a link or a fence; if it had, they are gone")
+	}
+	if err == nil && carried.LostSource != "" && n.host.View().Level() >= level.Version05 {
+		err = n.host.Admin().NoteMissing(ctx, p.name, []catalog.Missing{{Name: property.Link, Value: carried.LostSource}})
+		p.notedLink = true
+	}
+	return carried.Notes, err
+}

@@ -93,6 +93,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	}
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	h.handleRefusal(e)
+	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {
 		syncutil.Notify(h.peerConnected)
 		h.addrCache.PeerConnected()

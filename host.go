@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/rollcall"
 	"flotilla/internal/format/level"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/guard"
@@ -56,35 +57,34 @@ type Host struct {
 	tls            *pki.Source
 	addrChange     *birth.Move // nil unless this start has a new list of addresses
 
-	guard          *guard.Guard
-	keyspaces      hooks.Storage // what Config.EtcdFiles offers; never nil
-	catalog        *catalog.Catalog
-	catalogForLog  atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
-	starts         *starts.File
-	meta           *metadata
-	fence          *epoch.Holder
-	store          *logstore.Store
-	snapshotFiles  *snapshotstream.Store
-	courier        *courier.Courier
-	snapshotStore  *snapshotstream.Shelf // the snapshot store as the engine and exports use it
-	transport      *quictransport.Transport
-	calls          *peerrpc.Exchange
-	addrCache      *peeraddr.Keeper
-	etcdPeers      []etcdPeer    // as stored at the start
-	peerConnected  chan struct{} // wakes keepEtcdPeers
-	removalReports birth.Verdict // counts the peers that say that this node was removed
-	engine         *multiraft.Engine
-	steward        *steward.Steward
-	changed        *multiraft.Feed // the replicas that the reconciler must check again
-	scrub          *scrub.Scrubber
-	checker        *hashcheck.Checker
-	restores       *machinestate.RestoreNotes
-	repairer       *repair.Repairer
-	catalogSync    *catalogsync.Syncer
-	directory      *repair.Directory
-	bursts         eventlog.Bursts
-	events         syncutil.Topic[Event]
-	views          syncutil.Topic[*catalog.View]
+	guard         *guard.Guard
+	keyspaces     hooks.Storage // what Config.EtcdFiles offers; never nil
+	catalog       *catalog.Catalog
+	catalogForLog atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
+	starts        *starts.File
+	meta          *metadata
+	fence         *epoch.Holder
+	store         *logstore.Store
+	snapshotFiles *snapshotstream.Store
+	courier       *courier.Courier
+	snapshotStore *snapshotstream.Shelf // the snapshot store as the engine and exports use it
+	transport     *quictransport.Transport
+	calls         *peerrpc.Exchange
+	addrCache     *peeraddr.Keeper
+	etcdPeers     []etcdPeer    // as stored at the start
+	peerConnected chan struct{} // wakes keepEtcdPeers
+	engine        *multiraft.Engine
+	steward       *steward.Steward
+	changed       *multiraft.Feed // the replicas that the reconciler must check again
+	scrub         *scrub.Scrubber
+	checker       *hashcheck.Checker
+	restores      *machinestate.RestoreNotes
+	repairer      *repair.Repairer
+	catalogSync   *catalogsync.Syncer
+	directory     *repair.Directory
+	bursts        eventlog.Bursts
+	events        syncutil.Topic[Event]
+	views         syncutil.Topic[*catalog.View]
 
 	// ctx is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	ctx, health  context.Context
@@ -101,6 +101,17 @@ type Host struct {
 	initialStates sync.Map
 	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
 	alertLog *slog.Logger
+
+	// firstStart is set if this start has founded or joined the cluster. Any other asks the peers first, and sets started afterwards.
+	firstStart bool
+	started    atomic.Bool
+	presence   *rollcall.Presence
+	// answers awaits the peers that are asked, and told those to which a refusal is passed on.
+	answers, told rollcall.Roll
+	// removalReports counts the peers that say that this node was removed.
+	removalReports    birth.Verdict
+	lastRemovalReport atomic.Pointer[quictransport.Event]
+	stayOutOnce       sync.Once
 
 	abandonOnce sync.Once
 	// nextGeneration is the generation that replaces this data directory if it is lost. All attempts name the same, so that they count as one.
@@ -170,7 +181,7 @@ func (h *Host) WaitReady(ctx context.Context) error {
 // node is neither closing nor failed. If group 0 has no leader but another group has, it is enough to have caught up with the peers
 // in reach. A node that rebuilds replicas serves before it is ready.
 func (h *Host) Serving() bool {
-	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.isAway()
 }
 
 // hasServed reports whether the node has begun to serve since Open.
@@ -259,7 +270,7 @@ func steps() []step {
 		},
 		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
-		{name: "founding", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
+		{name: "membership", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "empty a superseded directory", open: (*Host).startOver},
 		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
@@ -272,7 +283,7 @@ func steps() []step {
 		{name: "record of starts", open: (*Host).openStarts, close: (*Host).closeStarts, kill: func(*Host, ctx) error { return nil }},
 		{
 			name: "transport", open: (*Host).openTransport,
-			close: func(h *Host, c ctx) error { return h.transport.Close(c) },
+			close: (*Host).closeTransport,
 			kill:  func(h *Host, _ ctx) error { h.transport.Kill(); return nil },
 		},
 		{name: "calls", open: (*Host).openCalls},
@@ -335,6 +346,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 func (h *Host) expose(p *probe.Node) {
 	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
 	p.ScrubPass, p.ResetKey, p.Quarantine, p.FetchFailed = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.FetchFailed
+	p.Paused = h.presence.Lapse
 }
 
 func closeConn(c net.PacketConn) error {
@@ -370,7 +382,7 @@ func (h *Host) nextIncarnation(context.Context) (err error) {
 }
 
 func (h *Host) openTransport(ctx context.Context) (err error) {
-	h.meta = &metadata{host: h}
+	h.meta, h.presence = &metadata{host: h}, h.newPresence()
 	resetKey, err := h.resetKey()
 	if err != nil {
 		return err
@@ -454,14 +466,35 @@ func (h *Host) startUp(context.Context) error {
 	h.meta.dialPeers()
 	stewardCtx, stopSteward := context.WithCancel(h.ctx)
 	h.stopSteward = stopSteward
-	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
-		h.quarantineAll(why)
-	}
 	h.began = time.Now()
-	h.engine.Start()
+	asks := !h.firstStart && len(h.members()) > 0
+	if asks {
+		h.beginAsking()
+	}
 	if err := h.transport.Start(inbound{h.engine, h}); err != nil {
 		return err
 	}
+	h.tasks.Go(func() { h.addrCache.Run(h.ctx, h.calls, h.transport.Peers) })
+	if asks {
+		h.tasks.Go(func() { h.startWork(stewardCtx) })
+	} else {
+		h.startWork(stewardCtx)
+	}
+	return nil
+}
+
+// startWork starts the replicas and all background work, once the peers have answered. If they have refused the node, its replicas
+// are out of service by then.
+func (h *Host) startWork(stewardCtx context.Context) {
+	if h.finishAsking(); h.ctx.Err() != nil {
+		return
+	}
+	if why := h.starts.Err(); why != nil { // before a group with a single voter can elect it
+		h.quarantineAll(why)
+	}
+	h.started.Store(true)
+	h.engine.Start()
+	h.tasks.Go(h.watchPauses)
 	h.tasks.Go(h.watch)
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardCtx) })
@@ -481,11 +514,9 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
 	h.tasks.Go(h.watchSplitBrain)
 	h.tasks.Go(h.watchInitialStates)
-	h.tasks.Go(func() { h.addrCache.Run(h.ctx, h.calls, h.transport.Peers) })
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)
 	}
-	return nil
 }
 
 // Close stops the node gracefully. It refuses new work, then hands over leaderships and finishes pending requests until ctx ends.

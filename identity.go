@@ -85,6 +85,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 		}
 		return h.checkInitialCluster()
 	}
+	h.firstStart = true
 	if err := h.checkNoKeyspaces(); err != nil {
 		return err
 	}
@@ -115,9 +116,10 @@ const bootstrapReminder = 5 * time.Second
 // correctFirstStart is the advice for nodes that bootstrapped with different lists or CAs, from which a cluster's id is derived.
 const correctFirstStart = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
 
-// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes.
+// HandleMessages keeps Raft messages from the engine while the node waits for listed nodes, or has yet to ask its peers after a
+// pause. After a start they wait in the engine, which does not run yet.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
-	if !in.host.bootstrapping.Load() {
+	if h := in.host; !h.bootstrapping.Load() && !(h.started.Load() && h.isAway()) {
 		in.Engine.HandleMessages(from, msgs)
 	}
 }

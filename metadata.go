@@ -75,7 +75,7 @@ func (m *metadata) onChange(before *catalog.View) {
 		m.host.views.Publish(now)
 	}
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
-		m.host.fail(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
+		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
 	if now.Level() != before.Level() && before.AnyRegistered() {
 		m.host.logLevel("the cluster's upgrade level rose")

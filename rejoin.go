@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
 	"flotilla/internal/cluster/recovery"
@@ -66,8 +65,7 @@ func (h *Host) openStarts(context.Context) (err error) {
 		Self: h.identity.NodeID, Addr: h.cfg.Listen, ElectionTimeout: h.cfg.ElectionTimeout, Starts: h.starts, View: h.catalog.View,
 		Node: rejoiner{h}, Log: h.log,
 	}
-	isPeer := func(n catalog.Node) bool { return n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved }
-	if why := h.starts.Err(); why != nil && !slices.ContainsFunc(h.catalog.View().Topology.Nodes, isPeer) {
+	if why := h.starts.Err(); why != nil && len(h.members()) == 0 {
 		return errors.Join(why, &UnsafeError{
 			What: "no other node has what is missing",
 			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there", starts.FileName),
@@ -103,16 +101,8 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	switch self := h.identity.NodeID; { // one peer's report is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.abandonDirectory(birth.RefusedGeneration(self))
-	case e.Said() == quictransport.ReasonShutOut:
-		// Here one member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
-		if n, known := h.meta.View().Topology.Find(e.Peer); known && n.State != catalog.NodeRemoved {
-			h.fail(fmt.Errorf("node %d says that group 0 was recovered without node %d: %w", e.Peer, self, ErrRemoved))
-		}
-	case e.Said() == quictransport.ReasonRemoved:
-		h.removalReports.Note(e.Peer)
-		if h.removalReports.Reached(self, h.meta.View()) {
-			h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
-		}
+	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:
+		h.handleBan(e)
 	default:
 		h.directory.HandleEvent(e)
 	}

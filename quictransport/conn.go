@@ -85,8 +85,8 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // run opens the lanes, waits for the peer's preface, and stays until the connection has ended and everything it
 // started is joined.
 func (c *conn) run() {
-	if c.t.isShutOut(c.peer) {
-		// It gets no preface. If this node's disk is newer than the recovery, it would refuse that, and never learn why it is refused.
+	if c.t.ban(c.peer) != nil {
+		// It gets no preface. If this node's disk is newer than the ban, it would refuse that, and never learn why it is refused.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.

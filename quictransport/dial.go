@@ -37,6 +37,28 @@ func (p *peer) stop() {
 	}
 }
 
+// Redial closes the connections to all peers, and for the time of Limits.Silence dials each without waiting for it to dial. A node
+// calls it to learn whether its peers still accept it: one that does not will never dial. It may be called before Start.
+func (t *Transport) Redial() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.urgentUntil = time.Now().Add(t.limits.Silence)
+	for _, p := range t.peers {
+		p.stop()
+		p.disconnect(&CloseError{Reason: ReasonSilence, Text: "this node was paused"})
+		if t.handler != nil && !t.closing {
+			p.start()
+		}
+	}
+}
+
+// waitsForPeer reports whether the peer is given the time to dial first.
+func (p *peer) waitsForPeer() bool {
+	p.t.mu.Lock()
+	defer p.t.mu.Unlock()
+	return p.t.cfg.Self > p.id && !time.Now().Before(p.t.urgentUntil)
+}
+
 // keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other after dialTimeout.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
@@ -60,12 +82,15 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if backoff > 0 {
 			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
 		}
-		if p.t.cfg.Self > p.id && sleep(ctx, wake, time.After(dialTimeout)) {
+		if p.waitsForPeer() && sleep(ctx, wake, time.After(dialTimeout)) {
 			continue
 		}
-		c, err := p.dial(ctx, addr)
+		c, err := p.dialUnlessConnected(ctx, addr)
 		if ctx.Err() != nil {
 			return // the code that cancelled ctx also ends the peer's connections
+		}
+		if errors.Is(err, errConnected) {
+			continue
 		}
 		if err == nil {
 			select {
@@ -112,6 +137,27 @@ func (p *peer) recordFailure(err error) bool {
 	defer p.t.mu.Unlock()
 	p.lastErr = err
 	return p.t.shouldReportLocked(p.id, err)
+}
+
+// errConnected says that an attempt was given up, because the peer has connected by itself.
+var errConnected = errors.New("the peer has connected")
+
+// dialUnlessConnected is dial until the peer connects. A second connection could replace that one, and fail the requests on it.
+func (p *peer) dialUnlessConnected(ctx context.Context, addr string) (*conn, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	p.t.mu.Lock()
+	connected := p.conn != nil
+	p.cancelDial = cancel
+	p.t.mu.Unlock()
+	if connected {
+		return nil, errConnected
+	}
+	c, err := p.dial(ctx, addr)
+	if err != nil && errors.Is(context.Cause(ctx), errConnected) {
+		return nil, errConnected
+	}
+	return c, err
 }
 
 // dial makes one attempt. On success the peer is authenticated and the exchange of prefaces has begun.

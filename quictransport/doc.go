@@ -19,7 +19,8 @@
 //
 //   - The API: transport.go, config.go, limits.go, event.go, stats.go, reason.go (why a connection ended), close.go.
 //   - Connecting: dial.go, accept.go, ratemeter.go (of handshakes), peers.go (one connection per peer), conn.go, join.go (new nodes).
-//   - Checking a peer: generation.go (its data directory), starts.go (reverted or cloned directories), fence.go (epochs).
+//   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go (reverted or cloned directories),
+//     fence.go (epochs).
 //   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request), snapshot.go, receive.go, write.go.
 //   - Liveness: clock.go, deadpeer.go and icmp_*.go (closed ports), tail.go (fast loss recovery).
 //   - Warnings: errorthrottle.go (repeated errors), buffer*.go (small UDP buffers).

@@ -27,6 +27,8 @@ type peer struct {
 	wake    chan struct{}
 	cancel  context.CancelFunc
 	lastErr error
+	// cancelDial ends the latest attempt to dial. It is nil before the first.
+	cancelDial context.CancelCauseFunc
 	// hello is the preface of the latest connection in use, nil before the first.
 	hello *framing.Preface
 }
@@ -72,47 +74,11 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	return nil
 }
 
-// RemovePeer forgets a node. Its current and future connections are closed with ReasonRemoved.
-func (t *Transport) RemovePeer(id wire.NodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.removed) < maxRemoved {
-		t.removed[id] = true
-	}
-	p := t.peers[id]
-	if p == nil {
-		return
-	}
-	p.addr = ""
-	p.stop()
+// disconnect closes all connections of the peer; the transport's mutex is held.
+func (p *peer) disconnect(why *CloseError) {
 	for _, c := range p.conns {
-		c.fail(ReasonRemoved, fmt.Sprintf("node %d was removed from the cluster", id))
+		c.fail(why.Reason, why.Text)
 	}
-	t.forgetIfUnusedLocked(p)
-}
-
-const shutOutText = "group 0 was recovered without that node"
-
-// ShutOut bans nodes: it adds to those whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
-func (t *Transport) ShutOut(ids []wire.NodeID) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, id := range ids {
-		if !slices.Contains(t.shutOut, id) {
-			t.shutOut = append(t.shutOut, id)
-		}
-		if p := t.peers[id]; p != nil {
-			for _, c := range p.conns {
-				c.fail(ReasonShutOut, shutOutText)
-			}
-		}
-	}
-}
-
-func (t *Transport) isShutOut(id wire.NodeID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Contains(t.shutOut, id)
 }
 
 // Peers returns what is known of every peer, by id.
@@ -235,6 +201,9 @@ func (t *Transport) establish(c *conn) error {
 	}
 	p.conn, p.lastErr, c.establishedAt = c, nil, time.Now()
 	p.hello = c.hello
+	if p.cancelDial != nil {
+		p.cancelDial(errConnected)
+	}
 	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr()) // a node dials from the socket that it listens on
 	c.markAlive()
 	t.counters.connected.Add(1)
@@ -251,13 +220,11 @@ func (t *Transport) validate(c *conn) error {
 }
 
 func (t *Transport) validateLocked(c *conn) error {
-	switch {
-	case t.closing:
+	if t.closing {
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
-	case slices.Contains(t.shutOut, c.peer):
-		return &CloseError{Reason: ReasonShutOut, Text: shutOutText}
-	case t.removed[c.peer]:
-		return &CloseError{Reason: ReasonRemoved, Text: fmt.Sprintf("node %d was removed from the cluster", c.peer)}
+	}
+	if ban := t.banLocked(c.peer); ban != nil {
+		return ban
 	}
 	if old := t.peers[c.peer].conn; old != nil {
 		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {

@@ -128,8 +128,9 @@ func (c *conn) identify(p *framing.Preface) error {
 		return &CloseError{Reason: ReasonWrongCluster, Text: fmt.Sprintf("cluster %s, this is %s", p.Cluster, t.cfg.Cluster)}
 	case p.Node != c.peer:
 		return &CloseError{Reason: ReasonIdentity, Text: fmt.Sprintf("preface of node %d, certificate of node %d", p.Node, c.peer)}
-	case t.isShutOut(c.peer):
-		return &CloseError{Reason: ReasonShutOut, Text: shutOutText}
+	}
+	if ban := t.ban(c.peer); ban != nil { // before the other refusals, after which the peer would go on
+		return ban
 	}
 	if _, ok := p.Versions.Negotiate(t.preface.Versions); !ok {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf("wire versions %d to %d, this node speaks %d to %d",

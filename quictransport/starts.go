@@ -30,9 +30,7 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	t.withdrawn = &CloseError{Reason: ReasonReverted, Text: why}
 	for _, p := range t.peers {
 		p.stop()
-		for _, c := range p.conns {
-			c.fail(ReasonReverted, why)
-		}
+		p.disconnect(t.withdrawn)
 	}
 	return t.dialed
 }

@@ -59,6 +59,8 @@ type Transport struct {
 	streams        map[*Stream]struct{} // of snapshots
 	notifications  []peerNotification
 	closeErr       error
+	// urgentUntil is until when every peer is dialled at once: see Redial.
+	urgentUntil time.Time
 	// withdrawn is the answer to every peer after Withdraw, nil before.
 	withdrawn *CloseError
 }

@@ -1,6 +1,7 @@
 package birth
 
 import (
+	"slices"
 	"sync"
 
 	"flotilla/catalog"
@@ -32,4 +33,23 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 		}
 	}
 	return 2*refusing > others
+}
+
+// Unopposed reports whether some node refuses self, while self and the peers that accept it are no majority of the voters of group 0
+// in v. Nodes that were removed together accept each other, so the refusals alone may never reach a majority.
+func (d *Verdict) Unopposed(self wire.NodeID, v *catalog.View, accepting []wire.NodeID) bool {
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	voters, opposing := meta.Members.Voters, 0
+	if len(voters) == 0 { // no leader has reported them yet
+		voters = meta.Voters
+	}
+	for _, id := range voters {
+		if id == self || slices.Contains(accepting, id) {
+			opposing++
+		}
+	}
+	for range d.by.Range {
+		return 2*opposing <= len(voters)
+	}
+	return false
 }

@@ -6,39 +6,91 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
-// splitFile records a split brain: the directory has bootstrapped a cluster in the place of a member of another one.
-// Its text names the peer that reported it.
+// splitFile keeps a directory from serving beside the real cluster: it has bootstrapped a cluster in the place of a member of another
+// one, or its cluster has gone on without it. The text names the peer that reported it.
 const splitFile = "split"
+
+// The text of a Refusal ends with one of these. Release 0.4 does not know them, but refuses the directory too, and quotes the text.
+const (
+	shutOutSuffix = " (which has shut it out)"
+	removedSuffix = " (which has removed it)"
+)
 
 // MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster. It returns the *UnsafeError
 // that CheckSplit gives from then on.
 func MarkSplit(dir string, peer wire.NodeID, addr string) error {
-	reporter := fmt.Sprintf("node %d at %s", peer, addr)
-	return errors.Join(splitError(dir, reporter), fileutil.WriteAtomic(filepath.Join(dir, splitFile), []byte(reporter)))
+	text := reporterText(peer, addr)
+	return errors.Join(splitError(dir, text), writeSplit(dir, text))
 }
 
-// CheckSplit refuses a directory that MarkSplit has marked. Only an operator can tell which cluster's writes count.
+// Refusal is the word of a peer that the cluster has gone on without this node.
+type Refusal struct {
+	Peer wire.NodeID
+	Addr string
+	// ShutOut says that a recovery has named the node as gone. Otherwise it was removed.
+	ShutOut bool
+}
+
+// Store records r in dir. From then on CheckSplit returns r.Err(dir).
+func (r Refusal) Store(dir string) error { return writeSplit(dir, r.text()) }
+
+// Err says why the node in dir must not serve, and what to do. It is ErrRemoved.
+func (r Refusal) Err(dir string) error { return splitError(dir, r.text()) }
+
+func (r Refusal) text() string {
+	if r.ShutOut {
+		return reporterText(r.Peer, r.Addr) + shutOutSuffix
+	}
+	return reporterText(r.Peer, r.Addr) + removedSuffix
+}
+
+func reporterText(peer wire.NodeID, addr string) string {
+	return fmt.Sprintf("node %d at %s", peer, addr)
+}
+
+// writeSplit leaves an empty file if it cannot store the text. That needs no block of a full disk, and keeps the node out too.
+func writeSplit(dir, text string) error {
+	path := filepath.Join(dir, splitFile)
+	err := fileutil.WriteAtomic(path, []byte(text))
+	if err != nil && os.WriteFile(path, nil, 0o600) == nil {
+		return fileutil.SyncDir(dir)
+	}
+	return err
+}
+
+// CheckSplit refuses a directory that MarkSplit or Refusal.Store has marked. Only an operator can tell which cluster's writes count.
 func CheckSplit(dir string) error {
-	reporter, err := os.ReadFile(filepath.Join(dir, splitFile))
+	text, err := os.ReadFile(filepath.Join(dir, splitFile))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
 		return err
 	}
-	return splitError(dir, string(reporter))
+	return splitError(dir, string(text))
 }
 
-func splitError(dir, reporter string) error {
+func splitError(dir, text string) error {
+	path := filepath.Join(dir, splitFile)
+	kept := fmt.Sprintf("its data is kept, and `flotilla offline save` gets it out; if that cluster is given up for good, stop all its nodes and remove %s", path)
+	if reporter, found := strings.CutSuffix(text, shutOutSuffix); found {
+		return fmt.Errorf("%w: %.100s has said that the cluster was recovered without it; %s", ErrRemoved, reporter, kept)
+	}
+	if reporter, found := strings.CutSuffix(text, removedSuffix); found {
+		return fmt.Errorf("%w: %.100s has said so; %s", ErrRemoved, reporter, kept)
+	}
+	if text == "" {
+		return fmt.Errorf("%w, or has founded a second one: the disk had no space for the reason, which the log has; %s", ErrRemoved, kept)
+	}
 	return &UnsafeError{
-		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first", reporter),
+		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first", text),
 		Next: fmt.Sprintf("after a lost disk, move the contents of %s away and start with join instead of bootstrap; "+
-			"`flotilla offline save` gets out what was written here; to keep this cluster instead, stop all nodes of the first and remove %s",
-			dir, filepath.Join(dir, splitFile)),
+			"`flotilla offline save` gets out what was written here; to keep this cluster instead, stop all nodes of the first and remove %s", dir, path),
 	}
 }

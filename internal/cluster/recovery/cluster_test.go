@@ -72,6 +72,7 @@ func TestLostMajorityStaysOut(t *testing.T) {
 					t.Errorf("node %d stops with: %v", id, err)
 				}
 				c.Kill(id)
+				check(t, os.Remove(filepath.Join(c.Dir(id), "split"))) // so that it asks again
 			}
 			if _, found := c.Node(3).View().FindGroup(lostGroup); found || c.Node(3).Epoch() != before || c.Node(3).Administrable() != nil {
 				t.Fatal("the survivor has heard the lost nodes")

@@ -36,6 +36,8 @@ type Node struct {
 	Quarantine func(id wire.GroupID, cause error)
 	// FetchFailed reports whether the node remembers that no peer has served it the state of a group.
 	FetchFailed func(wire.GroupID) bool
+	// Paused has the node act as if its process had just woken from a long pause.
+	Paused func()
 }
 
 type key struct{}

@@ -1,0 +1,232 @@
+package library_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/testutil/testenv"
+)
+
+// shutOutAtNode1 restarts node 1 as the first step of a recovery leaves it.
+func (c *testCluster) shutOutAtNode1(gone ...flotilla.NodeID) {
+	c.t.Helper()
+	generation := c.hosts[1].View().Identity.Generation
+	c.kill(1)
+	check(c.t, recovery.StoreGone(c.dirOf(1), generation, gone))
+	c.open(1)
+}
+
+// wantNoWrites has clients try to write to every data group at some nodes, for four election timeouts.
+func (c *testCluster) wantNoWrites(ids ...flotilla.NodeID) {
+	c.t.Helper()
+	ctx := testenv.Context(c.t, 2*time.Second)
+	var clients sync.WaitGroup
+	for _, id := range ids {
+		for g := range c.hosts[id].View().Live() {
+			if g.ID == 0 {
+				continue
+			}
+			clients.Go(func() {
+				for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+					if _, err := c.hosts[id].Group(g.ID).Propose(ctx, []byte("1")); err == nil {
+						c.t.Errorf("node %d has acknowledged a write to group %d", id, g.ID)
+						return
+					}
+				}
+			})
+		}
+	}
+	clients.Wait()
+}
+
+// wantOutForGood closes nodes that must have failed with a text, and checks that they do not start again.
+func (c *testCluster) wantOutForGood(text string, ids ...flotilla.NodeID) {
+	c.t.Helper()
+	for _, id := range ids {
+		failure := c.hosts[id].Err()
+		c.close(id)
+		h, refusal := flotilla.Open(c.t.Context(), c.config(id))
+		if refusal == nil {
+			c.hosts[id] = h
+		}
+		for _, err := range []error{failure, refusal} {
+			if !errors.Is(err, flotilla.ErrRemoved) || !strings.Contains(err.Error(), text) || !strings.Contains(err.Error(), "offline save") {
+				c.t.Errorf("node %d: %v, want ErrRemoved with %q and advice", id, err, text)
+			}
+		}
+	}
+}
+
+func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
+	for name, tc := range map[string]struct {
+		replication int
+		// unreachable cannot reach the survivor, so it must hear from the other lost node.
+		unreachable flotilla.NodeID
+	}{
+		"both reach the survivor": {replication: 3},
+		"groups with one voter":   {replication: 1},
+		"one reaches it":          {replication: 3, unreachable: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = func(cfg *flotilla.Config) { cfg.Replication, cfg.Groups = tc.replication, 3 }
+				c.openAll()
+				c.kill(2)
+				c.kill(3)
+				c.shutOutAtNode1(2, 3)
+				c.sim.CutOneWay(c.addrs[1], c.addrs[2]) // the survivor's first answer is lost
+				if tc.unreachable != 0 {
+					c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
+				}
+				time.AfterFunc(50*time.Millisecond, func() {
+					if c.sim.Heal(); tc.unreachable != 0 {
+						c.sim.Cut(c.addrs[1], c.addrs[tc.unreachable])
+					}
+				})
+				c.open(2)
+				c.open(3)
+				c.wantNoWrites(2, 3)
+				c.close(1)
+				c.wantOutForGood("recovered without it", 2, 3)
+			})
+		})
+	}
+}
+
+// The program closes a node as soon as it has failed. That must leave the time to tell a lost node that starts a little later.
+func TestClosingNodePassesItsRefusalOn(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.kill(2)
+		c.kill(3)
+		c.shutOutAtNode1(2, 3)
+		c.sim.Cut(c.addrs[1], c.addrs[3])
+		first := c.open(2)
+		<-first.Failed()
+		var closing sync.WaitGroup
+		closing.Go(func() { _ = first.Close(context.Background()) })
+		time.Sleep(100 * time.Millisecond)
+		c.open(3)
+		closing.Wait()
+		time.Sleep(10 * time.Millisecond)
+		c.wantOutForGood("recovered without it", 2, 3)
+	})
+}
+
+func TestNodesThatReturnWithoutARestartStop(t *testing.T) {
+	for name, paused := range map[string]bool{"from a partition": false, "from a pause": true} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.openAll()
+				c.sim.Cut(c.addrs[1], c.addrs[2])
+				c.sim.Cut(c.addrs[1], c.addrs[3])
+				c.shutOutAtNode1(2, 3)
+				time.Sleep(3 * time.Second)
+				add(t, c.hosts[2], 1, 1) // they cannot know better
+				if c.sim.Heal(); paused {
+					c.probes[2].Paused()
+					c.probes[3].Paused()
+				} else {
+					time.Sleep(2 * time.Second)
+				}
+				c.wantNoWrites(2, 3) // although nobody has closed them
+				c.wantOutForGood("recovered without it", 2, 3)
+			})
+		})
+	}
+}
+
+func TestMembersGoOnAfterAPause(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.kill(1)
+		time.Sleep(3 * time.Second)
+		if c.probes[2].Paused(); c.hosts[2].Serving() {
+			t.Error("the node serves before it has asked")
+		}
+		time.Sleep(5 * time.Second)
+		if add(t, c.hosts[2], 1, 1); !c.hosts[2].Serving() {
+			t.Error("the node does not serve again")
+		}
+	})
+}
+
+// Two of the four peers of each removed node refuse it, which is no majority. Node 5 reaches none of them.
+func TestNodesThatWereRemovedTogetherStayOut(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups = 5 }
+		c.openAll()
+		c.kill(4)
+		c.kill(5)
+		time.Sleep(3 * time.Second)
+		for _, id := range []flotilla.NodeID{4, 5} {
+			check(t, c.hosts[1].Admin().RemoveNode(testenv.Context(t, time.Minute), id, flotilla.Force))
+		}
+		time.Sleep(time.Second)
+		c.kill(3)
+		c.sim.Cut(c.addrs[5], c.addrs[1])
+		c.sim.Cut(c.addrs[5], c.addrs[2])
+		c.open(4)
+		c.open(5)
+		c.wantNoWrites(4, 5)
+		c.wantOutForGood("has said so", 4, 5)
+	})
+}
+
+// A group with one voter needs no election, so its first write shows when the replicas have started.
+func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Replication, cfg.Groups = 1, 3 }
+		c.openAll()
+		var own flotilla.GroupID
+		for g := range c.hosts[3].View().Live() {
+			if g.ID != 0 && g.Hosted(3) {
+				own = g.ID
+			}
+		}
+		restart := func() time.Duration {
+			c.close(3)
+			began := time.Now()
+			if c.open(3); time.Since(began) > 0 {
+				t.Errorf("Open has waited for %v", time.Since(began))
+			}
+			add(t, c.hosts[3], own, 1)
+			return time.Since(began)
+		}
+		const timeout, heartbeat = 500 * time.Millisecond, 50 * time.Millisecond
+		if took := restart(); took > heartbeat {
+			t.Errorf("the first write took %v although all peers answer", took)
+		}
+		c.kill(1)
+		if took := restart(); took < timeout || took > timeout+heartbeat {
+			t.Errorf("the first write took %v beside a dead peer, want an election timeout", took)
+		}
+	})
+}
+
+// If the recovered cluster is given up, the operator can bring the old nodes back as the message says.
+func TestRemovingTheMarkerLetsOldNodesServe(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[2], 1, 5)
+		c.shutOutAtNode1(2, 3)
+		time.Sleep(3 * time.Second)
+		c.close(1)
+		c.wantOutForGood("remove "+c.dir, 2, 3)
+		for _, id := range []flotilla.NodeID{2, 3} {
+			check(t, os.Remove(filepath.Join(c.dirOf(id), "split")))
+			c.open(id)
+		}
+		if got := sum(t, c.hosts[2], 1); got != 5 {
+			t.Errorf("sum %d, want 5", got)
+		}
+	})
+}

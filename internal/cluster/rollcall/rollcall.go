@@ -1,0 +1,89 @@
+// Package rollcall has the state with which a node that was away asks its peers whether it is still a member (ADR 0032).
+package rollcall
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// Roll is a list of nodes whose answers are awaited. The zero value awaits none. It is safe for concurrent use.
+type Roll struct {
+	mu      sync.Mutex
+	awaited []wire.NodeID
+	// complete is closed by the last answer.
+	complete chan struct{}
+}
+
+// Begin replaces the list. Earlier answers do not count.
+func (r *Roll) Begin(ids []wire.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.awaited, r.complete = slices.Clone(ids), make(chan struct{})
+}
+
+// Note records the answer of a node.
+func (r *Roll) Note(id wire.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if i := slices.Index(r.awaited, id); i >= 0 {
+		if r.awaited = slices.Delete(r.awaited, i, i+1); len(r.awaited) == 0 {
+			close(r.complete)
+		}
+	}
+}
+
+// Wait returns when all have answered, the timeout has passed or ctx has ended. It returns the nodes that have not answered.
+func (r *Roll) Wait(ctx context.Context, timeout time.Duration) (silent []wire.NodeID) {
+	if silent, complete := r.state(); len(silent) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		select {
+		case <-complete:
+		case <-ctx.Done():
+		}
+	}
+	silent, _ = r.state()
+	return silent
+}
+
+func (r *Roll) state() (silent []wire.NodeID, complete <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.awaited), r.complete
+}
+
+// Presence says whether a process has run without a long pause since it last asked its peers. It lapses by the clock alone, so
+// whichever goroutine runs first after a pause sees that. One goroutine renews it; any may call Lapsed.
+type Presence struct {
+	origin time.Time
+	pause  time.Duration
+	// until is when it lapses, as a distance from origin.
+	until atomic.Int64
+}
+
+// NewPresence returns a Presence that has lapsed. It lapses again whenever it is not renewed for pause.
+func NewPresence(pause time.Duration) *Presence { return &Presence{origin: time.Now(), pause: pause} }
+
+// Lapsed reports whether the peers must be asked.
+func (p *Presence) Lapsed() bool { return int64(time.Since(p.origin)) >= p.until.Load() }
+
+// Lapse ends the presence, as a pause does.
+func (p *Presence) Lapse() { p.until.Store(0) }
+
+// Confirm records that they were asked.
+func (p *Presence) Confirm() { p.until.Store(int64(time.Since(p.origin) + p.pause)) }
+
+// Renew extends the presence unless it has lapsed, and reports whether it did.
+func (p *Presence) Renew() bool {
+	now := time.Since(p.origin) // read once, so that a pause within this call counts too
+	if int64(now) >= p.until.Load() {
+		return false
+	}
+	p.until.Store(int64(now + p.pause))
+	return true
+}

@@ -1,0 +1,94 @@
+package quictransport
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla/raft/wire"
+)
+
+const (
+	// bannedLabel precedes the list of nodes in the text of a ban. Release 0.4 sends no list, and shows it as any other text.
+	bannedLabel = "; refused are nodes "
+	// maxBannedNamed bounds that list, because the text must fit into one packet. The highest ids are named.
+	maxBannedNamed = 32
+)
+
+// RemovePeer forgets a node. Its current and future connections are closed with ReasonRemoved.
+func (t *Transport) RemovePeer(id wire.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.removed) < maxRemoved {
+		t.removed[id] = true
+	}
+	p := t.peers[id]
+	if p == nil {
+		return
+	}
+	p.addr = ""
+	p.stop()
+	p.disconnect(t.removalLocked(id))
+	t.forgetIfUnusedLocked(p)
+}
+
+// ShutOut bans nodes: it adds to those whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
+func (t *Transport) ShutOut(ids []wire.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.shutOut = slices.Compact(slices.Sorted(slices.Values(slices.Concat(t.shutOut, ids))))
+	for _, id := range ids {
+		if p := t.peers[id]; p != nil {
+			p.disconnect(t.banLocked(id))
+		}
+	}
+}
+
+// ban returns the refusal of a node that is shut out or removed, and nil for any other.
+func (t *Transport) ban(id wire.NodeID) *CloseError {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.banLocked(id)
+}
+
+func (t *Transport) banLocked(id wire.NodeID) *CloseError {
+	switch {
+	case slices.Contains(t.shutOut, id):
+		return &CloseError{Reason: ReasonShutOut, Text: "group 0 was recovered without that node" + bannedText(t.shutOut)}
+	case t.removed[id]:
+		return t.removalLocked(id)
+	}
+	return nil
+}
+
+func (t *Transport) removalLocked(id wire.NodeID) *CloseError {
+	text := fmt.Sprintf("node %d was removed from the cluster", id)
+	return &CloseError{Reason: ReasonRemoved, Text: text + bannedText(slices.Sorted(maps.Keys(t.removed)))}
+}
+
+func bannedText(sorted []wire.NodeID) string {
+	var words []string
+	for _, id := range sorted[max(0, len(sorted)-maxBannedNamed):] {
+		words = append(words, strconv.FormatUint(uint64(id), 10))
+	}
+	return bannedLabel + strings.Join(words, ",")
+}
+
+// Banned returns the nodes that the peer refuses for the same reason as this one, if that is ReasonShutOut or ReasonRemoved.
+// The list may lack some.
+func (e Event) Banned() (ids []wire.NodeID) {
+	closed, ok := errors.AsType[*CloseError](e.Err)
+	if !ok || e.Said() != ReasonShutOut && e.Said() != ReasonRemoved {
+		return nil
+	}
+	_, list, _ := strings.Cut(closed.Text, bannedLabel)
+	for word := range strings.SplitSeq(list, ",") {
+		if id, err := strconv.ParseUint(word, 10, 63); err == nil {
+			ids = append(ids, wire.NodeID(id))
+		}
+	}
+	return ids
+}

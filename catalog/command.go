@@ -59,6 +59,7 @@ const (
 	kindRaiseLevel = 36
 	kindRecover    = 37
 
+	kindShutOut    = 38
 	kindSetMissing = 45
 )
 
@@ -75,7 +76,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
-	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindSetMissing: read[SetMissing],
+	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindShutOut: read[ShutOut], kindSetMissing: read[SetMissing],
 }
 
 // Change is one metadata command, a type of this package.

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032). It is zero if that never happened.
+// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032). Without any, only Gone may be set.
 type Recovery struct {
 	// Index is that of the last recovery's first Recover command.
 	Index wire.Index
@@ -101,4 +101,33 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
 	s.putGroup(meta)
 	return Result{Done, uint64(s.Epoch)}
+}
+
+// ShutOut removes nodes that are lost for good while group 0 has its majority, and adds them to Recovery.Gone. Group 0 has lost
+// nothing, so no counter leaps and no Fork is recorded.
+type ShutOut struct{ Gone []wire.NodeID }
+
+// Append implements Change.
+func (c ShutOut) Append(dst []byte) []byte { return appendChange(dst, kindShutOut, &c) }
+
+func (c ShutOut) apply(s *pendingView, term wire.Term) Result {
+	before := s.Recovery().Gone
+	gone := slices.Compact(slices.Sorted(slices.Values(slices.Concat(before, c.Gone))))
+	if len(gone) > wire.MaxMembers {
+		return Result{RefusedInvalid, wire.MaxMembers}
+	} else if len(gone) == len(before) {
+		return Result{Outcome: Unchanged}
+	}
+	for _, id := range c.Gone {
+		if _, found := s.Topology.Find(id); !found {
+			return Result{RefusedUnknown, uint64(id)}
+		}
+	}
+	for _, id := range c.Gone {
+		SetNodeState{ID: id, State: NodeRemoved}.apply(s, term)
+	}
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	meta.Recovery.Gone = gone
+	s.putGroup(meta)
+	return Result{Outcome: Done}
 }

@@ -133,6 +133,9 @@ func (d *draft) command(c flotilla.Command) error {
 	if err := d.identify(op, message); err != nil {
 		return err
 	}
+	if op == mvccwire.OpRecover {
+		return d.recover(message)
+	}
 	if d.Retired && isClientWrite(op, message) {
 		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired

@@ -39,18 +39,30 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
 
-// oldestWatchable returns the oldest revision that a watch can resume from. No watch resumes across a promotion, since its client
-// may have seen revisions at the source that the keyspace lacks.
-func (d *draft) oldestWatchable() int64 {
-	if d.link != nil && d.link.Promoted && d.sweep.goal <= d.link.Final {
-		return d.Compacted
+// oldestWatchable returns the oldest revision that a watch can resume from.
+func (d *draft) oldestWatchable() int64 { return d.sweep.goal }
+
+// eachChange is eachRecord for a reader of the history from oldest on. It ends s before the revisions that a recovery or a promotion
+// has skipped, and reports those as compacted: a watcher may have seen them at the lost replicas, or at the source.
+func (d *draft) eachChange(s *Slice, from position, oldest, through int64, yield func(record) bool) {
+	whole, wanted := max(from.revision-boolToInt(from.sub == 0), oldest, 1), true // no revision up to whole is missing
+	d.eachRecord(from, through, func(r record) bool {
+		if r.revision > whole+1 && whole+1 < d.Compacted {
+			return false
+		}
+		whole, wanted = max(whole, r.revision), yield(r)
+		return wanted
+	})
+	if wanted && whole < through && whole+1 < d.Compacted {
+		if s.Through = whole; whole < from.revision {
+			s.Compacted = d.Compacted
+		}
 	}
-	return d.sweep.goal
 }
 
 func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
 	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {
-		d.eachRecord(position{from, 0}, d.Revision, func(r record) bool {
+		d.eachChange(s, position{from, 0}, oldest, d.Revision, func(r record) bool {
 			if n := len(s.Events); maxBytes <= 0 && n > 0 && r.revision > s.Events[n-1].Revision {
 				s.Through = r.revision - 1
 				return false
@@ -98,7 +110,7 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 		}
 		s.Through = through
 		bytesLeft, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
-		d.eachRecord(position{from, q.Skip}, through, func(r record) bool {
+		d.eachChange(s, position{from, q.Skip}, oldest, through, func(r record) bool {
 			first := r.position == position{from, q.Skip}
 			if scan -= len(r.pair) + int(recordOverhead); scan < 0 && !first {
 				s.cutBefore(r.position, from)

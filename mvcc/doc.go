@@ -62,6 +62,7 @@
 //	txn.go          Txn, and the bound on its work
 //	lease.go        granting, renewing, revoking and listing leases
 //	compaction.go   Compact, and the sweep that later removes the history from the file
+//	recover.go      going on after the loss of the quorum, above all revisions and logins that may be lost
 //	hash.go         Hash and HashKV
 //	changes.go      reading the history, for watches
 //	quota.go        the size of a keyspace, its quota and its alarms

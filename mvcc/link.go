@@ -135,10 +135,9 @@ func (d *draft) changeLink(c linkwire.Change) error {
 	case d.alarmed(alarmCorrupt):
 		return mvccwire.ErrCorrupt
 	case c.Step == linkwire.Promote:
-		if d.Bump(c.Bump) != nil {
-			return mvccwire.ErrMalformed
+		if err := d.bump(c.Bump); err != nil {
+			return err
 		}
-		d.reclaimed = d.obsolete
 	}
 	if d.setLink(next); d.link != nil && !next.Replays() {
 		d.dropParts()

@@ -78,7 +78,7 @@ func isExact(command []byte) bool {
 
 func isCommand(op mvccwire.Op) bool {
 	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth ||
-		op == mvccwire.OpRetire || op == mvccwire.OpLink || op == mvccwire.OpReplay
+		op == mvccwire.OpRetire || op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover
 }
 
 func isQuery(op mvccwire.Op) bool {

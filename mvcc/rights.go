@@ -51,7 +51,7 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	case !found:
 		return nil
 	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire || op == mvccwire.OpRetire,
-		op == mvccwire.OpLink || op == mvccwire.OpReplay:
+		op == mvccwire.OpLink || op == mvccwire.OpReplay || op == mvccwire.OpRecover:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !c.NeedsAuth:
 		return nil

@@ -51,6 +51,7 @@ const (
 	OpReplay                    // command of the owner; stores changes of the source
 	OpLinkInfo                  // query without a message; answers with the link
 	OpMayWrite                  // query; checks the rights to a command without running it
+	OpRecover                   // command of the owner; see Recover. Version 0.4 does not know it
 )
 
 // Request returns the command or query for op and its message.
@@ -82,6 +83,13 @@ func Expire(id int64, stamp uint64) []byte {
 // SetQuota returns the command that sets the quota, in bytes. 0 stands for DefaultQuota.
 func SetQuota(quota int64) []byte {
 	return AppendInt([]byte{byte(OpSetQuota)}, ownfield.SetQuotaBytes, quota)
+}
+
+// Recover returns the command with which a keyspace goes on after the loss of its quorum, at a time in Unix milliseconds. The lost
+// replicas may have given out later revisions, so the keyspace rises to revision, or by a margin if it is there already, and compacts.
+// One that follows a source keeps its revisions. All logins end.
+func Recover(revision, millis int64) []byte {
+	return AppendInt(AppendInt([]byte{byte(OpRecover)}, ownfield.RecoverRevision, revision), ownfield.RecoverTime, millis)
 }
 
 // RaiseCorrupt returns the command that raises etcd's alarm CORRUPT for the whole keyspace.

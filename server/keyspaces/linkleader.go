@@ -54,9 +54,6 @@ func (m machine) updateLinkAfter(batch []flotilla.Command, before linkwire.Link)
 	}
 	isChange := func(c flotilla.Command) bool { return len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpLink }
 	now := m.Link()
-	if now.Promoted && !before.Promoted { // the bump is no burst of writes
-		m.node.meters.begin(m.group, m.Summary().Revision)
-	}
 	if now.State != before.State || now.AuthRevision != before.AuthRevision || slices.ContainsFunc(batch, isChange) {
 		m.node.updateLink(m.group)
 	}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/tenant/budget"
 	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/server/internal/stack"
 )
@@ -56,12 +58,21 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	defer m.tenant.Meter.Applying.Stop()
 	before, link := m.Summary(), m.Link()
 	results, err := m.ApplyMetered(batch, meter)
-	m.node.recordApplied(m.group, before, m.Summary())
+	after := m.Summary()
+	m.node.recordApplied(m.group, before, after)
+	if after.Compacted > before.Revision && slices.ContainsFunc(batch, mayBump) { // a bump is no burst of writes
+		m.node.meters.begin(m.group, after.Revision)
+	}
 	m.updateLinkAfter(batch, link)
 	m.node.lockWrites.recordBatch(m, batch, results)
 	m.notifyShipper(batch)
 	m.quotaLog.update(m.node.log, m.group, m.Summary())
 	return results, err
+}
+
+// mayBump reports whether a command may raise the revision without a write, as a recovery and a promotion do.
+func mayBump(c flotilla.Command) bool {
+	return len(c.Data) > 0 && (mvccwire.Op(c.Data[0]) == mvccwire.OpRecover || mvccwire.Op(c.Data[0]) == mvccwire.OpLink)
 }
 
 // Restore yields between its reads while keyspaces compete for the processors, because an import makes every replica restore.

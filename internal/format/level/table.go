@@ -66,9 +66,10 @@ var table = [Top + 1]additions{
 		formats:     map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1, "keyspace state": 3},
 	},
 	Version05: {
-		release: "0.5", summary: "no new features",
-		commands: []string{"SetMissing"},
-		fields:   []string{"Group.Missing"},
-		formats:  map[string]uint64{"catalog": 7},
+		release: "0.5", summary: "keyspaces that are recovered in place",
+		commands:    []string{"ShutOut", "SetMissing"},
+		fields:      []string{"Group.Missing"},
+		keyspaceOps: map[byte]string{29: "Recover"},
+		formats:     map[string]uint64{"catalog": 7},
 	},
 }

@@ -17,6 +17,12 @@ const SetQuotaBytes = 1
 // The message of mvccwire.OpRetire.
 const RetireOn = 1
 
+// The message of mvccwire.OpRecover.
+const (
+	RecoverRevision = 1
+	RecoverTime     = 2
+)
+
 // The message of mvccwire.OpCredentials.
 const AskCredentialsUser = 1
 

@@ -20,6 +20,7 @@ const (
 const (
 	CauseReplay    = "replay"    // an event of the source does not fit the copy
 	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
+	CauseRecovered = "recovered" // the keyspace lost its quorum during a switch; see Link.InPlace
 )
 
 // State says who takes the writes of a linked keyspace.
@@ -107,6 +108,17 @@ func (l Link) Inherit() Link {
 // the new group aborts a switch that was under way. Staged parts are sent again, and no other copy is about to take the name.
 func (l Link) Recovered() Link {
 	l.Successor, l.Staged = 0, Staged{}
+	return l
+}
+
+// InPlace returns what becomes of l when its group goes on after the loss of its quorum, at a time. A switch may have been
+// completed by the lost replicas, which then took writes. So it is neither completed nor aborted, and the source stays fenced.
+func (l Link) InPlace(millis int64) Link {
+	if l.State == Switching {
+		l.State, l.Attempt, l.Since, l.Cause = Diverged, 0, millis, CauseRecovered
+		l.Reason = "the keyspace lost its quorum during a switch, and may have taken writes that are lost: " +
+			"take over with `flotilla keyspace switch --source-lost`, or disarm the alarm at the source and follow it again"
+	}
 	return l
 }
 

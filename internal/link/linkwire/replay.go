@@ -178,7 +178,7 @@ func Compacts(command []byte) bool {
 
 // MayJumpRevision reports whether a command may raise the revision by more than one.
 func MayJumpRevision(command []byte) bool {
-	return len(command) > 0 && (mvccwire.Op(command[0]) == mvccwire.OpReplay || mvccwire.Op(command[0]) == mvccwire.OpLink)
+	return len(command) > 0 && slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
 // TruncateAfter returns a command without the revisions after last that it replays, and whether it had any.

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/tenant/revisions"
 )
 
 // ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was bootstrapped again ship into the folder of
@@ -61,12 +62,13 @@ func (l *keyspaceHistory) history() []piece {
 	return pieces
 }
 
-// checkRevisions looks for mixed histories in the names of the objects. Within one group the revision never falls, and never jumps.
+// checkRevisions looks for mixed histories in the names of the objects. Within one group the revision never falls, and jumps only
+// where the keyspace was recovered in place or promoted.
 func (l *keyspaceHistory) checkRevisions() error {
 	pieces := l.history()
 	for i := 1; i < len(pieces); i++ {
 		p, q := pieces[i-1], pieces[i]
-		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > minBump || rise/minBump > int64(q.To-p.To)>>10 {
+		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > minBump || rise/minBump > int64(q.To-p.To)>>10 && !revisions.Bumped(p.Revision, q.Revision) {
 			return mixedError(q, p)
 		}
 	}

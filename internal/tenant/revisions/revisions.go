@@ -40,6 +40,13 @@ func Fresh(known int64, now time.Time) int64 {
 // FromClock reports whether a revision is short, and yet too high for writes alone to have led to it.
 func FromClock(revision int64) bool { return revision >= 1e11 && !Long(revision) }
 
+// Bumped reports whether a keyspace can have gone from one revision to another by a bump in place. That leads to the clock, or
+// adds safetyMargin to a revision that is ahead of it. A restore by version 0.3 leads to a long revision at any distance.
+func Bumped(from, to int64) bool {
+	const writesBetween = safetyMargin / 100
+	return FromClock(to) || Long(from) && (to-from)%safetyMargin < writesBetween
+}
+
 // Floor returns the lowest revision for the successor of a keyspace that was last seen with a revision at a time. It is 0 if
 // the keyspace was behind the clock, because Fresh is then above it anyway.
 func Floor(revision int64, seen time.Time) int64 {

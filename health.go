@@ -83,14 +83,15 @@ func (h *Host) Health() Health {
 	return health
 }
 
-// Provisional reports whether the node serves although it has not caught up with a leader of group 0 since its start. Its catalog may
-// then lack changes of any age. It is cheap enough to call for each request.
+// Provisional reports whether the node answers requests although it has not caught up with a leader of group 0 since its start. Its
+// catalog may then lack changes of any age. If it reaches no leader at all it is not Serving, and yet answers what needs none, such as
+// stale reads and a recovery. It is cheap enough to call for each request.
 func (h *Host) Provisional() bool {
 	select {
 	case <-h.engine.Ready():
 		return false
 	default:
-		return h.hasServed()
+		return h.hasServed() || h.answersAlone.Load()
 	}
 }
 

@@ -125,6 +125,8 @@ type Host struct {
 	splitBrain   chan quictransport.Event
 	// missingVotes are the groups that lack this node's vote. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
+	// answersAlone says that the node has stopped waiting for a leader of group 0 after its start. See Provisional.
+	answersAlone atomic.Bool
 	behind       atomic.Pointer[[]GroupID] // Health.Behind
 	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
@@ -209,14 +211,12 @@ func (h *Host) registerAndServe() {
 	starting, started := context.WithCancel(h.ctx)
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
+	h.tasks.Go(func() { h.answersAlone.Store(h.awaitLeaderless(starting, true)) })
 	h.tasks.Go(func() {
-		for h.catalogSync.AwaitLeaderless(starting) == nil {
-			if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
-				h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
-					"next", "start the nodes that are down; 'flotilla status' names them")
-				serve()
-				return
-			}
+		if h.awaitLeaderless(starting, false) {
+			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
+				"next", "start the nodes that are down; 'flotilla status' names them")
+			serve()
 		}
 	})
 	checkAddress := sync.OnceFunc(h.checkAddress)
@@ -249,6 +249,16 @@ func (h *Host) registerAndServe() {
 		serve()
 	case <-h.ctx.Done():
 	}
+}
+
+// awaitLeaderless is catalogsync.Syncer.AwaitLeaderless for a directory that the cluster knows. It returns false if ctx ends.
+func (h *Host) awaitLeaderless(ctx context.Context, alone bool) bool {
+	for h.catalogSync.AwaitLeaderless(ctx, alone) == nil {
+		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
+			return true
+		}
+	}
+	return false
 }
 
 // step is one stage of Open. If a later step fails or the node stops, the completed steps are undone in reverse order: gracefully

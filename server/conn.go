@@ -204,7 +204,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
-	if err := s.host.Serving(); err != nil && !servedWhenNotReady(q) {
+	if err := s.answering(); err != nil && !servedWhenNotReady(q) {
 		// A node that waits for a leader still reports its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)

@@ -43,7 +43,7 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err != nil {
 		return err
 	}
-	if err := s.host.Serving(); err != nil {
+	if err := s.answering(); err != nil {
 		return notServing(err)
 	}
 	return serve(w, r, q)

@@ -44,7 +44,7 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := cmp.Or(badQuery, badScan, badConsistency); err != nil {
 		return err
 	}
-	if err := s.host.Serving(); err != nil {
+	if err := s.answering(); err != nil {
 		return notServing(err)
 	}
 	ctx, cancel := s.requestContext(r)

@@ -53,6 +53,16 @@ func operationOf(q *protocol.Request) *ops.Op {
 	return nil
 }
 
+// answering returns nil if the node takes requests. One that has started alone does not serve, so that load balancers pass it over,
+// but it answers like one that was left alone later: it may be the last survivor.
+func (s *Server) answering() error {
+	err := s.host.Serving()
+	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
+		return nil
+	}
+	return err
+}
+
 // servedWhenNotReady reports whether even a node that does not serve answers q.
 func servedWhenNotReady(q *protocol.Request) bool {
 	op := operationOf(q)

@@ -38,15 +38,16 @@ func (r *Syncer) ReachesLeader() bool {
 	return t.Groups > t.Quarantined+t.Leaderless || r.peerSummary().peerLeads
 }
 
-// AwaitLeaderless returns nil once a starting node should serve without group 0: it knows no leader of that group, has reached the
-// leader of another for a while, and no peer offers a newer catalog. It fails only if ctx ends.
-func (r *Syncer) AwaitLeaderless(ctx context.Context) error {
+// AwaitLeaderless returns nil once a starting node should do without group 0: it has known no leader of that group for a while, and
+// no peer offers a newer catalog. Unless alone is set, it must also have reached the leader of another group all that time.
+// It fails only if ctx ends.
+func (r *Syncer) AwaitLeaderless(ctx context.Context, alone bool) error {
 	const pollsPerElection = 4
 	for polls := 0; polls <= timeoutElections*pollsPerElection || r.replica().Applied < r.peerSummary().furthest; polls++ {
 		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/pollsPerElection); err != nil {
 			return err
 		}
-		if own := r.replica(); own.Err != nil || own.Leader != wire.NoNode || !r.ReachesLeader() {
+		if own := r.replica(); own.Err != nil || own.Leader != wire.NoNode || !alone && !r.ReachesLeader() {
 			polls = 0
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/replica/repair"
+	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 )
@@ -121,14 +122,14 @@ func (h rejoiner) Fail(why error)                      { h.fail(why) }
 const peerContactElections = 3
 
 // openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect, and serves further recoveries.
-func (h *Host) openRecovery(context.Context) error {
+func (h *Host) openRecovery(ctx context.Context) error {
 	gone, err := recovery.LoadGone(h.cfg.Dir, h.identity.Generation)
 	if err != nil {
 		return err
 	}
 	h.transport.ShutOut(gone)
 	survivor := &recovery.Survivor{
-		Engine: h.engine, Log: h.store, Fence: h.fence, View: h.catalog.View, Gone: gone,
+		Engine: h.engine, Log: h.store, Fence: h.fence, View: h.catalog.View, Gone: gone, Propose: h.meta.ProposeMeta, Top: probe.From(ctx).TopLevel,
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
 		Starting:  func() bool { return time.Since(h.began) < peerContactElections*h.cfg.ElectionTimeout },
 		Store: func(gone []NodeID) error {

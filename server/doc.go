@@ -39,7 +39,8 @@
 //
 //	operation.go     the path of every administrative operation
 //	command.go       binding a typed command to its handler
-//	handlers.go      the table of handlers; upgrades and recoveries
+//	handlers.go      the table of handlers; upgrades
+//	recovery.go      bringing back groups that have lost their quorum
 //	admin.go         nodes, groups and settings
 //	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
 //	access.go        trusted CAs; opening and suspending a keyspace

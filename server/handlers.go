@@ -6,9 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/format/level"
-	"flotilla/kv"
 	"flotilla/raft/wire"
 )
 
@@ -73,6 +71,8 @@ var handlers = byRow(
 	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) { return q.Keyspace, "" }),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),
+	command(ops.PlanGroups, planGroups, nil),
+	command(ops.RecoverGroups, recoverGroups, lostGroupsText),
 	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
 
@@ -109,52 +109,3 @@ func finalizeUpgrade(ctx context.Context, t *task, q ops.None) (ops.Upgrade, err
 	}
 	return showUpgrade(ctx, t, q)
 }
-
-func planRecovery(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
-	return recovery.Plan(ctx, t.host(), q.Nodes)
-}
-
-func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
-	return recovery.Run(ctx, t.host(), q.Nodes)
-}
-
-func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
-	if _, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // brings the local catalog up to date
-		return ops.GroupRecovery{}, err
-	}
-	plan, err := recovery.PlanGroup(ctx, t.host(), q.Group)
-	if err == nil && plan.Source != wire.NoNode { // the recovery writes a command of kv
-		err = new(kvGroups).check(ctx, t.host().Group(q.Group))
-	}
-	return plan, err
-}
-
-func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
-	plan, err := planGroupRecovery(ctx, t, q)
-	switch {
-	case err != nil, plan.Done:
-	case plan.Source != wire.NoNode:
-		if prepare := t.conn.server.cfg.PrepareRecovery; prepare != nil {
-			if plan.NewIncarnation, err = prepare(ctx, q.Group, plan.KeptUpTo); err != nil {
-				return plan, err
-			}
-		}
-		// The new term must begin with a command, and opening a session changes no key.
-		err = recovery.RunGroup(ctx, t.host(), plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
-	case q.AcceptEmpty:
-		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
-	default:
-		err = &wire.Error{Code: wire.CodeUnsafe, Group: q.Group, Detail: "no replica is left: only --accept-empty replaces it by an empty group"}
-	}
-	plan.Done = err == nil
-	return plan, err
-}
-
-func lostGroupText(q ops.LostGroup) (keyspace, target string) {
-	if q.AcceptEmpty {
-		return "", fmt.Sprintf("group %d, accept empty", q.Group)
-	}
-	return "", fmt.Sprintf("group %d", q.Group)
-}
-
-func goneText(q ops.LostNodes) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/recovery"
 	"flotilla/kv"
 	"flotilla/snapshotstream"
@@ -55,7 +56,7 @@ func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState
 func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := recovery.Run(ctx, s.host, gone)
+		_, err := recovery.Run(ctx, s.host, ops.LostNodes{Nodes: gone})
 		return err
 	})
 	c.wait(6 * shipInterval)
@@ -176,14 +177,15 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		each(gone, c.kill)
 		c.recoverWithout(gone)
 		c.incarnations(1)
-		plan, err := recovery.PlanGroup(ctx, left.host, 1)
+		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
 			if began, err := left.PrepareRecovery(ctx, 1, plan.KeptUpTo); began != want || err != nil {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}
-		check(t, recovery.RunGroup(ctx, left.host, plan, command))
+		_, err = groupsAt(left.host).RecoverOne(ctx, 1)
+		check(t, err)
 		c.wait(4 * shipInterval)
 		incarnations := c.incarnations(2)
 		if c.source.Life = incarnations[0].ID; saved() != lost {
@@ -261,4 +263,8 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 			t.Error("the second recovery hides what the first has lost")
 		}
 	})
+}
+
+func groupsAt(h *flotilla.Host) recovery.Groups {
+	return recovery.Groups{At: h, FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})}
 }

@@ -25,17 +25,22 @@ type Request struct {
 	Timeout time.Duration
 	// Confirm gets the plan before any change, unless there is nothing to do. Its error ends the recovery. Nil agrees.
 	Confirm func(*Result) error
-	// Backup brings back the groups of which the backup has the newest state. If it is nil, a plan with such groups is refused.
+	// Backup brings back the groups of which the backup has the newest state. If it is nil, they do not come back.
 	Backup Backup
 }
 
-// Backup restores groups from the backup. It gets only groups that come ops.FromBackup.
+// Backup is the part of a recovery that reads the backup. The notes are for the operator.
 type Backup interface {
-	// Check is part of the plan, and changes nothing. An error refuses the whole recovery. A group that cannot come back gets a
-	// Problem, and ops.FromNothing.
-	Check(ctx context.Context, groups []*ops.GroupRecovery) error
-	// Restore runs once group 0 is back, beside the recoveries in place. It sets Done or Problem of each group.
+	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup, and may be none. An error refuses the
+	// whole recovery. A group that cannot come back gets a Problem, and one that needs nothing gets Done. A group of kv without a
+	// replica that gets ops.FromNothing may be replaced by an empty one.
+	Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error)
+	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is returned at the end.
+	Restrict(ctx context.Context) (notes []string, _ error)
+	// Restore runs beside the recoveries in place, if there are groups without a Problem. It sets Done or Problem of each.
 	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)
+	// Finish runs last, if all groups are back.
+	Finish(ctx context.Context) (notes []string, _ error)
 }
 
 // Result is a plan, or what has become of it. Done says that group 0 works without the lost nodes.
@@ -48,8 +53,17 @@ type Result struct {
 	Notes       []string `json:"notes,omitzero"`
 }
 
-// ErrBackupUnreadable refuses a recovery before any change, unless Request.WithoutBackup is set.
+// ErrBackupUnreadable refuses a recovery, unless Request.WithoutBackup is set.
 var ErrBackupUnreadable = errors.New("the backup cannot be read, and may have writes that the survivors lack")
+
+// BegunError says that a step has failed after the lost nodes may have been shut out.
+type BegunError struct{ Err error }
+
+// Error returns the text of the step's error.
+func (e *BegunError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the step's error.
+func (e *BegunError) Unwrap() error { return e.Err }
 
 // IncompleteError says that a recovery has run, and that some groups are not back. Each has its Problem.
 type IncompleteError struct{ Groups []ops.GroupRecovery }

@@ -115,6 +115,17 @@ func (g *GroupRecovery) Name() string {
 	return fmt.Sprint("group ", g.Group)
 }
 
+// The commands that recover all groups that have lost their quorum. Package disaster calls them around Recover.
+var (
+	PlanGroups = NewCommand[LostGroups, GroupPlans](Op{
+		Name: "cluster recover groups --dry-run", Action: "plan the recovery of the groups", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+		Traits: LongTimeout,
+	})
+	RecoverGroups = NewCommand[LostGroups, GroupPlans](Op{
+		Name: "cluster recover groups", Action: "recover groups", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTimeout,
+	})
+)
+
 // MaxGroupsPerRequest bounds the groups that one request plans or recovers, so that its reply fits even if each has a Problem.
 const MaxGroupsPerRequest = 1000
 

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
@@ -78,14 +79,14 @@ func TestLostMajorityStaysOut(t *testing.T) {
 				t.Fatal("the survivor has heard the lost nodes")
 			}
 		}
-		if _, err := recovery.Run(ctx, neverLeads{c.Node(3)}, gone); err == nil || !strings.Contains(err.Error(), "has begun") {
+		if _, err := recovery.Run(ctx, neverLeads{c.Node(3)}, ops.LostNodes{Nodes: gone}); err == nil || !strings.Contains(err.Error(), "has begun") {
 			t.Fatalf("an interrupted recovery: %v", err)
 		}
 		c.Kill(3)
 		c.Restart(3)
 		restartLostNodes()
 
-		sum, err := recovery.Run(ctx, c.Node(3), gone)
+		sum, err := recovery.Run(ctx, c.Node(3), ops.LostNodes{Nodes: gone})
 		check(t, err)
 		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.WithoutQuorum) != 1 || !slices.Equal(sum.WithoutQuorum[0].Survivors, nodes{3}) {
 			t.Errorf("summary %+v; the lost nodes were at entry %d", sum, lost.Applied)
@@ -129,7 +130,7 @@ func TestLearnersRecoverTwice(t *testing.T) {
 		for _, id := range left {
 			at := c.Node(id)
 			both.Go(func() {
-				if _, err := recovery.Run(ctx, at, gone); err != nil {
+				if _, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone}); err != nil {
 					t.Errorf("at node %d: %v", id, err)
 				}
 			})
@@ -140,11 +141,11 @@ func TestLearnersRecoverTwice(t *testing.T) {
 		if meta, _ := first.FindGroup(0); !slices.Equal(meta.Members.Voters, left) {
 			t.Fatalf("group 0 has the voters %v, want %v", meta.Members.Voters, left)
 		}
-		if again, err := recovery.Run(ctx, at, gone); err != nil || !again.Done || at.Epoch() != first.Epoch {
+		if again, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone}); err != nil || !again.Done || at.Epoch() != first.Epoch {
 			t.Errorf("a repetition: %+v, %v; the epoch was %d", again, err, first.Epoch)
 		}
 		c.Kill(left[0])
-		second, err := recovery.Run(ctx, at, left[:1])
+		second, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: left[:1]})
 		if err != nil || second.FirstFree <= first.Recovery().FirstFree || second.KeptUpTo < first.Applied {
 			t.Errorf("the second recovery: %+v, %v; the first was %+v", second, err, first.Recovery())
 		}
@@ -162,7 +163,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		leader := c.Leader(1)
 		left := leader%3 + 1
 		other := 6 - leader - left
-		if plan, err := recovery.PlanGroup(ctx, c.Node(left), 1); err != nil || !plan.Done {
+		if plan, err := groupsAt(c.Node(left)).PlanOne(ctx, 1); err != nil || !plan.Done {
 			t.Fatalf("a healthy group has the plan %+v, %v", plan, err)
 		}
 		c.Kill(other)
@@ -173,15 +174,14 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		c.Kill(leader)
 		c.Restart(left)
 		at := c.Node(left)
-		if plan, err := recovery.PlanGroup(ctx, at, 1); err == nil {
+		if plan, err := groupsAt(at).PlanOne(ctx, 1); err == nil {
 			t.Fatalf("nodes that are only down are given up: %+v", plan)
 		}
-		_, err = recovery.Run(ctx, at, nodes{leader, other})
+		_, err = recovery.Run(ctx, at, ops.LostNodes{Nodes: nodes{leader, other}})
 		check(t, err)
 
-		plan, err := recovery.PlanGroup(ctx, at, 1)
+		_, err = groupsAt(at).RecoverOne(ctx, 1)
 		check(t, err)
-		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
 		successor, err := at.Admin().ForceReplaceGroup(ctx, 2)
 		check(t, err)
 		if old, _ := at.View().FindGroup(2); !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
@@ -227,12 +227,13 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 		c.Restart(behind)
 		c.Restart(ahead)
 		at := c.Node(behind)
-		eventually(t, "group 0 is recovered", func() bool { _, err := recovery.Run(ctx, at, gone); return err == nil })
-		plan, err := recovery.PlanGroup(ctx, at, 1)
+		eventually(t, "group 0 is recovered", func() bool { _, err := recovery.Run(ctx, at, ops.LostNodes{Nodes: gone}); return err == nil })
+		plan, err := groupsAt(at).PlanOne(ctx, 1)
 		if err != nil || plan.Source != ahead || !slices.Equal(plan.Survivors, nodes{behind, ahead}) {
 			t.Fatalf("the plan is %+v, %v", plan, err)
 		}
-		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
+		_, err = groupsAt(at).RecoverOne(ctx, 1)
+		check(t, err)
 		for _, id := range plan.Survivors { // a restart ends the forced election, so the ordinary rules must do from here on
 			c.Kill(id)
 		}
@@ -250,4 +251,8 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 			}
 		}
 	})
+}
+
+func groupsAt(h *flotilla.Host) recovery.Groups {
+	return recovery.Groups{At: h, FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})}
 }

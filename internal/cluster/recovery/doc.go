@@ -1,4 +1,4 @@
-// Package recovery brings group 0 back after it has lost its majority permanently, while the nodes and all other groups go on (ADR 0032).
+// Package recovery brings groups back that have lost their majority permanently, while the nodes and all other groups go on (ADR 0032).
 //
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
 // that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.
@@ -8,12 +8,18 @@
 //     the lost nodes from the voters.
 //  3. The reconcilers (package steward) replace the lost replicas, as after any removal of a node.
 //
+// If group 0 has its quorum among the survivors, it removes the lost nodes by ordinary commits in step 2. Once they are removed, [Groups]
+// brings back the data groups by the same election, side by side (ADR 0046).
+//
 // The files:
 //
 //	survivor.go   what a node reports and does when it is asked; it has no clock, so the simulator runs it too
 //	next.go       the checks and the next step, as a pure function
 //	run.go        the calls between nodes, and the loop
 //	summary.go    the summary for the operator
-//	datagroup.go  the same election for a group of kv whose majority was removed
+//	datagroup.go  what a node reports of a data group, and that group's next step as a pure function
+//	groupcalls.go the calls between nodes about data groups
+//	groupplan.go  what each of them comes back from: a survivor, the backup, or nothing
+//	grouprun.go   the loop that recovers them in place
 //	gonefile.go   the stored list of the nodes that are shut out
 package recovery

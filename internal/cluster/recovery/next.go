@@ -18,6 +18,8 @@ type Step struct {
 	// Leader is to get Order.
 	Leader wire.NodeID
 	Order  Order
+	// Remove says that group 0 has its quorum, and is to remove the lost nodes by ordinary commits. Only NextOrRemove sets it.
+	Remove bool
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
 }
@@ -27,7 +29,41 @@ type Step struct {
 //
 // The reports need not be current or of the same moment. Safety rests on only one thing in them, which never ceases to be true: that
 // every survivor has shut out the lost nodes. The election then checks whose log is the most up to date.
-func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
+func Next(gone []wire.NodeID, reports []Report) (Step, error) {
+	all, survivors := merge(reports)
+	working := slices.DeleteFunc(without(union(survivors, all.Connected), all.ShutOut), func(n wire.NodeID) bool {
+		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
+	})
+	if begun := len(without(gone, all.ShutOut)) == 0; !all.Starting && !begun && isMajority(working, &all.Members) {
+		return Step{}, cmp.Or(checkKnown(gone, &all), refusal("group 0 has its majority and needs no recovery: take a lost node out with `flotilla member remove`"))
+	}
+	return nextRescue(gone, reports)
+}
+
+// NextOrRemove is Next that also accepts a group 0 with a quorum among the survivors. The lost nodes are shut out all the same.
+func NextOrRemove(gone []wire.NodeID, reports []Report) (Step, error) {
+	step, err := nextRescue(gone, reports)
+	all, survivors := merge(reports)
+	if err != nil || all.Starting || !isMajority(survivors, &all.Members) {
+		return step, err
+	}
+	var open []wire.NodeID
+	for i := range reports {
+		if r := &reports[i]; len(without(gone, union(r.ShutOut, r.Recovery.Gone))) > 0 {
+			open = append(open, r.Node)
+		}
+	}
+	switch {
+	case len(open) > 0:
+		return Step{ShutOutAt: open}, nil
+	case len(without(gone, all.Removed)) > 0, listsGone(all.Level) && len(without(gone, all.Recovery.Gone)) > 0:
+		return Step{Remove: true}, nil
+	}
+	return Step{Done: step.Done}, nil
+}
+
+// nextRescue is Next without the question whether group 0 needs a rescue.
+func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	all, survivors := merge(reports)
 	if all.Starting {
 		return step, nil
@@ -56,18 +92,19 @@ func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	return step, nil
 }
 
-// check returns why the cluster must not be recovered without the lost nodes, or nil.
-func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
+func checkKnown(gone []wire.NodeID, all *Report) error {
 	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %s", ops.NodeList(unknown))}
 	}
-	running := union(survivors, all.Connected)
-	working := slices.DeleteFunc(without(running, all.ShutOut), func(n wire.NodeID) bool {
-		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
-	})
-	if begun := len(without(gone, all.ShutOut)) == 0; !begun && isMajority(working, &all.Members) {
-		return refusal("group 0 has its majority and needs no recovery: take a lost node out with `flotilla member remove`")
+	return nil
+}
+
+// check returns why the cluster must not be recovered without the lost nodes, or nil.
+func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
+	if err := checkKnown(gone, all); err != nil {
+		return err
 	}
+	running := union(survivors, all.Connected)
 	if named := common(gone, running); len(named) > 0 {
 		return stillRunning(named)
 	}

@@ -29,16 +29,20 @@ var (
 	reportService  = peerrpc.NewService("flotilla.recovery.report", peerrpc.Empty, peerrpc.Record[Report](&codec))
 	groupsService  = peerrpc.NewService("flotilla.recovery.groups", peerrpc.Empty, peerrpc.Record[groupList](&codec))
 	shutOutService = peerrpc.NewService("flotilla.recovery.shut-out", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty)
+	removeService  = peerrpc.NewService("flotilla.recovery.remove", peerrpc.Record[ops.LostNodes](&codec), peerrpc.Empty)
 	leadService    = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
 )
 
-// Serve has s answer the calls of Plan, Run, PlanGroup and RunGroup.
+// Serve has s answer the calls of Plan, Run and Groups.
 func (s *Survivor) Serve(at peerrpc.Server) {
 	type none = peerrpc.None
 	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) { return s.Report(), nil })
 	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) { return s.groups(), nil })
 	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
 		return none{}, s.ShutOut(q.Nodes)
+	})
+	removeService.Serve(at, func(ctx context.Context, _ wire.NodeID, q ops.LostNodes) (none, error) {
+		return none{}, s.remove(ctx, q.Nodes)
 	})
 	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) { return none{}, s.Lead(o) })
 	s.serveDataGroups(at)
@@ -51,28 +55,31 @@ type Node interface {
 }
 
 // Plan returns what Run would do, or its refusal. It changes nothing.
-func Plan(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error) {
-	gone = union(gone)
-	step, reports, err := decide(ctx, at, gone)
+func Plan(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
+	q.Nodes = union(q.Nodes)
+	step, reports, err := decide(ctx, at, q)
 	if err != nil {
 		return ops.Recovery{}, err
 	}
-	return summarize(ctx, at, gone, reports, step.Done)
+	return summarize(ctx, at, q, reports, step.Done)
 }
 
 // Run recovers group 0 without the lost nodes. If that has been done, it only describes the result. Errors are *wire.Error, and
 // after any of them Run may be called again, at any survivor.
-func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error) {
-	gone = union(gone)
-	for begun := false; ; begun = true {
-		step, reports, err := decide(ctx, at, gone)
+func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
+	q.Nodes = union(q.Nodes)
+	for begun, removed := false, false; ; begun = true {
+		step, reports, err := decide(ctx, at, q)
+		removed = removed || step.Remove
 		switch {
 		case err != nil && !begun:
 			return ops.Recovery{}, err
 		case step.Done:
-			return summarize(ctx, at, gone, reports, true)
+			sum, err := summarize(ctx, at, q, reports, true)
+			sum.KeptQuorum = sum.KeptQuorum || removed
+			return sum, err
 		case err == nil:
-			err = cmp.Or(runStep(ctx, at, gone, &step), syncutil.Sleep(ctx, stepInterval))
+			err = cmp.Or(runStep(ctx, at, q.Nodes, &step), syncutil.Sleep(ctx, stepInterval))
 		}
 		if err != nil {
 			return ops.Recovery{}, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err)}
@@ -89,6 +96,11 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 			return a.Err
 		}
 	}
+	if step.Remove {
+		if _, err := removeService.Call(ctx, at, at.NodeID(), ops.LostNodes{Nodes: gone}); wire.CodeOf(err) == wire.CodeUnsafe {
+			return err
+		}
+	}
 	if step.Leader != wire.NoNode {
 		if _, err := leadService.Call(ctx, at, step.Leader, step.Order); wire.CodeOf(err) == wire.CodeUnsafe {
 			return err
@@ -98,7 +110,11 @@ func runStep(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error
 }
 
 // decide asks the survivors and calls Next. It waits for those that are starting, and returns only a refusal that lasts.
-func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, error) {
+func decide(ctx context.Context, at Node, q ops.LostNodes) (Step, []Report, error) {
+	gone, next := q.Nodes, Next
+	if q.WithQuorum {
+		next = NextOrRemove
+	}
 	if len(gone) == 0 {
 		return Step{}, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "name the nodes that are gone for good"}
 	}
@@ -107,7 +123,7 @@ func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, e
 		reports := collectReports(ctx, at, gone)
 		if all, _ := merge(reports); len(reports) > 0 && !all.Starting && ctx.Err() == nil {
 			var step Step
-			if step, refused = Next(gone, reports); refused == nil || time.Since(since) >= refusalTimeout {
+			if step, refused = next(gone, reports); refused == nil || time.Since(since) >= refusalTimeout {
 				return step, reports, refused
 			}
 		}

@@ -37,14 +37,17 @@ func (s *Survivor) groups() (list groupList) {
 }
 
 // summarize describes a recovery that is planned, or done.
-func summarize(ctx context.Context, at Node, gone []wire.NodeID, reports []Report, done bool) (ops.Recovery, error) {
+func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, done bool) (ops.Recovery, error) {
 	all, survivors := merge(reports)
 	source := mostUpToDate(reports)
+	// The catalog does not say which nodes a rescue has shut out, so any that it lists may have cost group 0 its last changes.
+	wasRescued := all.Recovery.Index > 0 && len(without(q.Nodes, all.Recovery.Gone)) == 0
+	kept := q.WithQuorum && isMajority(survivors, &all.Members) && !wasRescued
 	sum := ops.Recovery{
-		Done: done, Gone: gone, Survivors: survivors, Source: source.Node, KeptUpTo: source.Last, Epoch: uint64(all.Epoch),
-		Finalizes: all.Level < level.Numbered, Unknown: all.Unknown,
+		Done: done, Gone: q.Nodes, Survivors: survivors, Source: source.Node, KeptUpTo: source.Last, Epoch: uint64(all.Epoch),
+		Finalizes: !kept && all.Level < level.Numbered, Unknown: all.Unknown, KeptQuorum: kept,
 	}
-	if done && all.Recovery.Index > 0 {
+	if done && !kept && all.Recovery.Index > 0 {
 		sum.Source, sum.KeptUpTo, sum.FirstFree = wire.NoNode, all.Recovery.Index-1, all.Recovery.FirstFree
 	}
 	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -26,6 +27,8 @@ type Survivor struct {
 	Log    Log
 	Fence  *epoch.Holder
 	View   func() *catalog.View
+	// Top is the highest upgrade level that the node says it knows, or 0 for that of this program.
+	Top catalog.Level
 	// Connected returns the peers that this node has a connection to.
 	Connected func() []wire.NodeID
 	// Starting reports whether the node has not had the time to meet all peers that run.
@@ -34,6 +37,8 @@ type Survivor struct {
 	Gone []wire.NodeID
 	// Store makes a longer list durable, and has the transport refuse those nodes.
 	Store func(gone []wire.NodeID) error
+	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only Step.Remove needs it.
+	Propose func(ctx context.Context, command []byte) ([]byte, error)
 
 	mu sync.Mutex // guards Gone
 }
@@ -64,33 +69,20 @@ type Report struct {
 }
 
 // Report describes the node as it is now.
-func (s *Survivor) Report() Report { return s.reportOn(wire.MetadataGroup) }
-
-// reportOn is Report with the replica of any group in the place of that of group 0.
-func (s *Survivor) reportOn(group wire.GroupID) Report {
+func (s *Survivor) Report() Report {
 	replicas := s.Engine.Status() // before the view, which then knows every replica that it has caused
 	v := s.View()
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	status, _ := s.Engine.GroupStatus(group)
-	log, _ := s.Log.State(group)
 	r := Report{
-		Node: v.Identity.NodeID, Starting: s.Starting(), Leads: status.Role == raft.Leader, Members: status.Members, Last: log.Last,
+		Node: v.Identity.NodeID, Starting: s.Starting(),
 		Applied: v.Applied, Epoch: v.Epoch, Level: v.Level(), Recovery: v.Recovery(), Voters: meta.Members.Voters,
-		Expected: v.Doubtful(func(catalog.Node) bool { return false }), // every node that has joined and is not removed
+		Expected: joinedNodes(v), Removed: removedNodes(v),
 		Observed: s.Fence.Observed(), Connected: union(s.Connected()), ShutOut: s.shutOut(),
 	}
-	var err error
-	r.LastTerm, err = s.Log.Term(group, log.Last)
-	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
-		err = nil // the log has just moved, and the next report has its end
-	}
-	if err = cmp.Or(status.Err, s.Engine.DiskErr(), err); err != nil {
-		r.Fault = err.Error()
-	}
+	status, _ := s.Engine.GroupStatus(wire.MetadataGroup)
+	s.describeReplica(&r, wire.MetadataGroup, &status)
 	for _, n := range v.Topology.Nodes {
-		if n.State == catalog.NodeRemoved {
-			r.Removed = append(r.Removed, n.ID)
-		} else if !slices.Contains(r.Expected, n.ID) {
+		if n.State != catalog.NodeRemoved && !slices.Contains(r.Expected, n.ID) {
 			r.Announced = append(r.Announced, n.ID)
 		}
 	}
@@ -102,6 +94,34 @@ func (s *Survivor) reportOn(group wire.GroupID) Report {
 		}
 	}
 	return r
+}
+
+// describeReplica sets the fields of r that are about the replica of a group.
+func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multiraft.GroupStatus) {
+	log, _ := s.Log.State(group)
+	r.Leads, r.Members, r.Last = status.Role == raft.Leader, status.Members, log.Last
+	var err error
+	r.LastTerm, err = s.Log.Term(group, log.Last)
+	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
+		err = nil // the log has just moved, and the next report has its end
+	}
+	if err = cmp.Or(status.Err, s.Engine.DiskErr(), err); err != nil {
+		r.Fault = err.Error()
+	}
+}
+
+// joinedNodes returns every node that has joined and is not removed. Those are the doubtful ones under a test that no node passes.
+func joinedNodes(v *catalog.View) []wire.NodeID {
+	return v.Doubtful(func(catalog.Node) bool { return false })
+}
+
+func removedNodes(v *catalog.View) (removed []wire.NodeID) {
+	for _, n := range v.Topology.Nodes {
+		if n.State == catalog.NodeRemoved {
+			removed = append(removed, n.ID)
+		}
+	}
+	return removed
 }
 
 func (s *Survivor) shutOut() []wire.NodeID {
@@ -149,6 +169,37 @@ func (s *Survivor) Lead(o Order) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
+}
+
+// remove takes nodes out of a cluster whose group 0 has its quorum. Before the upgrade is finalized, the catalog can only call them removed.
+func (s *Survivor) remove(ctx context.Context, gone []wire.NodeID) error {
+	changes := []catalog.Change{catalog.ShutOut{Gone: gone}}
+	if !listsGone(s.View().Level()) {
+		changes = nil
+		for _, id := range gone {
+			changes = append(changes, catalog.SetNodeState{ID: id, State: catalog.NodeRemoved})
+		}
+	}
+	for _, c := range changes {
+		command, err := catalog.Encode(c)
+		if err != nil {
+			return refusal("%v", err)
+		}
+		encoded, err := s.Propose(ctx, command)
+		if err != nil {
+			return err
+		}
+		if r, _ := catalog.ParseResult(encoded); r.Outcome != catalog.Done && r.Outcome != catalog.Unchanged {
+			return refusal("group 0 does not remove nodes %s: %s", ops.NodeList(gone), r.Outcome)
+		}
+	}
+	return nil
+}
+
+// listsGone reports whether a catalog at some level takes catalog.ShutOut.
+func listsGone(at catalog.Level) bool {
+	needed, _ := catalog.LevelOf(catalog.ShutOut{})
+	return at >= needed
 }
 
 // isRecovered reports whether the lost nodes are removed, and the survivors can go on by the ordinary rules.

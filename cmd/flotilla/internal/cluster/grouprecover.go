@@ -131,7 +131,7 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 		}
 		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
 		if g.NewIncarnation {
-			lines = append(lines, "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'")
+			lines = append(lines, newLifeText)
 		}
 	}
 	return strings.Join(lines, "\n")

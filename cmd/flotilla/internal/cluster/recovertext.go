@@ -1,0 +1,186 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/disaster"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// maxShownGroups bounds the table of a recovery that is no dry run.
+const maxShownGroups = 20
+
+// recoveryReport is the output in JSON.
+type recoveryReport struct {
+	disaster.Result
+	Groups       []groupReport `json:"groups,omitzero"`
+	MayBeMissing string        `json:"may_be_missing"`
+	Next         []string      `json:"next"`
+}
+
+type groupReport struct {
+	ops.GroupRecovery
+	MayBeMissing string `json:"may_be_missing"`
+}
+
+func reportOf(r *disaster.Result) recoveryReport {
+	report := recoveryReport{Result: *r, MayBeMissing: mayBeMissing(r), Next: afterRecovery(r)}
+	for i := range r.Groups {
+		report.Groups = append(report.Groups, groupReport{r.Groups[i], missingIn(&r.Groups[i])})
+	}
+	return report
+}
+
+// recoveryText describes a plan, or with ran its outcome. Unless all is set, a long table keeps only the groups that need attention.
+func recoveryText(r *disaster.Result, ran, all bool) string {
+	lines := []string{catalogLine(r)}
+	if r.Finalizes {
+		lines = append(lines, "this finalizes the upgrade: no node can go back to an earlier version")
+	}
+	if !r.KeptQuorum {
+		lines = append(lines, "may be missing: "+mayBeMissing(r))
+	}
+	if r.BackupError != "" {
+		lines = append(lines, "the backup cannot be read, and may have later writes than the survivors: "+escape.Line(r.BackupError))
+	}
+	lines = append(lines, countGroups(r, ran))
+	shown := r.Groups
+	if !all && len(shown) > maxShownGroups {
+		shown = slices.DeleteFunc(slices.Clone(shown), isOrdinary)
+		slices.SortStableFunc(shown, func(a, b ops.GroupRecovery) int { return cmp.Compare(min(len(b.Problem), 1), min(len(a.Problem), 1)) })
+		shown = shown[:min(len(shown), maxShownGroups)]
+	}
+	if len(shown) > 0 {
+		lines = append(lines, "", recoveryTable(shown), "")
+	}
+	if more := len(r.Groups) - len(shown); more > 0 {
+		lines = append(lines, fmt.Sprintf("%d groups are not shown, and may lack their last writes: --dry-run and -o json list every group", more))
+	}
+	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }) {
+		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
+	}
+	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
+		lines = append(lines, newLifeText)
+	}
+	for _, note := range r.Notes {
+		lines = append(lines, "note: "+escape.Line(note))
+	}
+	for _, step := range afterRecovery(r) {
+		lines = append(lines, "next: "+step)
+	}
+	return strings.Join(lines, "\n")
+}
+
+const newLifeText = "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'"
+
+func catalogLine(r *disaster.Result) string {
+	gone, survivors := ops.NodeList(r.Gone), ops.NodeList(r.Survivors)
+	switch {
+	case r.KeptQuorum && r.Done:
+		return fmt.Sprintf("group 0 has kept its quorum: nodes %s are removed and shut out", gone)
+	case r.KeptQuorum:
+		return fmt.Sprintf("group 0 has its quorum and loses nothing: nodes %s would go on, and nodes %s be removed and shut out", survivors, gone)
+	case r.Done:
+		return fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d", gone, r.Epoch, r.FirstFree)
+	}
+	return fmt.Sprintf("group 0 can be recovered from node %d: nodes %s would go on, and nodes %s be shut out", r.Source, survivors, gone)
+}
+
+// countGroups sums up the groups by what they come back from.
+func countGroups(r *disaster.Result, ran bool) string {
+	if len(r.Groups) == 0 {
+		return fmt.Sprintf("keyspaces and other groups: all %d have their quorum", r.Serving)
+	}
+	counts := map[string]int{}
+	for _, g := range r.Groups {
+		if g.Problem != "" {
+			g.From = ops.FromNothing
+		}
+		counts[g.From]++
+	}
+	back, notBack := "would come back", "would not come back"
+	if ran {
+		back, notBack = "back", "NOT back"
+	}
+	var parts []string
+	for _, source := range [][2]string{
+		{ops.FromSurvivor, back + " from a survivor"}, {ops.FromBackup, back + " from the backup"}, {ops.FromEmpty, back + " empty"}, {ops.FromNothing, notBack},
+	} {
+		if n := counts[source[0]]; n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", source[1]))
+		}
+	}
+	return "keyspaces and other groups without a quorum: " + strings.Join(parts, ", ")
+}
+
+// isOrdinary reports whether g comes back in place, and nothing is known to be lost.
+func isOrdinary(g ops.GroupRecovery) bool {
+	return g.From == ops.FromSurvivor && g.Problem == "" && !g.Backup.Ahead && !g.Switching
+}
+
+func recoveryTable(groups []ops.GroupRecovery) string {
+	t := shell.NewTable("group", "keyspace", "from", "may be missing")
+	for i := range groups {
+		g := &groups[i]
+		from := g.From
+		if g.Problem != "" {
+			from = ops.FromNothing
+		} else if from == ops.FromSurvivor {
+			from = fmt.Sprint("node ", g.Source)
+		}
+		t.Row(g.Group, cmp.Or(g.Keyspace, "-"), from, missingIn(g))
+	}
+	return t.String()
+}
+
+// missingIn says what a group may lack after its recovery.
+func missingIn(g *ops.GroupRecovery) string {
+	after := fmt.Sprintf("writes after entry %d of its log", g.KeptUpTo)
+	if g.Revision > 0 {
+		after += fmt.Sprintf(" (revision %d or later)", g.Revision)
+	}
+	switch {
+	case g.Problem != "":
+		return "all: " + g.Problem
+	case g.From == ops.FromEmpty:
+		return "all its keys"
+	case g.From == ops.FromBackup:
+		return "writes that were not shipped yet"
+	case g.Switching:
+		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
+	case g.Follows:
+		return "nothing that its source still has: it goes on following"
+	case g.Backup.Ahead && g.Source != wire.NoNode:
+		return after + "; the backup has such writes"
+	}
+	return after
+}
+
+func mayBeMissing(r *disaster.Result) string {
+	if r.KeptQuorum {
+		return "nothing of group 0, which has kept its quorum"
+	}
+	text := fmt.Sprintf("changes after entry %d of group 0, which no survivor has received: keyspaces that were created, restored, suspended or "+
+		"deleted, revocations, trust, settings and members; join tokens end", r.KeptUpTo)
+	if r.NewestKeyspace != "" {
+		text += "; the newest keyspace that is kept is " + escape.Line(r.NewestKeyspace)
+	}
+	return text
+}
+
+// afterRecovery returns what the operator has to do afterwards.
+func afterRecovery(r *disaster.Result) (steps []string) {
+	if !r.KeptQuorum {
+		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
+	}
+	if len(r.Unknown) > 0 {
+		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))
+	}
+	return append(steps, "replace the lost nodes: start new ones with new ids and --join, and the replicas spread by themselves")
+}

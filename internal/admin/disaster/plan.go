@@ -1,0 +1,121 @@
+package disaster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// call sends a command within the timeout of one request.
+func call[Request, Reply any](ctx context.Context, r *run, c ops.Command[Request, Reply], q Request) (Reply, error) {
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	return c.Call(ctx, r.cluster, q)
+}
+
+// plan fills the result with what the recovery would do. It changes nothing.
+func (r *run) plan(ctx context.Context) (err error) {
+	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost)
+	if errors.Is(err, client.ErrUsage) { // either all nodes run version 0.4, or the same error comes again
+		r.lost.WithQuorum = false
+		if r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lost); err == nil {
+			r.leaveGroups()
+		}
+		return err
+	} else if err != nil {
+		return err
+	}
+	return r.planGroups(ctx)
+}
+
+// leaveGroups names the groups that nodes of version 0.4 leave without a quorum.
+func (r *run) leaveGroups() {
+	r.Groups = nil
+	for _, g := range r.WithoutQuorum {
+		problem := "the nodes run flotilla 0.4, which recovers only group 0 by this command: upgrade them and repeat it, or use "
+		if g.Keyspace == "" {
+			problem += "`flotilla group recover`"
+		} else {
+			problem += "`flotilla keyspace restore " + g.Keyspace + "`, from the backup or from `flotilla keyspace export --stale`"
+		}
+		r.Groups = append(r.Groups, ops.GroupRecovery{Group: g.ID, Keyspace: g.Keyspace, Survivors: g.Survivors, From: ops.FromNothing, Problem: problem})
+	}
+}
+
+// planGroups asks for all pages of the plan, and has the backup check its part.
+func (r *run) planGroups(ctx context.Context) error {
+	var groups []ops.GroupRecovery
+	r.BackupError, r.needsLevel = "", false
+	for q := (ops.LostGroups{Gone: r.lost.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
+		page, err := call(ctx, r, ops.PlanGroups, q)
+		if err != nil {
+			return err
+		}
+		groups = append(groups, page.Groups...)
+		for _, g := range page.OnlyInBackup {
+			if g.From = ops.FromBackup; r.request.WithoutBackup {
+				r.note(fmt.Sprintf("only the backup knows %s, which stays there", g.Name()))
+			} else {
+				groups = append(groups, g)
+			}
+		}
+		if page.BackupError != "" {
+			r.BackupError = page.BackupError
+		}
+		r.needsLevel = r.needsLevel || page.Finalizes
+		if q.After = page.Next; page.Next == 0 {
+			break
+		}
+	}
+	r.Groups, r.Finalizes = groups, r.Finalizes || r.needsLevel
+	if err := r.checkBackup(ctx); err != nil {
+		return err
+	}
+	for i := range r.Groups {
+		g := &r.Groups[i]
+		if g.From == ops.FromNothing && g.Backup.Ahead && g.Keyspace == "" && g.Source == wire.NoNode { // the backup has failed its check
+			g.From, g.Problem = ops.FromEmpty, ""
+		}
+		if g.From == ops.FromEmpty && !r.request.AcceptEmpty {
+			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
+		}
+	}
+	return nil
+}
+
+func (r *run) checkBackup(ctx context.Context) error {
+	groups := r.from(ops.FromBackup)
+	if r.request.Backup == nil {
+		for _, g := range groups {
+			g.Problem = "the backup has more than the survivors, and is not at hand: restore it from there, or give that up with --without-backup"
+		}
+		return nil
+	}
+	notes, err := r.request.Backup.Check(ctx, groups)
+	r.note(notes...)
+	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
+	return err
+}
+
+// from returns the groups that have yet to come back from a source, and have no problem.
+func (r *run) from(source string) (groups []*ops.GroupRecovery) {
+	for i := range r.Groups {
+		if g := &r.Groups[i]; g.From == source && !g.Done && g.Problem == "" {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+}
+
+// checkReadable refuses to give up writes that the backup may have.
+func (r *run) checkReadable() error {
+	if r.BackupError == "" || r.request.WithoutBackup || len(r.Groups) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrBackupUnreadable, r.BackupError)
+}

@@ -1,0 +1,193 @@
+package disaster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// run is one call of Recover.
+type run struct {
+	Result
+	cluster Cluster
+	request Request
+	// lost has WithQuorum unless all nodes run version 0.4.
+	lost ops.LostNodes
+	// needsLevel says that a keyspace waits for the upgrade to be finalized.
+	needsLevel bool
+}
+
+// Recover brings back group 0 and every other group that has no quorum without the nodes q.Gone, or with q.DryRun only plans that.
+//
+// An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after the first change. Any other error is
+// a refusal or that of q.Confirm, and nothing has changed. In every case the call may be repeated.
+func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
+	q.Timeout = cmp.Or(q.Timeout, time.Minute)
+	r := &run{cluster: c, request: q, lost: ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true}}
+	if err := r.plan(ctx); err != nil || q.DryRun {
+		return r.Result, err
+	}
+	if err := r.checkReadable(); err != nil {
+		return r.Result, err
+	}
+	if hasWork := !r.Done || slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }); hasWork && q.Confirm != nil {
+		if err := q.Confirm(&r.Result); err != nil {
+			return r.Result, err
+		}
+	}
+	err := r.carryOut(ctx)
+	if _, incomplete := errors.AsType[*IncompleteError](err); err != nil && !incomplete {
+		err = &BegunError{err}
+	}
+	return r.Result, err
+}
+
+func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
+}
+
+// note adds the notes that the result does not have yet. The second plan repeats those of the first.
+func (r *run) note(notes ...string) {
+	for _, n := range notes {
+		if !slices.Contains(r.Notes, n) {
+			r.Notes = append(r.Notes, n)
+		}
+	}
+}
+
+func (r *run) carryOut(ctx context.Context) error {
+	if !r.Done {
+		if err := r.recoverCatalog(ctx); err != nil {
+			return err
+		}
+	}
+	if !r.lost.WithQuorum {
+		return r.incomplete()
+	}
+	if r.needsLevel {
+		if err := r.finalize(ctx); err != nil { // the groups of kv do without it, and the nodes refuse the keyspaces
+			r.note("finalizing the upgrade has failed: " + err.Error())
+		}
+	}
+	backup := r.request.Backup
+	var restricted error
+	if backup != nil {
+		var notes []string
+		notes, restricted = backup.Restrict(ctx)
+		r.note(notes...)
+	}
+	r.recoverGroups(ctx)
+	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restricted); err != nil || backup == nil {
+		return err
+	}
+	notes, err := backup.Finish(ctx)
+	r.note(notes...)
+	return err
+}
+
+// recoverCatalog shuts the lost nodes out and removes them. It then plans the groups again: group 0 has now applied the end of its
+// log, and the lost nodes can ship nothing that the survivors still hear of.
+func (r *run) recoverCatalog(ctx context.Context) error {
+	done, err := call(ctx, r, ops.Recover, r.lost)
+	if err != nil {
+		return err
+	}
+	done.Source, done.Finalizes, done.KeptQuorum = r.Source, r.Finalizes, r.KeptQuorum && done.KeptQuorum
+	if r.Recovery = done; !r.lost.WithQuorum {
+		r.leaveGroups()
+		return nil
+	}
+	if err := r.planGroups(ctx); err != nil {
+		return err
+	}
+	return r.checkReadable()
+}
+
+// finalize raises the upgrade level. Only then can a group 0 that has kept its quorum list the lost nodes for those that join later.
+func (r *run) finalize(ctx context.Context) error {
+	_, err := call(ctx, r, ops.FinalizeUpgrade, ops.None{})
+	if err == nil && r.KeptQuorum {
+		_, err = call(ctx, r, ops.Recover, r.lost)
+	}
+	return err
+}
+
+// recoverGroups brings all groups back side by side. Each ends with Done or with a Problem.
+func (r *run) recoverGroups(ctx context.Context) {
+	inPlace, restored, emptied := r.from(ops.FromSurvivor), r.from(ops.FromBackup), r.from(ops.FromEmpty)
+	var running sync.WaitGroup
+	for batch := range slices.Chunk(inPlace, ops.MaxGroupsPerRequest) {
+		running.Go(func() { r.rescue(ctx, batch) })
+	}
+	running.Go(func() {
+		for _, g := range emptied {
+			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
+			if g.Done, g.Successor = err == nil, reply.Successor; err != nil {
+				g.Problem = err.Error()
+			}
+		}
+	})
+	if len(restored) > 0 {
+		r.note(r.request.Backup.Restore(ctx, restored)...)
+	}
+	running.Wait()
+	back := map[wire.GroupID]bool{}
+	for _, g := range r.Groups {
+		back[g.Group] = g.Done
+	}
+	before := len(r.WithoutQuorum)
+	if r.WithoutQuorum = slices.DeleteFunc(r.WithoutQuorum, func(g ops.GroupWithoutQuorum) bool { return back[g.ID] }); len(r.WithoutQuorum) == 0 {
+		r.WithoutQuorum = nil
+	}
+	r.Serving += uint64(before - len(r.WithoutQuorum))
+	if r.incomplete() == nil {
+		r.Serving, r.MoreWithoutQuorum = r.Serving+r.MoreWithoutQuorum, 0
+	}
+}
+
+// rescue has the survivors recover groups in place. It asks again for as long as some group has come back within the timeout.
+func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
+	waiting := map[wire.GroupID]*ops.GroupRecovery{}
+	for _, g := range groups {
+		waiting[g.Group] = g
+	}
+	problem := "its recovery has begun, and goes on when you repeat the command"
+	for progress := time.Now(); len(waiting) > 0 && time.Since(progress) < r.request.Timeout; {
+		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup}
+		for id := range waiting {
+			q.Groups = append(q.Groups, id)
+		}
+		slices.Sort(q.Groups)
+		reply, err := call(ctx, r, ops.RecoverGroups, q)
+		if err != nil {
+			problem += " (" + err.Error() + ")"
+			break
+		}
+		for _, now := range reply.Groups {
+			if g := waiting[now.Group]; g != nil {
+				if g.Done, g.Problem, g.NewIncarnation = now.Done, now.Problem, g.NewIncarnation || now.NewIncarnation; g.Done || g.Problem != "" {
+					delete(waiting, now.Group)
+					progress = time.Now()
+				}
+			}
+		}
+	}
+	for _, g := range waiting {
+		g.Problem = problem
+	}
+}
+
+func (r *run) incomplete() error {
+	left := slices.DeleteFunc(slices.Clone(r.Groups), func(g ops.GroupRecovery) bool { return g.Done })
+	if len(left) == 0 {
+		return nil
+	}
+	return &IncompleteError{left}
+}

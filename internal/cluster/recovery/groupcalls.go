@@ -1,0 +1,119 @@
+package recovery
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+const (
+	// parallelCalls bounds the calls about single groups that are under way. Those that write share the syncs of the log.
+	parallelCalls = 128
+	// queryTimeout bounds the queries that describe one keyspace, and describeTimeout those of one request.
+	queryTimeout, describeTimeout = 100 * time.Millisecond, callTimeout / 2
+)
+
+var (
+	replicasService  = peerrpc.NewService("flotilla.recovery.replicas", peerrpc.Record[replicasRequest](&codec), peerrpc.Record[replicaReports](&codec))
+	replicaService   = peerrpc.NewService("flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec))
+	leadGroupService = peerrpc.NewService("flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty)
+	barrierService   = peerrpc.NewService("flotilla.recovery.barrier", peerrpc.GroupID, peerrpc.Empty)
+)
+
+// replicasRequest asks for a report on each group. Describe adds the revision and the link of keyspaces that know no leader.
+type replicasRequest struct {
+	Groups   []wire.GroupID
+	Describe bool
+}
+
+// replicaReports has the reports in the order of the request.
+type replicaReports struct{ Reports []ReplicaReport }
+
+func (s *Survivor) serveDataGroups(at peerrpc.Server) {
+	replicasService.Serve(at, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
+		reports := s.reportGroups(q.Groups)
+		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+		defer cancel()
+		for i := 0; q.Describe && i < len(reports) && ctx.Err() == nil; i++ {
+			s.describeKeyspace(ctx, q.Groups[i], &reports[i])
+		}
+		return replicaReports{reports}, nil
+	})
+	replicaService.Serve(at, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
+		return s.ReportGroup(id), nil
+	})
+	barrierService.Serve(at, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
+		_, err := s.Engine.Barrier(ctx, id)
+		return peerrpc.None{}, err
+	})
+	leadGroupService.Serve(at, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
+		return peerrpc.None{}, s.LeadGroup(o)
+	})
+}
+
+// describeKeyspace adds to r what the replica answers at once.
+func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *ReplicaReport) {
+	if status, runs := s.Engine.GroupStatus(id); !runs || status.Leader != wire.NoNode || s.View().NameOf(id) == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	response, _ := s.Engine.QueryStale(ctx, id, mvccwire.Request(mvccwire.OpLinkInfo, nil))
+	if answer, err := mvccwire.ReadAnswer(response); err == nil {
+		link, _ := linkwire.Read(answer.Message)
+		r.Revision, r.Link = answer.Revision, link.State
+	}
+}
+
+// remainingNodes returns the nodes that may have a replica, without gone. All are asked about every group, because the catalog may not
+// have heard of its last move.
+func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
+	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
+}
+
+// askReplicas returns, for each group of q, the reports of the nodes that answer.
+func askReplicas(ctx context.Context, at Node, nodes []wire.NodeID, q replicasRequest) []map[wire.NodeID]ReplicaReport {
+	answers := make([]map[wire.NodeID]ReplicaReport, len(q.Groups))
+	for i := range answers {
+		answers[i] = map[wire.NodeID]ReplicaReport{}
+	}
+	rest := slices.Clone(nodes)
+	for n, reply := range gather(ctx, at, replicasService, nodes, q) {
+		if len(reply.Reports) == len(answers) {
+			rest = without(rest, []wire.NodeID{n})
+			for i, r := range reply.Reports {
+				answers[i][n] = r
+			}
+		}
+	}
+	// Version 0.4 reports one group a call. A node that has failed once is not waited for again.
+	for i := 0; i < len(answers) && len(rest) > 0; i++ {
+		replies := gather(ctx, at, replicaService, rest, q.Groups[i])
+		rest = rest[:0]
+		for n, r := range replies {
+			answers[i][n], rest = r, append(rest, n)
+		}
+	}
+	return answers
+}
+
+// sideBySide calls do for all items, and returns when all calls have.
+func sideBySide[T any](items []T, do func(T)) {
+	var running sync.WaitGroup
+	slots := make(chan struct{}, parallelCalls)
+	for _, item := range items {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			do(item)
+		})
+	}
+	running.Wait()
+}

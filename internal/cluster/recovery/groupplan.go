@@ -1,0 +1,201 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
+	"flotilla/raft/wire"
+)
+
+// CatalogNode is a Node that shows its catalog. A *flotilla.Host is one.
+type CatalogNode interface {
+	Node
+	View() *catalog.View
+}
+
+// Groups plans and directs the recovery of data groups at one survivor. It keeps no state.
+type Groups struct {
+	At CatalogNode
+	// FirstOfKV is a command of package kv that changes no key. CheckKV, unless nil, fails for a group with another machine, which
+	// that command could take out of service.
+	FirstOfKV []byte
+	CheckKV   func(context.Context, wire.GroupID) error
+	// CompareBackup may be nil. So may PrepareBackup, which keeps the backup from burying a state that is later than the survivors'.
+	// It reports whether the backup has begun a new life for that.
+	CompareBackup ops.CompareBackup
+	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
+}
+
+// groupPlan is the plan of one group.
+type groupPlan struct {
+	ops.GroupRecovery
+	remains ops.Remains
+	// err is why the group cannot be recovered in place.
+	err error
+}
+
+// result returns the plan as a client gets it.
+func (p *groupPlan) result() ops.GroupRecovery {
+	r := p.GroupRecovery
+	if e, ok := errors.AsType[*wire.Error](p.err); ok && e.Detail != "" {
+		r.Problem = e.Detail
+	} else if p.err != nil {
+		r.Problem = p.err.Error()
+	}
+	return r
+}
+
+// Plan returns a page of the groups that have no quorum without the nodes q.Gone and the removed ones. It changes nothing, and does
+// not need group 0.
+func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
+	var next wire.GroupID
+	q.Groups = nil
+	for g := range d.At.View().Live() {
+		if len(q.Groups) == ops.MaxGroupsPerRequest {
+			next = q.Groups[len(q.Groups)-1]
+			break
+		} else if g.ID > q.After {
+			q.Groups = append(q.Groups, g.ID)
+		}
+	}
+	plans, reply, err := d.plan(ctx, q)
+	for _, p := range plans {
+		if !p.Done {
+			reply.Groups = append(reply.Groups, p.result())
+		}
+	}
+	if reply.Next = next; q.After != 0 {
+		reply.OnlyInBackup = nil
+	}
+	return reply, err
+}
+
+// PlanOne returns the plan of a group of kv whose majority was removed, whatever the backup has, or why it cannot be recovered.
+func (d Groups) PlanOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
+	switch g, found := d.At.View().FindGroup(id); {
+	case id == wire.MetadataGroup:
+		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Detail: "it is the cluster's own: use `flotilla cluster recover`"}
+	case !found || g.Deleted:
+		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the cluster has no such group"}
+	case g.Name != "":
+		return ops.GroupRecovery{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "it is a keyspace: use `flotilla cluster recover`"}
+	}
+	plans, _, err := d.plan(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
+	if err != nil {
+		return ops.GroupRecovery{}, inGroup(id, err)
+	}
+	return plans[0].GroupRecovery, inGroup(id, plans[0].err)
+}
+
+func inGroup(id wire.GroupID, err error) error {
+	if e, ok := errors.AsType[*wire.Error](err); ok {
+		e.Group = id
+	}
+	return err
+}
+
+// plan plans q.Groups as if the nodes were removed and the upgrade finalized. The reply has everything but its Groups.
+func (d Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
+	v := d.At.View()
+	gone := union(q.Gone, removedNodes(v))
+	nodes := remainingNodes(v, gone)
+	for i, answers := range askReplicas(ctx, d.At, nodes, replicasRequest{q.Groups, true}) {
+		top := keyspaceLevel
+		var unanswered []wire.NodeID
+		for _, n := range nodes {
+			a, answered := answers[n]
+			if top = min(top, a.Top); !answered {
+				unanswered = append(unanswered, n)
+			}
+		}
+		if len(unanswered) > 0 {
+			return nil, reply, silent(unanswered)
+		}
+		for n, a := range answers {
+			a.Report.Level, a.Report.Removed, a.Report.Connected = max(a.Report.Level, top), gone, nil
+			answers[n] = a
+		}
+		p := planGroup(v, q.Groups[i], nodes, answers)
+		plans = append(plans, p)
+		reply.Finalizes = reply.Finalizes || !p.Done && p.Keyspace != "" && v.Level() < top && top == keyspaceLevel
+	}
+	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
+	sideBySide(lost, func(p *groupPlan) {
+		if p.Keyspace == "" && p.Source != wire.NoNode && p.err == nil && d.CheckKV != nil {
+			ctx, cancel := context.WithTimeout(ctx, callTimeout)
+			defer cancel()
+			p.err = d.CheckKV(ctx, p.Group)
+		}
+	})
+	d.compare(ctx, lost, &reply)
+	for _, p := range lost {
+		p.choose(v, q.WithoutBackup)
+	}
+	return plans, reply, nil
+}
+
+// planGroup is NextGroup for a group that may be deleted by now, with what the furthest replica has said.
+func planGroup(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) *groupPlan {
+	g, found := v.FindGroup(id)
+	if !found || g.Deleted || id == wire.MetadataGroup {
+		return &groupPlan{GroupRecovery: ops.GroupRecovery{Group: id, Done: true}}
+	}
+	p := new(groupPlan)
+	p.GroupRecovery, p.err = NextGroup(&g, nodes, answers)
+	a := answers[p.Source]
+	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{State: a.Link}.Follows(), a.Link == linkwire.Switching
+	p.remains = ops.Remains{Group: id, Keyspace: g.Name, Source: p.Source, LastTerm: a.Report.LastTerm, Last: a.Report.Last, Applied: a.Applied}
+	return p
+}
+
+// compare adds what the backup has to the plans and to the reply.
+func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.GroupPlans) {
+	if d.CompareBackup == nil {
+		return
+	}
+	remains := make([]ops.Remains, len(plans))
+	for i, p := range plans {
+		remains[i] = p.remains
+	}
+	if end, ok := ctx.Deadline(); ok { // a bucket that hangs leaves time for the answer, and for a recovery without it
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(end)*2/3)
+		defer cancel()
+	}
+	compared, err := d.CompareBackup(ctx, remains)
+	if err != nil {
+		reply.BackupError = cmp.Or(err.Error(), "unknown error")
+		return
+	}
+	for _, p := range plans {
+		p.Backup = compared.Copies[p.Group]
+	}
+	reply.OnlyInBackup = compared.OnlyInBackup
+}
+
+// choose decides what a group without a quorum comes back from.
+func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
+	switch {
+	case p.Backup.Ahead && !withoutBackup:
+		p.From, p.err = ops.FromBackup, nil
+	case p.err != nil:
+		p.From = ops.FromNothing
+	case p.Source != wire.NoNode:
+		p.From = ops.FromSurvivor
+	case p.Keyspace != "":
+		p.From, p.err = ops.FromNothing, refusal("no replica is left: use `flotilla keyspace restore %s` with a backup or a file, "+
+			"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`", p.Keyspace)
+	case slices.Contains(v.Routing.Shards[:], p.Group):
+		p.From = ops.FromEmpty
+	default:
+		p.From, p.err = ops.FromNothing, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
+			"no replica is left, and no keys are routed to it: give it up with `flotilla group delete %d --unsafe-force`", p.Group)}
+	}
+}

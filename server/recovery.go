@@ -1,0 +1,101 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/recovery"
+	"flotilla/kv"
+	"flotilla/raft/wire"
+)
+
+// groupRecovery returns the director of the recoveries of data groups at this node.
+func (t *task) groupRecovery() recovery.Groups {
+	cfg := &t.conn.server.cfg
+	return recovery.Groups{
+		At: t.host(), CompareBackup: cfg.CompareBackup, PrepareBackup: cfg.PrepareRecovery,
+		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}), // opening a session changes no key
+		CheckKV: func(ctx context.Context, id wire.GroupID) error {
+			err := new(kvGroups).check(ctx, t.host().Group(id))
+			if wire.CodeOf(err) == wire.CodeBadRequest {
+				return &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: "its state machine is the program's own, which cannot be " +
+					"recovered in place: stop the nodes, and rebuild the cluster from their directories with `flotilla offline save`"}
+			}
+			return err
+		},
+	}
+}
+
+// catchUp brings the local catalog up to date. It needs a leader of group 0.
+func (t *task) catchUp(ctx context.Context) error {
+	_, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
+	return err
+}
+
+func planRecovery(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
+	return recovery.Plan(ctx, t.host(), q)
+}
+
+func recoverCatalog(ctx context.Context, t *task, q ops.LostNodes) (ops.Recovery, error) {
+	return recovery.Run(ctx, t.host(), q)
+}
+
+// planGroups catches up only if group 0 has a leader, since the first plan precedes its recovery.
+func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
+	if meta, _ := t.host().Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
+		bounded, cancel := context.WithTimeout(ctx, reportTimeout)
+		_ = t.catchUp(bounded) // that leader may be among the lost nodes
+		cancel()
+	}
+	return t.groupRecovery().Plan(ctx, q)
+}
+
+func recoverGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
+	if err := t.catchUp(ctx); err != nil {
+		return ops.GroupPlans{}, err
+	}
+	return t.groupRecovery().Recover(ctx, q)
+}
+
+func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+	if err := t.catchUp(ctx); err != nil {
+		return ops.GroupRecovery{}, err
+	}
+	return t.groupRecovery().PlanOne(ctx, q.Group)
+}
+
+func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+	plan, err := planGroupRecovery(ctx, t, q)
+	switch {
+	case err != nil, plan.Done:
+	case plan.From == ops.FromSurvivor:
+		return t.groupRecovery().RecoverOne(ctx, q.Group)
+	case q.AcceptEmpty:
+		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
+	default:
+		err = &wire.Error{Code: wire.CodeUnsafe, Group: q.Group, Detail: "no replica is left: only --accept-empty replaces it by an empty group"}
+	}
+	plan.Done = err == nil
+	return plan, err
+}
+
+func lostGroupText(q ops.LostGroup) (keyspace, target string) {
+	if q.AcceptEmpty {
+		return "", fmt.Sprintf("group %d, accept empty", q.Group)
+	}
+	return "", fmt.Sprintf("group %d", q.Group)
+}
+
+func lostGroupsText(q ops.LostGroups) (keyspace, target string) {
+	const shown = 20
+	if target = fmt.Sprint("groups ", q.Groups[:min(len(q.Groups), shown)]); len(q.Groups) > shown {
+		target += fmt.Sprintf(" and %d more", len(q.Groups)-shown)
+	}
+	if q.WithoutBackup {
+		target += ", without backup"
+	}
+	return "", target
+}
+
+func goneText(q ops.LostNodes) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }

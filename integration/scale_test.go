@@ -18,11 +18,12 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 var (
-	scaleGroups = flag.Int("scale-groups", 300, "data groups of TestScale")
+	scaleGroups = flag.Int("scale-groups", testenv.Rounds(300), "data groups of TestScale")
 	scaleIdle   = flag.Duration("scale-idle", time.Second, "how long TestScale watches the idle cluster")
 	scaleStages = flag.String("scale-stages", "idle,crash,restart,kill,join,save", "what TestScale does after creating the groups")
 )

@@ -38,7 +38,11 @@ type result struct {
 
 func TestEtcdsOwnSuite(t *testing.T) {
 	s := build(t)
-	for _, kind := range []string{open, closed} {
+	kinds := []string{closed, open}
+	if testenv.Quick() { // a closed keyspace gets the same requests, with TLS and a check of each caller
+		kinds = kinds[:1]
+	}
+	for _, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")

@@ -85,11 +85,11 @@ func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 	if len(seen) != 40 {
 		t.Errorf("only %d of 40 searches had a turn", len(seen))
 	}
-	everything := map[string]bool{}
-	for i := range 10 {
-		everything[fmt.Sprint("p", i)] = true
+	most := map[string]bool{}
+	for i := range 7 {
+		most[fmt.Sprint("p", i)] = true
 	}
-	if n := strings.Count(choose(0, everything), "\n"); n != 20 {
-		t.Errorf("a change of everything runs %d searches, want half", n)
+	if n := strings.Count(choose(0, most), "\n"); n != 20 {
+		t.Errorf("a wide change runs %d searches, want half", n)
 	}
 }

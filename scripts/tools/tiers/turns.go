@@ -54,7 +54,7 @@ func git(args ...string) ([]string, error) {
 }
 
 // filter passes on the lines of changed packages, and a share of the others. A change that touches everything must not multiply the
-// gate's time, so the lines of changed packages are limited to twice that share of all lines, and then take turns too.
+// gate's time, so all together are limited to twice that share of all lines. Changed packages come first, and then take turns too.
 func (t turns) filter(in io.Reader, out io.Writer) error {
 	text, err := io.ReadAll(in)
 	if err != nil {
@@ -72,7 +72,8 @@ func (t turns) filter(in io.Reader, out io.Writer) error {
 		}
 	}
 	share := func(n int) int { return (n + int(t.oneIn) - 1) / int(t.oneIn) }
-	chosen := slices.Concat(changed[:min(len(changed), 2*share(len(lines)))], others[:share(len(others))])
+	chosen := slices.Concat(changed, others[:share(len(others))])
+	chosen = chosen[:min(len(chosen), 2*share(len(lines)))]
 	slices.Sort(chosen)
 	_, err = io.WriteString(out, strings.Join(chosen, ""))
 	return err

@@ -5,6 +5,7 @@ package link_test
 import (
 	"bytes"
 	"io"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,9 +13,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/internal/link"
+	"flotilla/server/etcd/etcdtest"
+	"flotilla/snapshotstream/archive"
 )
 
 // saved returns the state of a keyspace, as a backup has it.
@@ -111,5 +116,67 @@ func TestLostLinkIsAFindingUntilDismissed(t *testing.T) {
 		if w.ok(ops.Finish.Call(t.Context(), w.Client(), ops.FinishRequest{Keyspace: "copy"})); w.missing() != "" {
 			t.Errorf("still missing is %q", w.missing())
 		}
+	})
+}
+
+func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
+		ctx, c := t.Context(), w.Client()
+		dismiss := func(keyspace, name string, command func() error) {
+			t.Helper()
+			w.ok(ops.NoteMissing.Call(ctx, c, ops.MissingRequest{Keyspace: keyspace, Missing: []catalog.Missing{{Name: name}}}))
+			before := w.missing()
+			if w.ok(nil, command()); !strings.Contains(before, name) || w.missing() != "" {
+				t.Errorf("%s: missing was %q, and is %q", name, before, w.missing())
+			}
+		}
+		for _, p := range property.Tenant {
+			if words := strings.Fields(p.Dismiss); len(words) > 0 && words[2] == "set" {
+				dismiss("default", p.Name, func() error { return c.SetKeyspace(ctx, "default", words[4], words[5]) })
+			}
+		}
+		for _, name := range []string{property.Suspension, property.Terms} {
+			dismiss("default", name, func() error { return c.SetKeyspaceSuspended(ctx, "default", false) })
+		}
+		dismiss("default", property.Trust, func() error { return c.DistrustAuthorities(ctx, "default") })
+		dismiss("default", property.Open, func() error { return c.SetKeyspaceOpen(ctx, "default", false) })
+		dismiss("", property.Backup, func() error { return c.ConfigureBackup(ctx, catalog.Backup{}) })
+		dismiss("lost", property.Keys, func() error {
+			_, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: "lost"})
+			return err
+		})
+		_, err := ops.NoteMissing.Call(ctx, c, ops.MissingRequest{Keyspace: "default", Missing: []catalog.Missing{{Name: "colour"}}})
+		w.wantErrorWith("no property", err)
+	})
+}
+
+func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, source *testCluster) {
+		w := &testCluster{Cluster: source.Beside(etcdtest.Options{}), t: t, source: source.source, proxies: source.proxies}
+		w.put("a", "1")
+		w.follow(link.Options{Forward: true})
+		path := filepath.Join(t.TempDir(), "archive")
+		manifest := archive.Manifest{ClusterID: w.Node(1).Host.View().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+		f, err := archive.Create(path, manifest, archive.Fresh)
+		w.ok(f, err)
+		w.ok(w.Client().Save(t.Context(), f, nil))
+		w.Kill(1)
+		w.put("a", "2")
+
+		w.Cluster = source.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
+			r, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: 1000})
+			if w.ok(r, err); !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") || !strings.Contains(r.Notes, "no longer forwards") {
+				t.Errorf("the notes are %q", r.Notes)
+			}
+			cfg.InitialCluster = nil
+		}})
+		w.copy = w.client(1, "copy")
+		w.put("a", "3")
+		w.awaitEqual()
+		_, err = w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		w.wantErrorWith("follows a source", err)
+		w.wantSwitch(despiteWriters)
+		w.wantWriter("copy")
+		w.ok(nil, w.finish(link.FinishOptions{}))
 	})
 }

@@ -13,6 +13,7 @@
 //	command.go  encodes and sends the typed request and reply of a command
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 //	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them
+//	missing.go  those with which a restore records what it has not brought back
 //	link.go     those with which a keyspace follows a source and takes over from it
 package ops
 

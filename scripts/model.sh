@@ -42,7 +42,7 @@ run() {
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
 	local optimize=-O1
 	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
-	case "$spec" in recovery | switch) optimize=-O0 ;; esac
+	case "$spec" in recovery | inplace | switch) optimize=-O0 ;; esac
 	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
@@ -80,6 +80,16 @@ if [ "$mode" = --bite ]; then
 	run recovery OneHistory BUG_MAJORITY_SHUTS_OUT
 	run recovery OneHistory BUG_ANY_SURVIVOR
 	run recovery Administrable LIMIT_LEAP ONLY_SHUT_OUT BUG_OBSERVED_IGNORED
+	run inplace OneContent BUG_NO_BUMP ANY_ORDER
+	run inplace OneContent BUG_RESTORE_NO_BUMP ANY_ORDER
+	run inplace OneContent BUG_BUMP_SETS
+	run inplace BumpFirst BUG_BUMP_PROPOSED
+	run inplace NothingLost BUG_ONE_SHUTS_OUT
+	run inplace NothingLost BUG_FORGETFUL
+	run inplace NothingLost BUG_ANY_SURVIVOR
+	run inplace NothingLost BUG_BUCKET_IGNORED
+	run inplace NothingLost BUG_BUCKET_PREFERRED
+	run inplace NothingLost LIMIT_DEPOSED ANY_CONTENT BUG_INDEX_ONLY
 	run generation OneLeaderPerTerm BUG_NOT_COMPARED
 	run generation OneLeaderPerTerm BUG_FORGOTTEN
 	run generation OneLeaderPerTerm BUG_LOG_LOST
@@ -107,6 +117,10 @@ else
 	run recovery PASS
 	run recovery PASS LIMIT_LEAP ONLY_SHUT_OUT
 	run recovery LostAreStale LIMIT_LEAP
+	run inplace PASS
+	run inplace PASS LIMIT_DEPOSED ANY_CONTENT
+	run inplace OneContent LIMIT_DEPOSED
+	run inplace OneContent LIMIT_CLOCK
 	run generation PASS
 	run generation PASS REJOIN TERMS=2
 	run generation PASS MEET TERMS=2 ENTRIES=1 WIPES=2

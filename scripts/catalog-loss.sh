@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Kills three voters of group 0 for good, judges the tenants without it, and recovers it. See integration/chaos/catalogloss.
+# Kills three voters of group 0 for good, judges the tenants without it, and recovers all. See integration/chaos/catalogloss.
 #   scripts/catalog-loss.sh --keyspaces 200 --time 15m
 # FLOTILLA_BIN names the program. Without it, the working tree is built.
 set -euo pipefail

@@ -36,12 +36,12 @@ type scenario struct {
 
 // runPhases returns an error if the run cannot go on. Other failures go to the stats.
 func (s *scenario) runPhases(ctx context.Context) error {
-	for _, part := range []func(context.Context) error{s.bootstrap, s.startClients, s.startMonitors, s.outage, s.recoverCatalog, s.restartDeadNodes} {
+	for _, part := range []func(context.Context) error{s.bootstrap, s.startClients, s.startMonitors, s.outage, s.recoverAll, s.restartDeadNodes} {
 		if err := part(ctx); err != nil {
 			return err
 		}
 	}
-	s.audit(ctx)
+	s.audit(ctx, s.tenants)
 	return ctx.Err()
 }
 
@@ -114,7 +114,7 @@ func (s *scenario) bootstrap(ctx context.Context) error {
 // startClients gives each keyspace a client at two survivors, whether those have its replicas or not.
 func (s *scenario) startClients(ctx context.Context) (err error) {
 	for i := range s.keyspaces {
-		t := &tenant{name: tenantName(i), stats: &s.stats}
+		t := &tenant{name: tenantName(i), stats: &s.stats, events: map[int64]string{}}
 		at := []*cluster.Node{s.survivors[i%len(s.survivors)], s.survivors[(i+1)%len(s.survivors)]}
 		if t.client, err = s.cluster.Connect(at, t.name, "", ""); err != nil {
 			return err
@@ -217,7 +217,7 @@ func (s *scenario) outage(ctx context.Context) error {
 	}))
 	s.export(ctx, s.withQuorum)
 	testbed.Sleep(ctx, time.Until(began.Add(s.length)))
-	s.audit(ctx)
+	s.audit(ctx, s.withQuorum)
 	if s.cluster.Command(ctx, s.survivors, "keyspace", "create", "too-early") == nil {
 		return errors.New("a keyspace was created, so group 0 has not lost its majority")
 	}
@@ -244,9 +244,14 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 	s.expectUp(s.survivors)
 	started := time.Now()
 	s.settle(ctx)
-	return s.retryForEach(ctx, s.withQuorum, "write to", func(_ context.Context, t *tenant) error {
-		if t.last().at.Before(started) {
-			return errors.New("nothing is acknowledged since the restart")
+	return s.awaitWrites(ctx, s.withQuorum, started)
+}
+
+// awaitWrites waits until each of the tenants has taken a write since a time.
+func (s *scenario) awaitWrites(ctx context.Context, tenants []*tenant, since time.Time) error {
+	return s.retryForEach(ctx, tenants, "write to", func(_ context.Context, t *tenant) error {
+		if t.last().at.Before(since) {
+			return fmt.Errorf("nothing is acknowledged since %s", since.Format(time.TimeOnly))
 		}
 		return nil
 	})
@@ -274,25 +279,20 @@ func (s *scenario) verifyBackup(ctx context.Context) error {
 	})
 }
 
-// audit reads back the keyspaces and the backup.
-func (s *scenario) audit(ctx context.Context) {
-	var revisions int64
-	err := s.retryForEach(ctx, s.withQuorum, "read back", func(ctx context.Context, t *tenant) error {
-		last := t.last().revision
-		err := t.readBack(ctx, last)
-		if err == nil {
-			revisions += last
-		}
-		return err
-	})
+// audit reads back the tenants and the backup.
+func (s *scenario) audit(ctx context.Context, tenants []*tenant) {
+	err := s.retryForEach(ctx, tenants, "read back", func(ctx context.Context, t *tenant) error { return t.readBack(ctx, t.last().revision) })
 	err = errors.Join(err, s.verifyBackup(ctx))
 	if s.stats.fail(err); err == nil {
-		logf("%d keyspaces with %d revisions have every write, event and lease, and the backup is intact", len(s.withQuorum), revisions)
+		logf("%d keyspaces have every write, event and lease, and the backup is intact", len(tenants))
 	}
 }
 
-// recoverCatalog takes the manual's one step, and waits until the cluster has replaced the dead voters of the keyspaces.
-func (s *scenario) recoverCatalog(ctx context.Context) error {
+// recoverAll gives the one command, and waits until all keyspaces serve and the cluster has replaced their dead voters.
+func (s *scenario) recoverAll(ctx context.Context) error {
+	for _, t := range s.withoutQuorum {
+		t.expectRecovery()
+	}
 	s.stats.begin("cluster recover", noneMayFail)
 	began, ids := time.Now(), strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
 	bounded, cancel := context.WithTimeout(ctx, s.wait)
@@ -301,21 +301,26 @@ func (s *scenario) recoverCatalog(ctx context.Context) error {
 		return err
 	}
 	logf("the command took %.1f s", time.Since(began).Seconds())
+	if err := s.awaitWrites(ctx, s.withoutQuorum, began); err != nil {
+		return err
+	}
+	logf("%d keyspaces without a majority had taken a write after %.1f s", len(s.withoutQuorum), time.Since(began).Seconds())
 	if err := s.useNewKeyspace(ctx, "after-recovery"); err != nil {
 		return err
 	}
 	logf("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
 	err := s.retry(ctx, "replace the dead voters", func(ctx context.Context) error {
 		groups, err := s.survivors[0].Groups(ctx)
-		for _, t := range s.withQuorum {
-			if g := groups[t.name]; err == nil && (g.Moving || len(cluster.Among(s.survivors, g.Voters)) != s.cluster.Replication) {
-				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, g.Voters, g.WantedVoters)
+		for _, t := range s.tenants {
+			if t.group = groups[t.name]; err == nil && (t.group.Moving || len(cluster.Among(s.survivors, t.group.Voters)) != s.cluster.Replication) {
+				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
 			}
 		}
 		return err
 	})
 	if s.stats.fail(err); err == nil {
-		logf("%d keyspaces had all their voters again after %.1f s", len(s.withQuorum), time.Since(began).Seconds())
+		logf("%d keyspaces had all their voters again after %.1f s", len(s.tenants), time.Since(began).Seconds())
+		s.expectUp(s.survivors)
 	}
 	s.settle(ctx)
 	return ctx.Err()
@@ -336,10 +341,9 @@ func (s *scenario) useNewKeyspace(ctx context.Context, name string) error {
 	})
 }
 
-// restartDeadNodes starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the lost keyspaces.
+// restartDeadNodes starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the recovered keyspaces.
 func (s *scenario) restartDeadNodes(ctx context.Context) error {
 	s.stats.begin("the dead nodes return", noneMayFail)
-	began := time.Now()
 	if err := cluster.Start(s.gone...); err != nil {
 		return err
 	}
@@ -350,10 +354,5 @@ func (s *scenario) restartDeadNodes(ctx context.Context) error {
 		return nil
 	}))
 	s.settle(ctx)
-	for _, t := range s.withoutQuorum {
-		if t.last().at.After(began) {
-			s.stats.fail(fmt.Errorf("%s has taken a write with the vote of a node that is gone", t.name))
-		}
-	}
 	return s.useNewKeyspace(ctx, "after-return")
 }

@@ -44,8 +44,13 @@ type tenant struct {
 
 	mu     sync.Mutex
 	writes []write
-	// events has the key of each revision that the watch has brought. The first is that of revision 2.
-	events []string
+	// events has the key of each revision that the watch has brought, and watched is the last of these revisions.
+	events  map[int64]string
+	watched int64
+	// shipped is the last revision that was seen in the bucket.
+	shipped int64
+	// recovering lets the watch end once with a compaction, as a recovery makes it.
+	recovering bool
 	// majority is since when a majority of the voters runs, or zero. waiting is since when the client waits for a turn to succeed.
 	majority, waiting time.Time
 }
@@ -62,22 +67,39 @@ func (t *tenant) putLeased(ctx context.Context, key string, seconds int64) (clie
 
 // watch follows all keys until ctx ends. Each revision has one event, so a lost or repeated one shows at the next.
 func (t *tenant) watch(ctx context.Context) {
-	var response clientv3.WatchResponse
-	for response = range t.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
-		for _, e := range response.Events {
-			t.mu.Lock()
-			t.events = append(t.events, string(e.Kv.Key))
-			want := int64(len(t.events)) + 1
-			t.mu.Unlock()
-			if e.Kv.ModRevision != want {
-				t.stats.fail(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
-				return
+	for from := int64(1); ; {
+		var response clientv3.WatchResponse
+		for response = range t.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(from)) {
+			for _, e := range response.Events {
+				t.mu.Lock()
+				want := max(t.watched, from) + 1
+				t.events[want], t.watched = string(e.Kv.Key), want
+				t.mu.Unlock()
+				if e.Kv.ModRevision != want {
+					t.stats.fail(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
+					return
+				}
 			}
 		}
+		t.mu.Lock()
+		recovered := t.recovering && response.CompactRevision > t.watched
+		t.recovering = false
+		t.mu.Unlock()
+		if from = response.CompactRevision; !recovered {
+			if ctx.Err() == nil {
+				t.stats.fail(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
+			}
+			return
+		}
 	}
-	if ctx.Err() == nil {
-		t.stats.fail(fmt.Errorf("the watch of %s has ended: %v", t.name, response.Err()))
-	}
+}
+
+// expectRecovery prepares for the recovery of a keyspace without a majority. Writes that the bucket lacks may be lost with it.
+func (t *tenant) expectRecovery() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.recovering = true
+	t.writes = slices.DeleteFunc(t.writes, func(w write) bool { return w.revision > t.shipped })
 }
 
 // work takes turns until ctx ends.
@@ -127,6 +149,9 @@ func (t *tenant) put(ctx context.Context, key string) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if n := len(t.writes); n > 0 && put.Header.Revision <= t.writes[n-1].revision {
+		t.stats.fail(fmt.Errorf("%s answers with revision %d after %d", t.name, put.Header.Revision, t.writes[n-1].revision))
+	}
 	t.writes = append(t.writes, write{key, put.Header.Revision, time.Now()})
 	return nil
 }
@@ -172,7 +197,7 @@ func (t *tenant) last() write {
 func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.majority.IsZero() {
+	if t.shipped = shipped; t.majority.IsZero() {
 		return 0, 0, 0
 	}
 	ageAfter := func(revision int64) time.Duration {
@@ -181,7 +206,7 @@ func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Durati
 		}
 		return 0
 	}
-	gap, age = ageAfter(int64(len(t.events))+1), ageAfter(shipped)
+	gap, age = ageAfter(t.watched), ageAfter(shipped)
 	if !t.waiting.IsZero() {
 		gap = max(gap, now.Sub(t.waiting))
 	}
@@ -205,7 +230,7 @@ func (t *tenant) readBack(ctx context.Context, revision int64) error {
 		case w.revision > revision:
 		case revisions[w.key] != w.revision:
 			return fmt.Errorf("%s of revision %d is lost", w.key, w.revision)
-		case int64(slices.Index(t.events, w.key))+2 != w.revision:
+		case t.events[w.revision] != w.key:
 			return fmt.Errorf("the watch has not brought %s at revision %d", w.key, w.revision)
 		}
 	}

@@ -90,6 +90,7 @@ type try struct {
 	h       *host
 	command []byte
 	floor   kv.Revision // when it was sent
+	current func() bool // whether no recovery has given up history since then
 	caller  *int
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has gone on
@@ -222,7 +223,7 @@ func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Key
 
 // drawAdminCommand draws a metadata command.
 func (s *Sim) drawAdminCommand() []byte {
-	if s.plan.Disaster { // a drain would leave the data groups too few voters to survive it
+	if s.plan.Lost > 0 { // a drain would leave the data groups too few voters to survive it
 		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
 	}
 	if s.plan.Managed {
@@ -247,7 +248,7 @@ func (s *Sim) try(c *client) {
 func (s *Sim) send(c *client) {
 	op := c.op
 	op.tries++
-	t := &try{c: c, op: op, number: op.tries, h: s.hosts[c.home-1]}
+	t := &try{c: c, op: op, number: op.tries, h: s.hosts[c.home-1], current: s.sameHistory(c.group)}
 	switch op.kind {
 	case opOpen:
 		t.command = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
@@ -294,7 +295,7 @@ func attemptOf(v []byte) (check.Attempt, error) {
 
 // request hands a try to the engine of its host.
 func (s *Sim) request(h *host, t *try) {
-	if !h.up {
+	if !h.up || t.c.group != wire.MetadataGroup && h.forked(t.c.group) {
 		s.after(s.clientDelay(), func() { s.answer(t) }) // refused: nothing was sent
 		return
 	}
@@ -353,7 +354,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	case err != nil && code == 0:
 		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
 	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opFollow:
-	case h.forked(t.c.group):
+	case h.forked(t.c.group), !t.current():
 	case err == nil:
 		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
 		s.failIf("imports", s.checks.imports.Acknowledged(t.c.group))

@@ -11,31 +11,40 @@ import (
 	"flotilla/raft/wire"
 )
 
-// disaster is the loss of three of group 0's five voters, in a cluster of seven nodes whose data groups all keep their majority.
+// disaster is the loss of Plan.Lost voters of group 0. Each data group keeps at least one replica.
 //
-// The lost nodes are only cut off. They continue group 0 among themselves, and are reachable again as soon as all survivors have shut
-// them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
+// The lost nodes are only cut off. They continue the groups of which they are the majority, and are reachable again as soon as all
+// survivors have shut them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
 type disaster struct {
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
 	partitioned     bool
 	recovered, over bool
+	groups          []dataHistory // by group
 }
 
-// DrawDisaster returns the plan of a seed in which group 0 loses its majority for good, and is recovered.
+// DrawDisaster returns the plan of a seed in which group 0 loses three of its five voters, among seven nodes. Its data group keeps a majority.
 func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
-	p.Disaster, p.FaultFree, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = true, false, false, 7, 7, 1, 1
+	p.Lost, p.FaultFree, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = 3, false, false, 7, 7, 1, 1
 	p.Rounds, p.Length, p.CrashInterval, p.DownMax, p.ChangeInterval = 1, 40*time.Second, 4*time.Second, time.Second, 0
 	p.Membership, p.Placement, p.Imports, p.CorruptionInterval = Membership{Managed: true, Spare: 1}, Placement{}, Imports{}, 0
 	return p
 }
 
+// DrawDataDisaster returns the plan of a seed in which a busy keyspace, a group of kv or both lose their majority, with or without group 0.
+func DrawDataDisaster(seed uint64) Plan {
+	p := DrawDisaster(seed)
+	shapes := [...]struct{ lost, nodes, replicas int }{{2, 3, 3}, {2, 5, 3}, {3, 5, 5}, {3, 5, 3}}
+	shape := shapes[seed%uint64(len(shapes))]
+	p.Lost, p.Nodes, p.Replicas = shape.lost, shape.nodes, shape.replicas
+	p.Keyspace, p.Durable, p.Groups, p.Clients = true, true, 2, 2
+	p.BusyMean, p.QuietMean, p.ThinkBusy = 10*time.Second, 2*time.Second, 150*time.Millisecond
+	return p
+}
+
 // lost reports whether h is one of the nodes that the disaster has taken.
 func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
-
-// forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.
-func (h *host) forked(g wire.GroupID) bool { return g == wire.MetadataGroup && h.lost() }
 
 // isCutOffFrom reports whether the disaster or the recovery keeps h from receiving frames of node n.
 func (h *host) isCutOffFrom(n wire.NodeID) bool {
@@ -43,19 +52,22 @@ func (h *host) isCutOffFrom(n wire.NodeID) bool {
 	return d.partitioned && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 }
 
-// awaitDisaster makes learners of two bootstrap nodes, and then starts the disaster.
+// awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once a keyspace has some history.
 func (s *Sim) awaitDisaster() {
-	m := s.memberships[wire.MetadataGroup]
-	if meta, _ := s.newestCatalog().FindGroup(wire.MetadataGroup); len(m.Voters) != 5 || !meta.Settled() {
-		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) != 5 {
+	m, v := s.memberships[wire.MetadataGroup], s.newestCatalog()
+	if meta, _ := v.FindGroup(wire.MetadataGroup); len(m.Voters) > 5 || !s.settled(v) || s.keyspace != nil && s.keyspace.revisions.Now() < 10 && !s.heal.begun {
+		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) > 5 {
 			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
 		}
 		s.after(s.plan.Election, s.awaitDisaster)
 		return
 	}
 	d := &s.disaster
-	for _, i := range s.rng.Perm(5)[:3] {
-		d.gone = append(d.gone, m.Voters[i])
+	for d.gone == nil || !s.disasterFits() {
+		d.gone = nil
+		for _, i := range s.rng.Perm(len(m.Voters))[:s.plan.Lost] {
+			d.gone = append(d.gone, m.Voters[i])
+		}
 	}
 	slices.Sort(d.gone)
 	s.traceAndHash("nodes %v are lost", d.gone)
@@ -65,6 +77,19 @@ func (s *Sim) awaitDisaster() {
 	for range 2 {
 		s.after(pause, s.operateRecovery)
 	}
+}
+
+// disasterFits reports whether each data group keeps a replica, and one loses its majority if the plan has a keyspace.
+func (s *Sim) disasterFits() bool {
+	fits := !s.plan.Keyspace
+	for _, m := range s.memberships[1 : s.plan.Groups+1] {
+		left := len(slices.DeleteFunc(slices.Clone(m.Voters), func(n wire.NodeID) bool { return s.hosts[n-1].lost() }))
+		if left == 0 {
+			return false
+		}
+		fits = fits || 2*left <= len(m.Voters)
+	}
+	return fits
 }
 
 func (s *Sim) partition(partitioned bool) {
@@ -155,7 +180,7 @@ func (s *Sim) forgetLostHistory() {
 	}
 	s.traceAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)
-	s.checks.snapshots.Forget(wire.MetadataGroup, applied)
+	s.checks.snapshots.Forget(wire.MetadataGroup, func(i wire.Index, _ wire.Term) bool { return i <= applied })
 	s.checks.epochs.Forget(highest)
 }
 

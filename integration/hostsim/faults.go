@@ -81,7 +81,7 @@ func (s *Sim) probeRead(h *host) {
 			g = led + 1
 		}
 	}
-	if h.watchers[g] == nil {
+	if h.watchers[g] == nil || h.forked(g) {
 		return
 	}
 	if s.isKeyspace(g) {
@@ -90,11 +90,11 @@ func (s *Sim) probeRead(h *host) {
 	}
 	key := s.key()
 	registers := &s.checks.registers[g]
-	floor := registers.Floor(key)
+	floor, current := registers.Floor(key), s.sameHistory(g)
 	s.stats.Reads++
 	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(g, kv.AppendGet(nil, key), func(value []byte, err error) {
-			if err == nil {
+			if err == nil && current() {
 				s.stats.ReadsOK++
 				s.checkRead(g, key, floor, value)
 			}

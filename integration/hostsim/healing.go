@@ -97,8 +97,8 @@ func (s *Sim) probe() {
 
 // whyNotHealed returns what is still wrong, "" when nothing is.
 func (s *Sim) whyNotHealed() string {
-	if s.plan.Disaster && !s.disaster.over {
-		return "group 0 is not recovered"
+	if s.plan.Lost > 0 && !s.disaster.over {
+		return "the recovery has not ended"
 	}
 	var stable strings.Builder
 	for _, h := range s.hosts {

@@ -471,6 +471,7 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 		return
 	}
 	s.stats.Elections++
+	s.forkIfRescued(h, e.Group, e.Term)
 	if s.isKeyspace(e.Group) {
 		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
 	}

@@ -29,7 +29,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 		}
 		s.scheduleNext(c)
 	}
-	if !h.up || h.paused() {
+	if !h.up || h.paused() || h.forked(keyspaceGroup) {
 		finish(errDeadline)
 		return
 	}
@@ -38,13 +38,13 @@ func (s *Sim) keyspaceRequest(c *client) {
 		s.readKeyspace(h, finish)
 		return
 	}
-	command := s.drawCommand(op)
+	command, current := s.drawCommand(op), s.sameHistory(keyspaceGroup)
 	if mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew && h.leadsKeyspace() != 0 {
 		s.extendLease(h, command[1:], finish)
 		return
 	}
 	s.submit(h, "keyspace's command", keyspaceGroup, command, func(r multiraft.Result, err error) {
-		if err == nil {
+		if err == nil && current() {
 			answer, _ := mvccwire.ReadAnswer(r.Value)
 			k.acknowledged = max(k.acknowledged, answer.Revision)
 		}
@@ -54,7 +54,7 @@ func (s *Sim) keyspaceRequest(c *client) {
 
 // extendLease renews a lease in the memory of h, which believes that it leads, or else through the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
-	asked, term := s.now, h.leadsKeyspace()
+	asked, term, current := s.now, h.leadsKeyspace(), s.sameHistory(keyspaceGroup)
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
 	s.requestThen(h, "keyspace's keep-alive", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(keyspaceGroup, mvccwire.Request(mvccwire.OpMayRenew, message), func(reply []byte, err error) {
@@ -66,7 +66,7 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 		})
 	}, func(err error) {
 		id, ttl := answered[etcdfield.LeaseKeepAliveResponseID], time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL])*time.Second
-		if err != nil || ttl == 0 {
+		if err != nil || ttl == 0 || !current() {
 			then(err)
 			return
 		}
@@ -151,9 +151,9 @@ func encodeTxn(t *check.Txn) []byte {
 }
 
 // recordKeyspaceCommand reports a command to the checkers when the first node applies it.
-func (s *Sim) recordKeyspaceCommand(c *multiraft.Command, result []byte) {
+func (s *Sim) recordKeyspaceCommand(c *recorded) {
 	k := s.keyspace
-	answer, refusal := mvccwire.ReadAnswer(result)
+	answer, refusal := mvccwire.ReadAnswer(c.result)
 	var asked, answered [4]int64
 	s.failIf("machines", errors.Join(mvccwire.Decode(c.Data[1:], asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil)))
 	switch mvccwire.Op(c.Data[0]) {
@@ -161,18 +161,20 @@ func (s *Sim) recordKeyspaceCommand(c *multiraft.Command, result []byte) {
 		k.revisions.Txn(k.txns[string(c.Data)], &k.leases)
 	case mvccwire.OpCompact:
 		k.revisions.Compact(asked[etcdfield.CompactionRequestRevision])
+	case mvccwire.OpRecover:
+		s.failIf("recovery", k.revisions.Bump(answer.Revision))
 	case mvccwire.OpLeaseGrant:
-		k.leases.Granted(asked[etcdfield.LeaseGrantRequestID], time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second, s.now)
+		k.leases.Granted(asked[etcdfield.LeaseGrantRequestID], time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second, c.at)
 	case mvccwire.OpLeaseRenew:
 		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
-		s.failIf("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, s.now))
+		s.failIf("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, c.at))
 	case mvccwire.OpLeaseRevoke:
 		k.leases.Revoked(asked[etcdfield.LeaseRevokeRequestID])
 		k.revisions.LeaseEnded(asked[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
 		if refusal == nil {
 			s.stats.Expired++
-			s.failIf("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], s.now))
+			s.failIf("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], c.at))
 			k.revisions.LeaseEnded(asked[ownfield.ExpireLease])
 		} else if k.leases.IsLive(asked[ownfield.ExpireLease]) {
 			s.stats.OutlivedExpiry++
@@ -198,7 +200,7 @@ func (s *Sim) readKeyspace(h *host, then func(error)) {
 	}
 	s.requestThen(h, "keyspace's range", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(keyspaceGroup, rangeQuery(past), func(reply []byte, err error) {
-			if err == nil {
+			if err == nil && !h.forked(keyspaceGroup) {
 				s.checkRange(reply, floor, past)
 			}
 			done(err)

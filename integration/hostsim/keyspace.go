@@ -156,8 +156,10 @@ func (s *Sim) tickKeyspace(h *host) {
 		return
 	}
 	h.keyspace.store.Tick()
-	s.expireLeases(h)
-	s.serveWatches(h)
+	if !h.forked(keyspaceGroup) {
+		s.expireLeases(h)
+		s.serveWatches(h)
+	}
 }
 
 // leadsKeyspace returns the term in which h believes that it leads the keyspace, or 0.

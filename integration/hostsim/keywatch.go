@@ -21,7 +21,7 @@ type keyWatcher struct {
 // serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
 func (s *Sim) serveWatches(h *host) {
 	n, source := h.keyspace, h.replica()
-	if peer := pick(s.rng, s.hosts...); peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up {
+	if peer := pick(s.rng, s.hosts...); peer != h && chance(s.rng, 200) && s.link(h.id, peer.id).up && !peer.forked(keyspaceGroup) {
 		source = peer.replica()
 	}
 	if source == nil {
@@ -38,7 +38,7 @@ func (s *Sim) serveWatches(h *host) {
 	for i := range s.keyspace.watchers {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalled:
-		case w.host == nil || w.host.incarnation != w.incarnation || chance(s.rng, 3):
+		case w.host == nil || w.host.forked(keyspaceGroup) || w.host.incarnation != w.incarnation || chance(s.rng, 3):
 			s.resumeWatch(w, h, now)
 		case w.host == h:
 			s.readWatch(w, source, now)

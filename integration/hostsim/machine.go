@@ -2,6 +2,7 @@ package hostsim
 
 import (
 	"errors"
+	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -49,7 +50,9 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	defer m.persist(300)
 	for i := range batch {
 		if s.applied(m.h, m.group, m.count, &batch[i], results[i]) {
-			s.recordCommand(m.group, &batch[i], results[i])
+			r := recorded{batch[i], results[i], s.now}
+			s.recordForDisaster(m.group, r)
+			s.recordCommand(m.group, &r)
 		}
 		m.count++
 	}
@@ -88,17 +91,24 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	return fresh
 }
 
-// recordCommand records a data command when the first node applies it.
-func (s *Sim) recordCommand(g wire.GroupID, c *multiraft.Command, result []byte) {
+// recorded is a data command, its result, and when the first node applied it.
+type recorded struct {
+	multiraft.Command
+	result []byte
+	at     time.Duration
+}
+
+// recordCommand reports a data command to the checkers.
+func (s *Sim) recordCommand(g wire.GroupID, c *recorded) {
 	if s.isKeyspace(g) {
-		s.recordKeyspaceCommand(c, result)
+		s.recordKeyspaceCommand(c)
 		return
 	}
 	cmd, err := kv.DecodeCommand(c.Data)
 	if s.failIf("machines", err) {
 		return
 	}
-	r, err := kv.DecodeResult(result)
+	r, err := kv.DecodeResult(c.result)
 	if s.failIf("machines", err) {
 		return
 	}

@@ -57,8 +57,8 @@ type Plan struct {
 	// Keyspace makes group 1 a keyspace. It needs Durable.
 	Keyspace bool
 
-	// Disaster has group 0 lose its majority. DrawDisaster sets what that needs.
-	Disaster bool
+	// Lost is how many voters of group 0 a disaster takes, or 0. DrawDisaster and DrawDataDisaster set what that needs.
+	Lost int
 
 	// NoBeacons is a node that knows no beacons, like one of an older version, or NoNode.
 	NoBeacons wire.NodeID

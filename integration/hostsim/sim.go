@@ -129,6 +129,7 @@ func (s *Sim) guard(do func()) {
 // open creates the cluster and schedules the first tasks.
 func (s *Sim) open() {
 	s.openKeyspace()
+	s.disaster.groups = make([]dataHistory, s.plan.groups())
 	s.links = make([]*link, maxNodes*maxNodes)
 	s.led, s.groupStates = make([]int, s.plan.groups()), make([]groupState, s.plan.groups())
 	for g := range wire.GroupID(s.plan.Groups + 1) {
@@ -146,7 +147,7 @@ func (s *Sim) open() {
 	s.openClients()
 	s.beginPhase()
 	s.beginRound()
-	if s.plan.Disaster {
+	if s.plan.Lost > 0 {
 		s.awaitDisaster()
 	}
 }

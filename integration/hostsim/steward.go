@@ -187,9 +187,10 @@ func (s *Sim) requestThen(h *host, what string, requestThen func(done func(error
 // submit proposes a command to group g at h, and checks that it was applied if it is acknowledged.
 func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then func(multiraft.Result, error)) {
 	var result multiraft.Result
+	current := s.sameHistory(g)
 	s.requestThen(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
-			if result = r; err == nil && !h.forked(g) {
+			if result = r; err == nil && !h.forked(g) && current() {
 				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)

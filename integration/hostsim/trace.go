@@ -110,6 +110,9 @@ type Stats struct {
 	Reverted int
 	// Forked counts the nodes that were lost in a disaster and went on to create a group.
 	Forked int
+	// Rescued counts the data groups that were recovered in place, and GivenUp the committed commands that none of their survivors had.
+	// Rebumped counts the bumps of a keyspace's revision after the first, which follow an interruption.
+	Rescued, GivenUp, Rebumped int
 	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
 	Sleeps, Sampled, Asleep int
 	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry

@@ -88,6 +88,19 @@ func (c *Machines) Forget(g wire.GroupID, index wire.Index) {
 	h.applied, h.knownIn = h.applied[:n], h.knownIn[:n]
 }
 
+// Holds reports whether a log has the entry of this term at an index, or a snapshot in its place.
+type Holds func(wire.Index, wire.Term) bool
+
+// HeldBy returns the index of the last applied command of group g that a log has, or 0.
+func (c *Machines) HeldBy(g wire.GroupID, log Holds) wire.Index {
+	for _, a := range slices.Backward(at(&c.groups, g).applied) {
+		if log(a.Index, a.Term) {
+			return a.Index
+		}
+	}
+	return 0
+}
+
 // Count returns how many commands of group g are known to have been applied.
 func (c *Machines) Count(g wire.GroupID) int { return len(at(&c.groups, g).applied) }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sort"
 )
 
 // firstRevision is the revision of an empty keyspace.
@@ -24,25 +25,26 @@ type Txn struct {
 }
 
 // Revisions is a model of one keyspace. A transaction or the end of a lease that changes keys makes exactly one revision,
-// nothing else makes any, and a read returns the keys as of its revision.
+// nothing else makes any, and a read returns the keys as of its revision. Only a recovery skips revisions.
 type Revisions struct {
-	history   [][]Write // by revision, from the second
+	history   []Write // by rising revision
+	made      int64   // revisions after the first, skipped ones included
 	keys      map[string]Write
 	compacted int64
 }
 
 // Now returns the latest revision.
-func (r *Revisions) Now() int64 { return firstRevision + int64(len(r.history)) }
+func (r *Revisions) Now() int64 { return firstRevision + r.made }
 
 // Of returns the revision at which key was last written, or 0 if there is no such key.
 func (r *Revisions) Of(key string) int64 { return r.keys[key].Revision }
 
-// writesAt returns the writes of a revision.
-func (r *Revisions) writesAt(revision int64) []Write {
-	if revision <= firstRevision || revision > r.Now() {
-		return nil
+// writesIn returns the writes of the revisions from first to last.
+func (r *Revisions) writesIn(first, last int64) []Write {
+	before := func(revision int64) int {
+		return sort.Search(len(r.history), func(i int) bool { return r.history[i].Revision >= revision })
 	}
-	return r.history[revision-firstRevision-1]
+	return r.history[before(first):before(max(first, last+1))]
 }
 
 // Txn applies t. A write with a lease that is not live fails the whole transaction.
@@ -76,7 +78,7 @@ func (r *Revisions) commit(writes []Write) {
 		}
 	}
 	if len(made) > 0 {
-		r.history = append(r.history, made)
+		r.history, r.made = append(r.history, made...), r.made+1
 	}
 }
 
@@ -88,6 +90,15 @@ func (w Write) applyTo(keys map[string]Write) {
 
 // Compact records that the history before revision may be gone.
 func (r *Revisions) Compact(revision int64) { r.compacted = max(r.compacted, revision) }
+
+// Bump checks that a recovery raises the revision, and records that the history before it is gone.
+func (r *Revisions) Bump(to int64) error {
+	if to <= r.Now() {
+		return fmt.Errorf("a recovery takes the revision from %d to %d", r.Now(), to)
+	}
+	r.made, r.compacted = to-firstRevision, to
+	return nil
+}
 
 // Answered checks the revision of the answer to the command that was applied last.
 func (r *Revisions) Answered(revision int64) error {
@@ -111,10 +122,8 @@ func (r *Revisions) Read(floor, revision int64, got []Write) error {
 		return fmt.Errorf("a read at revision %d, want %d to %d", revision, floor, r.Now())
 	}
 	keys := map[string]Write{}
-	for past := range revision + 1 {
-		for _, w := range r.writesAt(past) {
-			w.applyTo(keys)
-		}
+	for _, w := range r.writesIn(firstRevision, revision) {
+		w.applyTo(keys)
 	}
 	if !slices.EqualFunc(got, slices.Sorted(maps.Keys(keys)), func(w Write, key string) bool { return w == keys[key] }) {
 		return fmt.Errorf("a read at revision %d finds %v, want %v", revision, got, keys)

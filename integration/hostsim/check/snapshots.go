@@ -40,9 +40,9 @@ func (c *Snapshots) MembershipApplied(g wire.GroupID, m *wire.Membership) {
 	k.memberships = slices.Insert(k.memberships, i, *m)
 }
 
-// Forget drops the snapshots of group g after index, which may have been lost with its majority.
-func (c *Snapshots) Forget(g wire.GroupID, index wire.Index) {
-	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, _ *made) bool { return i > index })
+// Forget drops the snapshots of group g that are not of the history which is kept. They were lost with its majority.
+func (c *Snapshots) Forget(g wire.GroupID, kept Holds) {
+	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, m *made) bool { return !kept(i, m.s.Term) })
 }
 
 // CheckStoredMembership checks that the stored membership, from index change, includes all changes before the log's first index.

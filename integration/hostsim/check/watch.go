@@ -22,11 +22,9 @@ func (w *Watch) Progress(r *Revisions, revision int64) error { return w.advance(
 
 func (w *Watch) advance(r *Revisions, to int64, got []Write) error {
 	var want []Write
-	for revision := w.Next; revision <= min(to, r.Now()); revision++ {
-		for _, write := range r.writesAt(revision) {
-			if w.Key <= write.Key && write.Key < w.End {
-				want = append(want, write)
-			}
+	for _, write := range r.writesIn(w.Next, to) {
+		if w.Key <= write.Key && write.Key < w.End {
+			want = append(want, write)
 		}
 	}
 	if to < w.Next-1 || to > r.Now() || !slices.Equal(got, want) {

@@ -65,7 +65,7 @@ func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, err
 
 // Prepare adds a node with the next id.
 func (c *Cluster) Prepare(origin testbed.Origin) error {
-	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin})
+	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin, Crashpoints: true})
 	if err == nil {
 		c.nodes = append(c.nodes, &node{Node: n})
 	}

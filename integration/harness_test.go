@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -211,6 +212,13 @@ func (c *testCluster) firstWrite(t *testing.T, s Store, key string) time.Duratio
 		t.Fatalf("no write of %s within %v: %v", key, waitTimeout, err)
 	}
 	return time.Since(began)
+}
+
+// mebibyte returns the key and the value of large value number i. Random bytes keep the backup from shrinking it.
+func mebibyte(i int) (key, value []byte) {
+	value = make([]byte, 1<<20)
+	_, _ = rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16)}).Read(value) // it never fails
+	return fmt.Append(nil, "app/large/", i), value
 }
 
 // kvStore is a client as a Store.

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync"
@@ -82,13 +81,6 @@ func (n *loggedInTenant) addUser(t *testing.T, name string) {
 	n.must(t, "root", "auth/user/add", fields{"name": name, "password": "secret of " + name})
 	n.must(t, "root", "auth/user/grant", fields{"user": name, "role": "app"})
 	n.users = append(n.users, name)
-}
-
-// mebibyte returns the key and the value of large value number i.
-func mebibyte(i int) (key, value []byte) {
-	value = make([]byte, 1<<20)
-	_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(value) // it never fails
-	return fmt.Append(nil, "app/large/", i), value
 }
 
 func (n *loggedInTenant) grow(t *testing.T, mebibytes int) {

@@ -1,0 +1,351 @@
+//go:build e2e && long
+
+package integration
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla/client"
+	"flotilla/integration/internal/testbed"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+var (
+	recoveryTenants = flag.Int("recovery-tenants", 30, "tenants of TestOneCommandRecoversAll; 1000 is the full size")
+	recoveryMiB     = flag.Int("recovery-mib", 16, "MiB in the largest of them; 1024 is the full size")
+)
+
+const (
+	// recoveryBound is how soon after the start of the command every tenant must have taken a write.
+	recoveryBound = 30 * time.Second
+	// stageTimeout ends a stage that hangs. At the full size, a stage copies gigabytes.
+	stageTimeout = 10 * time.Minute
+	// tenantsAtOnce is how many tenants are set up or checked side by side.
+	tenantsAtOnce = 64
+)
+
+// TestOneCommandRecoversAll loses nodes for good, and gives one command. Then all tenants must serve with their keys, users and leases,
+// and once new nodes have joined, status must be healthy. Tenants that keep their quorum write throughout. It prints what each stage takes.
+func TestOneCommandRecoversAll(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		lost, nodes int
+		restart     bool
+	}{{"two-of-three", 2, 3, true}, {"two-of-five", 2, 5, false}, {"three-of-five", 3, 5, false}} {
+		t.Run(c.name, func(t *testing.T) {
+			l := startLoss(t, prepareCluster(t, c.nodes), *recoveryTenants, *recoveryMiB)
+			l.chooseGone(c.lost)
+			if !c.restart && len(l.withQuorum) == 0 {
+				t.Fatal("no tenant would keep its quorum: raise -recovery-tenants")
+			}
+			l.loseNodes()
+			stopWriters := l.startWriters()
+			if c.restart {
+				l.stage("restart the survivor", func() { l.restart(l.survivors...) })
+			}
+			l.recoverOnce()
+			l.stage("check the recovered tenants", func() { l.verify(l.withoutQuorum) })
+			l.replaceNodes(c.lost)
+			stopWriters()
+			l.stage("check all tenants at a new node", func() {
+				l.connect([]int{l.Size()})
+				l.verify(l.tenants)
+			})
+			l.stage("verify the backup", func() { l.admin("backup", "verify", "--latest", "--identity", l.identity) })
+		})
+	}
+}
+
+// loss is a cluster with tenants and an encrypted backup, which loses some nodes for good.
+type loss struct {
+	*testCluster
+	t                *testing.T
+	bucket, identity string
+	gone, survivors  []int
+	// tenants begins with the large one. withQuorum and withoutQuorum divide them by what the loss leaves.
+	tenants, withQuorum, withoutQuorum []*witness
+}
+
+// startLoss starts the nodes of c that do not run, and sets up the tenants and the backup.
+func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
+	l := &loss{testCluster: c, t: t, bucket: c.Path("bucket"), identity: c.Path("identity")}
+	for _, n := range c.nodes {
+		n.etcd = n.Addr
+	}
+	c.startAll(t)
+	create := []string{"keyspace", "create"}
+	for i := range tenants {
+		w := &witness{name: fmt.Sprint("tenant-", i), revisions: map[string]int64{}}
+		t.Cleanup(w.close)
+		l.tenants, create = append(l.tenants, w), append(create, w.name)
+	}
+	l.tenants[0].mebibytes = mebibytes
+	l.stage(fmt.Sprintf("set up %d tenants, one of %d MiB", tenants, mebibytes), func() {
+		l.admin(create...)
+		l.connect(c.Running())
+		l.each(l.tenants, (*witness).furnish)
+	})
+	l.stage("back them up", func() {
+		key, err := age.GenerateX25519Identity()
+		must(t, err)
+		must(t, os.WriteFile(l.identity, []byte(key.String()), 0o600))
+		l.admin("backup", "configure", "--to", l.bucket, "--encrypt-to", key.Recipient().String())
+		l.awaitShipped(l.tenants)
+	})
+	return l
+}
+
+func (l *loss) stage(name string, do func()) {
+	l.t.Helper()
+	began := time.Now()
+	do()
+	l.t.Logf("%6.1f s  %s", time.Since(began).Seconds(), name)
+}
+
+// clientArgs completes a command for the nodes that run.
+func (l *loss) clientArgs(args ...string) []string {
+	return l.ClientArgs(testbed.Map(l.Running(), func(id int) string { return l.nodes[id-1].Peer }), stageTimeout, args...)
+}
+
+func (l *loss) admin(args ...string) {
+	l.t.Helper()
+	_, err := l.Run(l.t.Context(), l.clientArgs(args...)...)
+	must(l.t, err)
+}
+
+// await polls check until it returns nil. It pauses, because a check may cover all tenants.
+func (l *loss) await(what string, check func(context.Context) error) {
+	l.t.Helper()
+	timeout := min(stageTimeout, 2*waitTimeout+time.Duration(len(l.tenants)+l.tenants[0].mebibytes)*time.Second/2)
+	if err := testbed.Retry(l.t.Context(), timeout, 500*time.Millisecond, check); err != nil {
+		l.t.Fatalf("%s: not within %v: %v", what, timeout, err)
+	}
+}
+
+// each calls do for each of the tenants, and fails the test at an error.
+func (l *loss) each(tenants []*witness, do func(*witness, context.Context) error) {
+	l.t.Helper()
+	ctx, cancel := context.WithTimeout(l.t.Context(), stageTimeout)
+	defer cancel()
+	must(l.t, inParallel(tenantsAtOnce, len(tenants), func(i int) error {
+		if err := do(tenants[i], ctx); err != nil {
+			return fmt.Errorf("%s: %w", tenants[i].name, err)
+		}
+		return nil
+	}))
+}
+
+// connect spreads the tenants over some nodes, whether those have their replicas or not.
+func (l *loss) connect(nodes []int) {
+	for i, w := range l.tenants {
+		must(l.t, w.connect(l.nodes[nodes[i%len(nodes)]-1].Addr))
+	}
+}
+
+// awaitShipped waits until the bucket has the last write of each of the tenants.
+func (l *loss) awaitShipped(tenants []*witness) {
+	l.await("the bucket has all writes", func(ctx context.Context) error {
+		reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: l.bucket}})
+		if err != nil {
+			return err
+		}
+		defer reader.Close()
+		spans, err := reader.List(ctx, "")
+		shipped := map[string]int64{}
+		for _, span := range spans {
+			shipped[span.Name] = max(shipped[span.Name], span.ToRevision)
+		}
+		if i := slices.IndexFunc(tenants, func(w *witness) bool { return shipped[w.name] < w.last }); err == nil && i >= 0 {
+			err = fmt.Errorf("it has revision %d of %s, want %d", shipped[tenants[i].name], tenants[i].name, tenants[i].last)
+		}
+		return err
+	})
+}
+
+// awaitHealthy waits until status is healthy and no replica moves, and returns that status.
+func (l *loss) awaitHealthy() (s client.Status) {
+	l.await("status is healthy", func(ctx context.Context) error {
+		body, err := l.nodes[l.Running()[0]-1].Get(ctx, "/v1/status")
+		if s = (client.Status{}); err != nil {
+			return err
+		}
+		must(l.t, json.Unmarshal(body, &s))
+		if s.Verdict != "healthy" {
+			return fmt.Errorf("it is %s: %+v", s.Verdict, s.Findings)
+		}
+		for _, g := range s.Groups {
+			if g.Moving || len(g.Voters) < 3 {
+				return fmt.Errorf("group %d has the voters %v, and wants %v", g.ID, g.Voters, g.WantedVoters)
+			}
+		}
+		return nil
+	})
+	return s
+}
+
+// chooseGone chooses the nodes to lose, so that one replica of the large tenant is left. It moves the clients to the other nodes.
+func (l *loss) chooseGone(count int) {
+	voters := map[string][]int{}
+	for _, g := range l.awaitHealthy().Groups {
+		voters[g.Keyspace] = testbed.Map(g.Voters, func(id wire.NodeID) int { return int(id) })
+	}
+	outside := func(nodes, set []int) []int {
+		return slices.DeleteFunc(slices.Clone(nodes), func(id int) bool { return slices.Contains(set, id) })
+	}
+	large := voters[l.tenants[0].name]
+	l.gone = slices.Concat(large[:2], outside(l.Running(), large))[:count]
+	l.survivors = outside(l.Running(), l.gone)
+	var byReplicasLeft [4]int
+	for _, w := range l.tenants {
+		left := len(outside(voters[w.name], l.gone))
+		if byReplicasLeft[left]++; left >= 2 {
+			l.withQuorum = append(l.withQuorum, w)
+		} else {
+			l.withoutQuorum = append(l.withoutQuorum, w)
+		}
+	}
+	l.t.Logf("without nodes %v, %d tenants keep their quorum, %d one replica, and %d none", l.gone, len(l.withQuorum), byReplicasLeft[1], byReplicasLeft[0])
+	l.connect(l.survivors)
+}
+
+// loseNodes kills the chosen nodes, as soon as the bucket has the last write of each tenant that loses its quorum.
+func (l *loss) loseNodes() {
+	l.each(l.withoutQuorum, func(w *witness, ctx context.Context) error {
+		err := errors.Join(w.write(ctx), w.putLeased(ctx, "app/brief", briefLease, briefSeconds))
+		w.lostAt = w.last
+		return err
+	})
+	l.awaitShipped(l.withoutQuorum)
+	l.Kill(l.gone...)
+}
+
+// restart kills the nodes that run, and starts all again. Without a quorum they may not become ready, so it waits only until they listen.
+func (l *loss) restart(nodes ...int) {
+	l.Kill(nodes...)
+	for _, id := range nodes {
+		must(l.t, l.Start(id))
+	}
+	for _, id := range nodes {
+		l.await("a survivor listens", func(ctx context.Context) error {
+			if _, err := l.nodes[id-1].Get(ctx, "/readyz"); !errors.Is(err, testbed.ErrRefused) {
+				return err
+			}
+			return nil
+		})
+	}
+	l.connect(l.survivors)
+}
+
+// awaitWrites has all the tenants try at once until each has taken a write.
+func (l *loss) awaitWrites(tenants []*witness) error {
+	return inParallel(-1, len(tenants), func(i int) error {
+		var fell error
+		err := testbed.Retry(l.t.Context(), 3*waitTimeout, 500*time.Millisecond, func(ctx context.Context) error {
+			err := tenants[i].write(ctx)
+			if errors.Is(err, errRevisionFell) {
+				fell, err = err, nil
+			}
+			return err
+		})
+		if err = errors.Join(err, fell); err != nil {
+			return fmt.Errorf("%s: %w", tenants[i].name, err)
+		}
+		return nil
+	})
+}
+
+// startWriters waits until the tenants with a quorum have got over the death of their leaders. From then on they write, about a hundred
+// times a second together, and a request that fails is an error.
+func (l *loss) startWriters() (stop func()) {
+	l.stage("the tenants with a quorum have new leaders", func() { must(l.t, l.awaitWrites(l.withQuorum)) })
+	ctx, cancel := context.WithCancel(l.t.Context())
+	pause := max(200*time.Millisecond, time.Duration(len(l.withQuorum))*10*time.Millisecond)
+	var writers sync.WaitGroup
+	var mu sync.Mutex
+	var requests int
+	var longest time.Duration
+	for _, w := range l.withQuorum {
+		writers.Go(func() {
+			for testbed.Sleep(ctx, rand.N(2*pause)) {
+				began := time.Now()
+				if err := w.write(context.WithoutCancel(ctx)); err != nil {
+					l.t.Errorf("%s has kept its quorum, but a write of %s fails: %v", w.name, began.Format(time.StampMilli), err)
+					return
+				}
+				mu.Lock()
+				requests, longest = requests+1, max(longest, time.Since(began))
+				mu.Unlock()
+			}
+		})
+	}
+	stop = sync.OnceFunc(func() {
+		cancel()
+		writers.Wait()
+		l.t.Logf("%6.1f s  the longest of %d writes by tenants with a quorum", longest.Seconds(), requests)
+	})
+	l.t.Cleanup(stop)
+	return stop
+}
+
+func (l *loss) recoverArgs() []string {
+	return l.clientArgs("cluster", "recover", "--gone", strings.Join(testbed.Map(l.gone, strconv.Itoa), ","), "--identity", l.identity, "--yes")
+}
+
+// recoverOnce gives the command, while the tenants without a quorum try to write.
+func (l *loss) recoverOnce() {
+	began, served := time.Now(), make(chan error, 1)
+	var took time.Duration
+	go func() {
+		err := l.awaitWrites(l.withoutQuorum)
+		took = time.Since(began)
+		served <- err
+	}()
+	l.stage("the command", func() {
+		_, err := l.Run(l.t.Context(), l.recoverArgs()...)
+		must(l.t, err)
+	})
+	must(l.t, <-served)
+	l.t.Logf("%6.1f s  from the start of the command until all tenants have taken a write", took.Seconds())
+	if took > recoveryBound {
+		missedTiming(l.t, "that is more than %v", recoveryBound)
+	}
+}
+
+// verify checks what the tenants have, and that they take one more write.
+func (l *loss) verify(tenants []*witness) {
+	l.t.Helper()
+	l.each(tenants, func(w *witness, ctx context.Context) error {
+		return errors.Join(w.write(ctx), w.verify(ctx), testbed.Retry(ctx, waitTimeout, 500*time.Millisecond, w.briefLeaseEnded))
+	})
+}
+
+// replaceNodes has new nodes join. With no further command, status must become healthy and list just the tenants.
+func (l *loss) replaceNodes(count int) {
+	l.stage(fmt.Sprintf("%d nodes join, until status is healthy", count), func() {
+		for range count {
+			must(l.t, l.Prepare(testbed.Join))
+			n := l.nodes[l.Size()-1]
+			n.etcd = n.Addr
+			l.startNode(l.t, n.ID)
+		}
+		if s := l.awaitHealthy(); s.KeyspaceTotals.Count != int64(len(l.tenants)) {
+			l.t.Errorf("status counts %d keyspaces, want %d", s.KeyspaceTotals.Count, len(l.tenants))
+		}
+	})
+}

@@ -1,0 +1,236 @@
+//go:build e2e && long
+
+package integration
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/crypto/bcrypt"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+)
+
+const (
+	tenantPassword = "secret"
+	// heldLease outlasts the test. briefLease is granted just before the loss, and nobody renews it.
+	heldLease, heldSeconds   = 1, 3600
+	briefLease, briefSeconds = 2, 5
+	// requestTimeout is what an etcd client commonly allows a request.
+	requestTimeout = 10 * time.Second
+)
+
+// passwordHash has the lowest cost, so that thousands of users and logins take little processor time.
+var passwordHash = sync.OnceValue(func() string {
+	hash, _ := bcrypt.GenerateFromPassword([]byte(tenantPassword), bcrypt.MinCost) // it fails only for a long password
+	return base64.StdEncoding.EncodeToString(hash)
+})
+
+// witness is the client of one tenant, and remembers what was acknowledged. It is the user "app", who may use the keys below "app/".
+// It repeats no request by itself. One goroutine at a time may use it.
+type witness struct {
+	name string
+	conn *grpc.ClientConn
+	// mebibytes counts its large values.
+	mebibytes int
+	token     string
+	// revisions has the revision of each key. Every key is written once, and a small one has its name as its value.
+	revisions map[string]int64
+	last      int64
+	attempts  int
+	// lostAt is the last revision before the keyspace lost its quorum, or 0 if it has kept it.
+	lostAt int64
+}
+
+// connect makes the node at addr the one that w uses.
+func (w *witness) connect(addr string) (err error) {
+	w.close()
+	w.conn, err = grpc.NewClient("passthrough:///"+addr, grpc.WithAuthority(w.name+".localhost"), grpc.WithNoProxy(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
+	return err
+}
+
+func (w *witness) close() {
+	if w.conn != nil {
+		_ = w.conn.Close() // nothing is under way
+	}
+}
+
+func (w *witness) login(ctx context.Context, user string) (string, error) {
+	answer, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: tenantPassword})
+	return answer.GetToken(), err
+}
+
+// asApp calls do with the token of the user "app". As etcd's clients do, it logs in again if the token is refused.
+func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (err error) {
+	if w.token != "" {
+		err = do(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, w.token))
+		if !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+			return err
+		}
+	}
+	if w.token, err = w.login(ctx, "app"); err != nil {
+		return fmt.Errorf("log in: %w", err)
+	}
+	return do(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, w.token))
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// furnish gives a new keyspace its keys, a lease and two users, and turns Auth on.
+func (w *witness) furnish(ctx context.Context) error {
+	auth := pb.NewAuthClient(w.conn)
+	rights := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")}
+	return errors.Join(
+		w.fill(ctx),
+		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", HashedPassword: passwordHash()})),
+		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})),
+		errorOf(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "app"})),
+		errorOf(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: rights})),
+		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "app", HashedPassword: passwordHash()})),
+		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "app", Role: "app"})),
+		errorOf(auth.AuthEnable(ctx, &pb.AuthEnableRequest{})),
+		w.putLeased(ctx, "app/held", heldLease, heldSeconds),
+		w.write(ctx),
+	)
+}
+
+func (w *witness) fill(ctx context.Context) error {
+	return inParallel(4, w.mebibytes, func(i int) error {
+		key, value := mebibyte(i)
+		return errorOf(pb.NewKVClient(w.conn).Put(ctx, &pb.PutRequest{Key: key, Value: value}))
+	})
+}
+
+// inParallel calls do for each number below n, width at a time, and returns the first error.
+func inParallel(width, n int, do func(int) error) error {
+	var calls errgroup.Group
+	calls.SetLimit(width)
+	for i := range n {
+		calls.Go(func() error { return do(i) })
+	}
+	return calls.Wait()
+}
+
+// errRevisionFell is an answer that no repetition can make good.
+var errRevisionFell = errors.New("the revision has not risen")
+
+func (w *witness) put(ctx context.Context, key string, lease int64) error {
+	return w.asApp(ctx, func(ctx context.Context) error {
+		put, err := pb.NewKVClient(w.conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: lease})
+		if err != nil {
+			return err
+		}
+		if put.Header.Revision <= w.last {
+			return fmt.Errorf("%w: %d follows %d", errRevisionFell, put.Header.Revision, w.last)
+		}
+		if w.last = put.Header.Revision; lease != briefLease {
+			w.revisions[key] = w.last
+		}
+		return nil
+	})
+}
+
+func (w *witness) putLeased(ctx context.Context, key string, lease, seconds int64) error {
+	err := w.asApp(ctx, func(ctx context.Context) error {
+		return errorOf(pb.NewLeaseClient(w.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: seconds}))
+	})
+	if err != nil {
+		return err
+	}
+	return w.put(ctx, key, lease)
+}
+
+// write puts a new key.
+func (w *witness) write(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	w.attempts++
+	return w.put(ctx, fmt.Sprint("app/key/", w.attempts), 0)
+}
+
+// verify checks the keys, revisions, leases and users of the keyspace.
+func (w *witness) verify(ctx context.Context) error {
+	return errors.Join(errorOf(w.login(ctx, "root")), w.asApp(ctx, func(ctx context.Context) error {
+		return errors.Join(w.verifyKeys(ctx), w.verifyLargeValues(ctx), w.verifyLease(ctx), w.verifyRights(ctx), w.verifyHistory(ctx))
+	}))
+}
+
+func (w *witness) verifyKeys(ctx context.Context) error {
+	small, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app/large/")})
+	if err != nil {
+		return err
+	}
+	found := map[string]int64{}
+	for _, kv := range small.Kvs {
+		if bytes.Equal(kv.Key, kv.Value) {
+			found[string(kv.Key)] = kv.ModRevision
+		}
+	}
+	for key, revision := range w.revisions {
+		if found[key] != revision {
+			return fmt.Errorf("%s was acknowledged at revision %d, and is found at %d", key, revision, found[key])
+		}
+	}
+	return nil
+}
+
+func (w *witness) verifyLargeValues(ctx context.Context) error {
+	return inParallel(4, w.mebibytes, func(i int) error {
+		key, want := mebibyte(i)
+		got, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: key})
+		if err == nil && (len(got.Kvs) != 1 || !bytes.Equal(got.Kvs[0].Value, want)) {
+			err = fmt.Errorf("%s is lost or changed", key)
+		}
+		return err
+	})
+}
+
+func (w *witness) verifyLease(ctx context.Context) error {
+	lease, err := pb.NewLeaseClient(w.conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: heldLease, Keys: true})
+	if err == nil && (lease.TTL <= 0 || lease.GrantedTTL != heldSeconds || len(lease.Keys) != 1 || string(lease.Keys[0]) != "app/held") {
+		err = fmt.Errorf("the lease has changed: %v", lease)
+	}
+	return err
+}
+
+func (w *witness) verifyRights(ctx context.Context) error {
+	if _, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("other")}); !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+		return fmt.Errorf("a read beyond the user's role ends with %v", err)
+	}
+	return nil
+}
+
+// verifyHistory demands that a recovered keyspace refuses the revision after its last one, which the lost nodes may have given out.
+// Any other keyspace must still have its history.
+func (w *witness) verifyHistory(ctx context.Context) error {
+	revision, want := w.revisions["app/held"], error(nil)
+	if w.lostAt != 0 {
+		revision, want = w.lostAt+1, rpctypes.ErrGRPCCompacted
+	}
+	if _, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/held"), Revision: revision}); !errors.Is(err, want) {
+		return fmt.Errorf("a read of revision %d ends with %v, want %v", revision, err, want)
+	}
+	return nil
+}
+
+// briefLeaseEnded returns nil once the key of the lease that nobody renews is gone.
+func (w *witness) briefLeaseEnded(ctx context.Context) error {
+	return w.asApp(ctx, func(ctx context.Context) error {
+		got, err := pb.NewKVClient(w.conn).Range(ctx, &pb.RangeRequest{Key: []byte("app/brief")})
+		if err == nil && got.Count > 0 {
+			err = errors.New("a lease that nobody renews has not ended")
+		}
+		return err
+	})
+}

@@ -8,6 +8,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/cluster/recovery"
+	"flotilla/kv"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -38,7 +40,7 @@ func DrawDataDisaster(seed uint64) Plan {
 	shapes := [...]struct{ lost, nodes, replicas int }{{2, 3, 3}, {2, 5, 3}, {3, 5, 5}, {3, 5, 3}}
 	shape := shapes[seed%uint64(len(shapes))]
 	p.Lost, p.Nodes, p.Replicas = shape.lost, shape.nodes, shape.replicas
-	p.Keyspace, p.Durable, p.Groups, p.Clients = true, true, 2, 2
+	p.Keyspace, p.Durable, p.Groups, p.Clients, p.Length = true, true, 2, 2, time.Minute
 	p.BusyMean, p.QuietMean, p.ThinkBusy = 10*time.Second, 2*time.Second, 150*time.Millisecond
 	return p
 }
@@ -55,7 +57,8 @@ func (h *host) isCutOffFrom(n wire.NodeID) bool {
 // awaitDisaster makes learners of the bootstrap nodes beyond the fifth. It starts the disaster once a keyspace has some history.
 func (s *Sim) awaitDisaster() {
 	m, v := s.memberships[wire.MetadataGroup], s.newestCatalog()
-	if meta, _ := v.FindGroup(wire.MetadataGroup); len(m.Voters) > 5 || !s.settled(v) || s.keyspace != nil && s.keyspace.revisions.Now() < 10 && !s.heal.begun {
+	tooEarly := s.keyspace != nil && s.keyspace.revisions.Now() < 20 && s.now < s.plan.Length/4
+	if meta, _ := v.FindGroup(wire.MetadataGroup); len(m.Voters) > 5 || !s.settled(v) || tooEarly {
 		if h, all := s.randomReadyMember(), ids(s.hosts); h != nil && len(meta.Voters) > 5 {
 			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
 		}
@@ -130,45 +133,105 @@ func (h *host) survivor() *recovery.Survivor {
 	}
 }
 
-// operateRecovery is one round of recovery.Run, which an operator repeats after every refusal. Its calls are late or lost.
+// operateRecovery is one round of the command, which an operator repeats after every refusal. Its calls are late or lost.
 func (s *Sim) operateRecovery() {
 	d := &s.disaster
 	if d.recovered {
 		return
 	}
 	s.after(between(s.rng, 0, s.plan.Election), s.operateRecovery)
-	var reports []recovery.Report
-	for _, h := range s.survivors() {
-		if h.up && !h.paused() {
-			reports = append(reports, h.survivor().Report())
-		}
-	}
-	if len(reports) == 0 {
+	answering := slices.DeleteFunc(s.survivors(), func(h *host) bool { return !h.up || h.paused() })
+	if len(answering) == 0 || !s.recoverCatalog(answering) {
 		return
 	}
-	step, err := recovery.Next(d.gone, reports)
-	s.tracef("recovery: %+v, %v", step, err)
-	call := func(n wire.NodeID, do func(*recovery.Survivor) error) {
-		if h := s.hosts[n-1]; chance(s.rng, 700) {
-			h.afterInEngine(between(s.rng, 0, s.plan.Election), func() { s.tracef("node %d answers the recovery: %v", n, do(h.survivor())) })
-		}
+	d.recovered = true
+	for g := range wire.GroupID(s.plan.Groups) {
+		d.recovered = s.recoverGroup(g+1, answering) && d.recovered
 	}
+	if d.recovered {
+		s.after(3*s.plan.Election, s.endDisaster)
+	}
+}
+
+// callSurvivor is a call of the recovery. Now and then a survivor crashes soon after it, so that every step is interrupted.
+func (s *Sim) callSurvivor(n wire.NodeID, do func(*host) error) {
+	h := s.hosts[n-1]
+	if !chance(s.rng, 700) {
+		return
+	}
+	h.afterInEngine(between(s.rng, 0, s.plan.Election), func() {
+		s.tracef("node %d answers the recovery: %v", n, do(h))
+		if victim := pick(s.rng, s.survivors()...); chance(s.rng, s.rate(250)) {
+			victim.after(span(s.rng, s.plan.SyncMax, s.plan.Election/2), func() { s.crashAndRestart(victim) })
+		}
+	})
+}
+
+// recoverCatalog takes the next step of recovery.Run, and reports whether none is left.
+func (s *Sim) recoverCatalog(answering []*host) bool {
+	d := &s.disaster
+	var reports []recovery.Report
+	for _, h := range answering {
+		reports = append(reports, h.survivor().Report())
+	}
+	step, err := recovery.NextOrRemove(d.gone, reports)
+	s.tracef("recovery: %+v, %v", step, err)
 	for _, n := range step.ShutOutAt {
-		call(n, func(at *recovery.Survivor) error { return at.ShutOut(d.gone) })
+		s.callSurvivor(n, func(h *host) error { return h.survivor().ShutOut(d.gone) })
+	}
+	if d.partitioned && (step.Leader != wire.NoNode || step.Remove) {
+		if !step.Remove {
+			s.forgetLostHistory()
+		}
+		s.partition(false)
 	}
 	if step.Leader != wire.NoNode {
-		if d.partitioned {
-			s.forgetLostHistory()
-			s.partition(false)
-		}
 		if chance(s.rng, 300) { // as after reports that are out of date
 			step.Leader = pick(s.rng, step.Order.Survivors...)
 		}
-		call(step.Leader, func(at *recovery.Survivor) error { return at.Lead(step.Order) })
+		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
 	}
-	if d.recovered = step.Done; step.Done {
-		s.after(3*s.plan.Election, s.endDisaster)
+	if step.Remove {
+		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
+			s.propose(h, catalog.ShutOut{Gone: d.gone}, func(catalog.Result, error) {})
+			return nil
+		})
 	}
+	return step.Done
+}
+
+// recoverGroup takes the next step of recovery.Groups for a data group, and reports whether none is left.
+func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
+	history, answers := &s.disaster.groups[id], map[wire.NodeID]recovery.ReplicaReport{}
+	for _, h := range answering {
+		answers[h.id] = h.survivor().ReportGroup(id)
+	}
+	g, _ := pick(s.rng, answering...).catalog.FindGroup(id)
+	first := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
+	if s.isKeyspace(id) {
+		g.Name, first = "keyspace", recovery.FirstOfKeyspace(0, s.clock())
+	}
+	step, err := recovery.NextGroup(&g, ids(s.survivors()), answers)
+	s.tracef("recovery of group %d: %+v, %v", id, step, err)
+	switch {
+	case err != nil:
+	case step.Done:
+		s.callSurvivor(pick(s.rng, answering...).id, func(h *host) error {
+			barrier := func(done func(error)) *multiraft.Call { return h.stepper.Barrier(id, done) }
+			s.requestThen(h, "barrier", barrier, func(err error) { history.back = history.back || err == nil })
+			return nil
+		})
+	case step.Source != wire.NoNode:
+		if history.back {
+			s.failIf("recovery", fmt.Errorf("group %d was recovered, and needs that again", id))
+		}
+		if chance(s.rng, 300) {
+			step.Source = pick(s.rng, step.Survivors...)
+		}
+		order := recovery.GroupOrder{Group: id, Survivors: step.Survivors, First: first}
+		s.callSurvivor(step.Source, func(h *host) error { return h.survivor().LeadGroup(order) })
+	}
+	return history.back
 }
 
 // forgetLostHistory has the checkers drop what no survivor has applied. They still check the recovery against everything else.
@@ -189,6 +252,9 @@ func (s *Sim) endDisaster() {
 	r := s.newestCatalog().Recovery()
 	for _, n := range s.disaster.gone {
 		h := s.hosts[n-1]
+		if s.switchOff(h); len(r.Forks) == 0 { // group 0 has kept its majority
+			continue
+		}
 		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID
 		if h.catalog.Epoch >= r.Epoch || last >= r.FirstFree {
 			s.failIf("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
@@ -196,7 +262,6 @@ func (s *Sim) endDisaster() {
 		if last >= r.Forks[0].FirstSkipped {
 			s.stats.Forked++
 		}
-		s.switchOff(h)
 	}
 	s.disaster.over = true
 }

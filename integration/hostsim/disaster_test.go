@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-var disasters = flag.Uint64("disasters", 4, "how many seeds TestDisaster runs at least")
+var disasters = flag.Uint64("disasters", 4, "how many seeds TestDisaster and TestDataDisaster run at least")
 
 // Group 0 is recovered amid other faults, while the lost majority runs on with a history of its own.
 func TestDisaster(t *testing.T) {

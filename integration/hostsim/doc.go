@@ -21,8 +21,9 @@
 // damaged in transit and meet full disks. Zones crash and change, dead nodes are replaced, and a synthetic load moves replicas
 // (placement.go).
 // Peers learn of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one disk is lost at a time, and
-// only when every group can survive that. With DrawDisaster, group 0 loses its majority and package recovery brings it back; only its calls
-// and its file are imitated (disaster.go).
+// only when every group can survive that. With DrawDisaster, group 0 loses its majority and package recovery brings it back. With
+// DrawDataDisaster it does the same for a keyspace and a group of kv. Its decisions and the survivors' parts are the product's, and its
+// loops, calls and file are imitated (disaster.go). There is no backup.
 //
 // A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and code give the same run and the
 // same Result.Hash. One to three times per run the faults stop and the cluster must heal: one leader per group, equal states,
@@ -45,5 +46,6 @@
 //	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers
 //	joining.go, placement.go                 joins; zones, dead nodes and load
 //	imports.go, importing.go                 the plan and the checks of imports; the steps of one import
-//	loss.go, revert.go, disaster.go          lost disks, disks that go back in time, and a lost majority of group 0
+//	loss.go, revert.go                       lost disks, and disks that go back in time
+//	disaster.go, fork.go                     lost majorities and their recovery; what a recovered data group must keep
 package hostsim

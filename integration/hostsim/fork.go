@@ -25,6 +25,8 @@ type dataHistory struct {
 	// givenOut is the highest revision of a keyspace that the lost nodes had reached at the fork.
 	givenOut int64
 	bumped   bool
+	// back says that the group has committed a barrier with a majority of survivors, which ends its recovery.
+	back bool
 }
 
 // forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/integration/hostsim/snapdisk"
+	"flotilla/internal/format/level"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/raft"
@@ -138,6 +139,9 @@ func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	}
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		c.Groups = append(c.Groups, catalog.Group{ID: g, Voters: s.plan.voters(g)}.Founded())
+	}
+	if s.plan.Lost > 0 { // simulated nodes register no version, so they could not finalize the upgrade that a recovery needs
+		c.Upgraded, c.Finalized = true, level.Top
 	}
 	s.plan.setInitialZones(&c)
 	for i := range c.Routing.Shards {

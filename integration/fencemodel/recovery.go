@@ -1,8 +1,6 @@
 package fencemodel
 
 import (
-	"fmt"
-
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/cluster/recovery"
@@ -47,18 +45,7 @@ type survivor struct {
 // ExploreRecovery visits every order in which three survivors can receive frames from a lost majority that goes on, restart, and take the
 // steps of a recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
 func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
-	seen, queue := map[recoveryState]bool{{}: true}, []recoveryState{{}}
-	for ; len(queue) > 0; queue = queue[1:] {
-		if property := queue[0].violation(); property != "" {
-			return len(seen), &Violation{Property: property, Detail: fmt.Sprintf("%+v", queue[0])}
-		}
-		for _, next := range queue[0].successors(&code) {
-			if !seen[next] {
-				seen[next], queue = true, append(queue, next)
-			}
-		}
-	}
-	return len(seen), nil
+	return search(func(s recoveryState) []recoveryState { return s.successors(&code) }, recoveryState.violation)
 }
 
 func (s recoveryState) successors(code *RecoveryCode) (all []recoveryState) {

@@ -1,0 +1,155 @@
+package fencemodel
+
+import (
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// InPlaceCode is the code that ExploreInPlace drives. Tests plant faults in it.
+type InPlaceCode struct {
+	Next func(*catalog.Group, []wire.NodeID, map[wire.NodeID]recovery.ReplicaReport) (ops.GroupRecovery, error)
+	// Revisions applies a log to a new keyspace, and returns the revision after each of its writes and bumps.
+	Revisions func([]LogEntry) []int64
+	// BumpProposed makes the bump an ordinary proposal of the new leader, and not the first entry of its term.
+	BumpProposed bool
+}
+
+// LogEntry is an entry of a keyspace's log.
+type LogEntry uint8
+
+// The entries. NewVoters makes the survivors the only voters.
+const (
+	LostWrite LogEntry = iota + 1
+	NewWrite
+	Bump
+	NewVoters
+)
+
+// The bounds of docs/internals/model/inplace.pml. Nodes 1 and 2 survive, and nodes 3 to 5 are lost.
+const lostWrites, newWrites, elections = 2, 2, 3
+
+var survivingNodes, lostNodes = []wire.NodeID{1, 2}, []wire.NodeID{3, 4, 5}
+
+type keyspaceLog struct {
+	entries [lostWrites + newWrites + 2*elections]LogEntry
+	size    int
+	term    wire.Term // of the last entry; the lost nodes have the term 0
+}
+
+func (l *keyspaceLog) add(e LogEntry, term wire.Term) {
+	l.entries[l.size], l.size, l.term = e, l.size+1, term
+}
+
+func (l *keyspaceLog) count(e LogEntry) (n int) {
+	for _, have := range l.entries {
+		if have == e {
+			n++
+		}
+	}
+	return n
+}
+
+// inPlaceState is one state of the world of docs/internals/model/inplace.pml, without the bucket. The lost nodes have made all
+// their writes, and had is the most of them that a survivor has received.
+type inPlaceState struct {
+	logs         [2]keyspaceLog
+	committed    keyspaceLog
+	shutOut      [2]bool
+	had, written int
+	term         wire.Term
+	leader       wire.NodeID
+}
+
+// ExploreInPlace visits every order in which two survivors of a keyspace can hear its lost majority, crash, and take the steps of a
+// recovery. The survivor that gets an order wins the election, so a wrong choice shows. It returns the number of states, and the first
+// property of docs/internals/model/inplace.pml that is broken.
+func ExploreInPlace(code InPlaceCode) (states int, violation *Violation) {
+	verdicts := map[keyspaceLog]string{}
+	return search(func(s inPlaceState) []inPlaceState { return s.successors(&code) }, func(s inPlaceState) string {
+		if s.committed.size > 0 && s.committed.count(LostWrite) < s.had {
+			return "NothingLost"
+		}
+		if _, known := verdicts[s.committed]; !known {
+			verdicts[s.committed] = s.committed.violation(&code)
+		}
+		return verdicts[s.committed]
+	})
+}
+
+func (s inPlaceState) successors(code *InPlaceCode) (all []inPlaceState) {
+	step := func(possible bool, change func(*inPlaceState)) {
+		if next := s; possible {
+			change(&next)
+			all = append(all, next)
+		}
+	}
+	plan, err := code.Next(&catalog.Group{ID: 1, Name: "keyspace", Members: keyspaceMembers(false)}, survivingNodes, s.reports())
+	step(true, func(s *inPlaceState) { s.leader = wire.NoNode }) // a crash
+	for n, id := range survivingNodes {
+		log, leads := s.logs[n], s.leader == id
+		step(true, func(s *inPlaceState) { s.shutOut[n] = true })
+		step(!s.shutOut[n] && log.term == 0 && log.size < lostWrites, func(s *inPlaceState) {
+			s.logs[n].add(LostWrite, 0)
+			s.had = max(s.had, log.size+1)
+		})
+		step(err == nil && plan.Source == id && s.leader == wire.NoNode && s.term < elections, func(s *inPlaceState) {
+			if s.term, s.leader = s.term+1, id; !code.BumpProposed {
+				s.logs[n].add(Bump, s.term)
+			}
+		})
+		step(leads && log.term < s.term, func(s *inPlaceState) { s.logs[n].add(Bump, s.term) })
+		step(leads && s.written < newWrites, func(s *inPlaceState) {
+			s.written++
+			s.logs[n].add(NewWrite, s.term)
+		})
+		step(leads && log == s.committed && log.term == s.term && log.count(NewVoters) == 0, func(s *inPlaceState) { s.logs[n].add(NewVoters, s.term) })
+		step(leads && log.term == s.term, func(s *inPlaceState) { s.logs[1-n] = log })
+		step(leads && s.logs[1-n].term == s.term, func(s *inPlaceState) { s.committed = s.logs[1-n] })
+	}
+	return all
+}
+
+func keyspaceMembers(changed bool) wire.Membership {
+	if changed {
+		return wire.Membership{Index: 1, Voters: survivingNodes}
+	}
+	return wire.Membership{Voters: slices.Concat(survivingNodes, lostNodes)}
+}
+
+func (s inPlaceState) reports() map[wire.NodeID]recovery.ReplicaReport {
+	reports := map[wire.NodeID]recovery.ReplicaReport{}
+	for n, id := range survivingNodes {
+		r := recovery.Report{
+			Node: id, Leads: s.leader == id, Members: keyspaceMembers(s.committed.count(NewVoters) > 0), Level: level.Top,
+			LastTerm: s.logs[n].term, Last: wire.Index(s.logs[n].size),
+		}
+		if s.shutOut[n] {
+			r.Removed = lostNodes
+		}
+		reports[id] = recovery.ReplicaReport{HasReplica: true, Report: r}
+	}
+	return reports
+}
+
+// violation returns the property that a committed log breaks, or "".
+func (l *keyspaceLog) violation(code *InPlaceCode) string {
+	entries := slices.DeleteFunc(slices.Clone(l.entries[:l.size]), func(e LogEntry) bool { return e == NewVoters })
+	givenOut, bumped := int64(1+lostWrites), false
+	for i, revision := range code.Revisions(entries) {
+		switch bumped = bumped || entries[i] == Bump; {
+		case entries[i] != NewWrite:
+		case !bumped:
+			return "BumpFirst"
+		case revision <= givenOut:
+			return "OneContent"
+		default:
+			givenOut = revision
+		}
+	}
+	return ""
+}

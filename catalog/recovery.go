@@ -5,6 +5,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 )
 
@@ -100,6 +101,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
 	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
 	s.putGroup(meta)
+	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}
 }
 

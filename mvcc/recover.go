@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"flotilla/internal/format/ownfield"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -20,6 +21,7 @@ func (d *draft) recover(message []byte) error {
 	if err != nil {
 		return err
 	}
+	crashpoint.Here(crashpoint.RescueBumped)
 	// A token names the Auth revision of its login. One from the lost history would count again once that revision is reached, for
 	// whoever has the user's name by then.
 	if d.Auth.Revision != 0 {

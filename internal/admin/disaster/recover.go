@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 )
 
@@ -68,6 +69,7 @@ func (r *run) carryOut(ctx context.Context) error {
 			return err
 		}
 	}
+	crashpoint.Here(crashpoint.RecoverCatalog)
 	if !r.lost.WithQuorum {
 		return r.incomplete()
 	}
@@ -84,6 +86,7 @@ func (r *run) carryOut(ctx context.Context) error {
 		r.note(notes...)
 	}
 	r.recoverGroups(ctx)
+	crashpoint.Here(crashpoint.RecoverGroups)
 	if err := cmp.Or(context.Cause(ctx), r.incomplete(), restricted); err != nil || backup == nil {
 		return err
 	}

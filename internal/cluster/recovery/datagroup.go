@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -71,6 +72,7 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 	if status, _ := s.Engine.GroupStatus(o.Group); isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
 		return nil
 	}
+	defer crashpoint.Here(crashpoint.RescueOrdered)
 	return s.Engine.Rescue(o.Group, o.Survivors, o.First)
 }
 

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -50,7 +51,9 @@ func (s *Survivor) serveDataGroups(at peerrpc.Server) {
 		return s.ReportGroup(id), nil
 	})
 	barrierService.Serve(at, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
+		crashpoint.Here(crashpoint.RescueLed)
 		_, err := s.Engine.Barrier(ctx, id)
+		crashpoint.Here(crashpoint.RescueEnded)
 		return peerrpc.None{}, err
 	})
 	leadGroupService.Serve(at, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {

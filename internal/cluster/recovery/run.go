@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -75,6 +76,7 @@ func Run(ctx context.Context, at Node, q ops.LostNodes) (ops.Recovery, error) {
 		case err != nil && !begun:
 			return ops.Recovery{}, err
 		case step.Done:
+			crashpoint.Here(crashpoint.RecoveryCatalogBack)
 			sum, err := summarize(ctx, at, q, reports, true)
 			sum.KeptQuorum = sum.KeptQuorum || removed
 			return sum, err

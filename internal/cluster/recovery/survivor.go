@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -145,6 +146,7 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 	if err := s.Store(all); err != nil {
 		return refusal("node %d cannot store which nodes are gone (%v): mend its disk, and repeat the command", self, err)
 	}
+	crashpoint.Here(crashpoint.RecoveryShutOut)
 	s.Gone = all
 	return nil
 }
@@ -168,6 +170,7 @@ func (s *Survivor) Lead(o Order) error {
 	if err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
+	defer crashpoint.Here(crashpoint.RecoveryOrdered)
 	return s.Engine.Rescue(wire.MetadataGroup, o.Survivors, command)
 }
 

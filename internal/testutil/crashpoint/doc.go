@@ -62,6 +62,33 @@ const (
 	SwitchLifted     Point = "switch-lifted"     // the fence is lifted, but the keyspace has not recorded that
 )
 
+// The steps of a recovery from the loss of nodes, at a survivor; see package recovery.
+const (
+	RecoveryShutOut     Point = "recovery-shut-out"     // the lost nodes are stored as gone, and nobody has been told
+	RecoveryOrdered     Point = "recovery-ordered"      // the election of group 0 has begun
+	RecoveryRemoved     Point = "recovery-removed"      // the lost nodes are removed in memory, and still are voters
+	RecoveryCatalogBack Point = "recovery-catalog-back" // group 0 works, and the command has not been told
+	RescueOrdered       Point = "rescue-ordered"        // the election of a data group has begun
+	RescueBumped        Point = "rescue-bumped"         // a keyspace's bump is committed, and the lost nodes still are its voters
+	RescueLed           Point = "rescue-led"            // the survivors are a group's majority, and may not have stored that
+	RescueEnded         Point = "rescue-ended"          // one group is back, and the command has not been told
+)
+
+// The steps of the command that directs a recovery; see package disaster.
+const (
+	RecoverCatalog  Point = "recover-catalog"  // group 0 is back, and no data group
+	RecoverRestored Point = "recover-restored" // one keyspace is restored from the backup, and its old group is not removed
+	RecoverGroups   Point = "recover-groups"   // all groups are back, and the backup has not been told
+)
+
+// RecoveryAtNode returns the points that survivors pass when group 0 and a keyspace are recovered, in their order.
+func RecoveryAtNode() []Point {
+	return []Point{RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped, RescueLed, RescueEnded}
+}
+
+// RecoveryAtCommand returns the points that the command passes, in their order.
+func RecoveryAtCommand() []Point { return []Point{RecoverCatalog, RecoverRestored, RecoverGroups} }
+
 // Switch returns the points that a successful switch passes, in their order.
 func Switch() []Point {
 	return []Point{SwitchRenewed, SwitchBegun, SwitchFenced, SwitchDrained, SwitchReconciled, SwitchRechecked, SwitchCommitted}

@@ -57,6 +57,16 @@ func (s *View) DecidesWithout(g *Group, n wire.NodeID, alive func(wire.NodeID) b
 	return s.QuorumWithout(g, n, Wiped, alive)
 }
 
+// LostVoters counts the voters of g that were removed from the cluster, or have lost their replica.
+func (s *View) LostVoters(g *Group) (lost int) {
+	for _, id := range g.Members.Voters {
+		if n, _ := s.Topology.Find(id); n.State == NodeRemoved || slices.Contains(g.Lost, id) {
+			lost++
+		}
+	}
+	return lost
+}
+
 // VotersDue returns a function that says how many voters a group needs in order not to be under-replicated. That is the replication
 // factor, or the number of nodes in a smaller cluster. Draining nodes count, although placement has stopped using them.
 func (s *View) VotersDue() func(*Group) int {

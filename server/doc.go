@@ -45,6 +45,7 @@
 //	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
 //	access.go        trusted CAs; opening and suspending a keyspace
 //	showaccess.go    who has access to a keyspace; the dry run of `flotilla apply`
+//	backuprecovery.go  what a recovery asks of the backup
 //	link.go          keyspaces that follow a source
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle

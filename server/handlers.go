@@ -75,6 +75,9 @@ var handlers = byRow(
 	command(ops.RecoverGroups, recoverGroups, lostGroupsText),
 	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
+	command(ops.ReviewBackup, reviewBackup, nil),
+	command(ops.SettleBackup, settleBackup, livesText),
+	command(ops.RestoreGroup, restoreGroup, lostGroupText),
 
 	command(ops.Follow, onLinks(ops.Links.Follow), followText),
 	command(ops.Compare, onLinks(ops.Links.Compare), compareText),

@@ -85,7 +85,7 @@ func readBackupSettings(_ context.Context, t *task, out io.Writer) (int64, error
 func configureBackup(ctx context.Context, t *task, _ io.Writer) (int64, error) {
 	configure := t.conn.server.cfg.ConfigureBackup
 	if configure == nil {
-		return 0, badRequest("this program has no continuous backup: see package server/backup")
+		return 0, errNoBackup
 	}
 	var b catalog.Backup
 	if err := json.Unmarshal(t.payload, &b); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"flotilla/catalog"
@@ -31,12 +32,21 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 //
 // It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and can be deleted.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
+	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) { return a.CreateGroup(ctx, kind, nil) })
+}
+
+// ForceRestoreGroup is ForceReplaceGroup, but the new group has the state in r, as for ImportGroup.
+func (a *Admin) ForceRestoreGroup(ctx context.Context, id wire.GroupID, r io.Reader) (wire.GroupID, error) {
+	return a.replaceGroup(ctx, id, func(kind string) (wire.GroupID, error) { return a.ImportGroup(ctx, kind, r) })
+}
+
+func (a *Admin) replaceGroup(ctx context.Context, id wire.GroupID, create func(kind string) (wire.GroupID, error)) (wire.GroupID, error) {
 	v := a.s.cfg.Meta.View()
 	if _, err := handOverShards(v, id, id); err != nil {
 		return 0, err
 	}
 	old, _ := v.FindGroup(id)
-	successor, err := a.CreateGroup(ctx, old.Kind, nil)
+	successor, err := create(old.Kind)
 	if err != nil {
 		return 0, err
 	}

@@ -11,7 +11,9 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
+	"flotilla/server/backup"
 )
 
 func (n *Node) linkAdmin() link.Admin {
@@ -71,4 +73,31 @@ func (n *Node) prepareRecovery(ctx context.Context, id flotilla.GroupID, keptUpT
 		return s.PrepareRecovery(ctx, id, keptUpTo)
 	}
 	return false, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+}
+
+// backupRecovery passes the calls of the native server on to the shipper, which starts after it.
+type backupRecovery struct{ node *Node }
+
+func withShipper[T any](b backupRecovery, do func(*backup.Shipper) (T, error)) (zero T, _ error) {
+	if s := b.node.Shipper(); s != nil {
+		return do(s)
+	}
+	return zero, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+}
+
+func (b backupRecovery) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
+	return withShipper(b, func(s *backup.Shipper) (ops.BackupComparison, error) { return s.Compare(ctx, groups) })
+}
+
+func (b backupRecovery) Review(ctx context.Context, keyspace string) (ops.BackupReview, error) {
+	return withShipper(b, func(s *backup.Shipper) (ops.BackupReview, error) { return s.Review(ctx, keyspace) })
+}
+
+func (b backupRecovery) Settle(ctx context.Context, lives []string) error {
+	_, err := withShipper(b, func(s *backup.Shipper) (ops.None, error) { return ops.None{}, s.Settle(ctx, lives) })
+	return err
+}
+
+func (b backupRecovery) RestoreGroup(ctx context.Context, id flotilla.GroupID) (flotilla.GroupID, error) {
+	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) { return s.RestoreGroup(ctx, id) })
 }

@@ -143,6 +143,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
 	c.Keyspaces, c.KeyspaceHistory, c.Links = n.linkAdmin().Figures, n.Keyspaces.Recent, n.linkAdmin()
 	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
+	c.Backup = backupRecovery{n}
 	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
 	if cfg.Flags != nil {
 		c.BundleDocuments["flags"] = cfg.Flags

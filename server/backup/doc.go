@@ -44,6 +44,9 @@
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
+//	compare.go         comparing it with the survivors of a lost quorum
+//	survivorlogs.go    whether a survivor's log has the backup's last command
+//	leftbehind.go      what a recovery has left in an earlier incarnation
 //	audit.go           comparing the folder with what was shipped
 //	refill.go          shipping again what is missing
 //	finalflush.go      the last commands of a deleted keyspace
@@ -60,6 +63,7 @@
 //	mixed.go           refusing pieces of two histories
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
 //	replay.go          Restore
+//	restoreeach.go     restoring many keyspaces side by side
 //	retry.go           downloads and listings that resume after a failure
 //	faults.go          telling a damaged piece from a transient error
 //	fallback.go        other chains to a moment, around such pieces

@@ -1,6 +1,8 @@
 package backup
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -66,6 +68,32 @@ func newIncarnationID() (id wire.ClusterID) {
 	return id
 }
 
+// The id of a life that a recovery begins says which lives came before it. It ends like theirs, and the byte before that end counts the
+// lives. So the link is stored with the id itself, also while the bucket is down, and at a level that has no field for it.
+const generationByte = 7
+
+// nextIncarnationID returns the id of a life that follows another.
+func nextIncarnationID(earlier wire.ClusterID) wire.ClusterID {
+	id := earlier
+	_, _ = rand.Read(id[:generationByte]) // it never fails
+	id[generationByte]++
+	return id
+}
+
+// earlierLives returns those of the lives that have led to one by recoveries, newest first.
+func earlierLives(found map[wire.ClusterID]foundIncarnation, of wire.ClusterID) (ids []wire.ClusterID) {
+	distance := func(id wire.ClusterID) int8 { return int8(of[generationByte] - id[generationByte]) }
+	for id := range found {
+		if bytes.Equal(id[generationByte+1:], of[generationByte+1:]) && distance(id) > 0 {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b wire.ClusterID) int {
+		return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(found[a].began, found[b].began))
+	})
+	return ids
+}
+
 func (s *Shipper) moveTo(t *target, incarnation wire.ClusterID) {
 	if t.cluster, t.settings.Life = incarnation, incarnation.String(); incarnation == s.cluster() {
 		t.settings.Life = ""
@@ -92,18 +120,22 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 }
 
 // beginIncarnation leaves the folder of t to the other history that was found there, and has the backup continue in a new one.
-func (s *Shipper) beginIncarnation(ctx context.Context, t target) error {
+func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
 		return err
 	}
-	s.moveTo(&t, newIncarnationID())
+	left := t.cluster
+	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
 		return err
 	}
 	s.log.Warn("the backup goes on as a new life, and the earlier one stays as it is", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // otherwise the audit does it
+	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
+		err = t.bucket.Put(ctx, fmt.Sprint(recoveriesFolder(left), leftPrefix, uint64(r.Epoch)), strings.NewReader(formatTime(time.Now().UnixMilli())))
+	}
 	return err
 }

@@ -162,7 +162,11 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		t.forkMarked = t.bucket.Put(bounded, fmt.Sprint(forksFolder(t.cluster), t.settings.Series), strings.NewReader(formatTime(time.Now().UnixMilli()))) == nil
 	}
 	if s.leads(wire.MetadataGroup) && s.mayBeginIncarnation() {
-		err = errors.Join(err, s.beginIncarnation(ctx, *t))
+		next := newIncarnationID()
+		if s.host.View().Recovery().Index != 0 { // a recovery takes nothing from a life that was only left by a revert
+			next = nextIncarnationID(t.cluster)
+		}
+		err = errors.Join(err, s.beginIncarnation(ctx, *t, next))
 	}
 	return err
 }
@@ -180,6 +184,9 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	startedAt := h.startedAt.UnixMilli()
 	h.mu.Unlock()
 	state := historyState{Series: t.settings.Series, Listed: true}
+	if err := t.checkNotShutOut(ctx, s.host.View()); err != nil {
+		return state, err
+	}
 	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
 		state.Fork = "that was found before"
 		return state, err
@@ -212,11 +219,14 @@ func (e extent) subject() string {
 	return "keyspace " + e.Name
 }
 
+// readerOf returns a node's reader of a life, which has no private key. If the marker can be read, a pack that cannot stops nothing.
+func readerOf(b bucket.Bucket, life wire.ClusterID) *Reader {
+	return &Reader{bucket: retryingBucket{b}, cluster: life, marker: bucket.Object{Key: clustersFolder + life.String()}}
+}
+
 // eachGroup visits what the folder has of each group, in packs or sorted, as a restore would find it.
 func (t *target) eachGroup(ctx context.Context, visit func(*keyspaceHistory) error) error {
-	// If the marker can be read, a pack that cannot counts as absent and stops nothing.
-	r := &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster, marker: bucket.Object{Key: clustersFolder + t.cluster.String()}}
-	if err := r.eachKeyspace(ctx, "", visit); err != nil {
+	if err := readerOf(t.bucket, t.cluster).eachKeyspace(ctx, "", visit); err != nil {
 		return err
 	}
 	return eachHistory(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)

@@ -73,14 +73,16 @@ func (s *Shipper) runMaintenance() {
 			sorting, retention, settings = periodicTask{last: early}, periodicTask{last: time.Now().Add(sortInterval/6 - retentionInterval)}, b
 			s.workErrors.record(workMaintenance, nil)
 			s.workErrors.record(workAuditing, nil)
+			s.workErrors.record(workLeftBehind, nil)
 			s.audits.setIncomplete(nil)
+			s.leftBehind.forget()
 			audits = auditSchedule{periodicTask: retention}
 			continue
 		}
 		if !s.ownsFolder() {
 			continue
 		}
-		if !s.isReconciled(view) {
+		if s.watchLeftBehind(view); !s.isReconciled(view) {
 			s.runWork(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
 			continue
 		}

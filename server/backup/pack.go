@@ -122,6 +122,10 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		r, _ := s.host.Replica(id)
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > followerCheckAfter
 		ships := r.Err == nil && !g.Spreading && !s.isUnverified(id) && (leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
+		// An earlier life may have more than a replica without a quorum, and a base in this one would pass for the newest state.
+		if ships && !known && t.settings.Life != "" {
+			ships = leads && hasMajority(r.Voters, s.host.Reached())
+		}
 		if ships {
 			list = append(list, dueKeyspace{group: g, machine: machine})
 		} else if !leads {

@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
+	"strconv"
 	"strings"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 )
 
 // A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have shipped their effects: a later catalog, a new
@@ -38,20 +41,10 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 
 // reconcile compares the folder with the recoveries in view that it has no marker of. The next round acts on a fork that it finds.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
-	markerKey := func(e epoch.Epoch) string { return fmt.Sprint(recoveriesFolder(t.cluster), uint64(e)) }
-	markers := map[string]bool{}
-	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
-		if err != nil {
-			return err
-		}
-		markers[o.Key] = true
-	}
 	r := view.Recovery()
-	unchecked := r.Forks
-	for i, f := range r.Forks {
-		if f.Epoch == 0 || markers[markerKey(f.Epoch)] { // a marker also covers the recoveries before its own
-			unchecked = r.Forks[i+1:]
-		}
+	unchecked, _, err := uncheckedForks(ctx, t.bucket, t.cluster, r.Forks)
+	if err != nil {
+		return err
 	}
 	if len(unchecked) == 0 {
 		s.reconciled.Store(reconciliationOf(view))
@@ -62,10 +55,49 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
-	if err = t.bucket.Put(ctx, markerKey(r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
+	if err = t.bucket.Put(ctx, reconciledKey(t.cluster, r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
 	return err
+}
+
+func reconciledKey(life wire.ClusterID, e epoch.Epoch) string {
+	return fmt.Sprint(recoveriesFolder(life), uint64(e))
+}
+
+// uncheckedForks returns the forks that the folder of a life is not known to agree with, and whether that life is settled.
+func uncheckedForks(ctx context.Context, b bucket.Bucket, life wire.ClusterID, forks []catalog.Fork) (unchecked []catalog.Fork, settled bool, _ error) {
+	markers := map[string]bool{}
+	for o, err := range b.List(ctx, recoveriesFolder(life)) {
+		if err != nil {
+			return nil, false, err
+		}
+		markers[o.Key] = true
+	}
+	unchecked = forks
+	for i, f := range forks {
+		if f.Epoch == 0 || markers[reconciledKey(life, f.Epoch)] { // a marker also covers the recoveries before its own
+			unchecked = forks[i+1:]
+		}
+	}
+	return unchecked, markers[settledKey(life)], nil
+}
+
+// leftPrefix begins the name of the marker that a recovered cluster puts into a folder which it leaves. The epoch of the recovery follows.
+const leftPrefix = "left-"
+
+// checkNotShutOut fails if the folder has the marker of a recovery that view does not know. Lost nodes that start again may reach no
+// survivor. They must neither ship into the survivors' folder, nor begin a life that would pass for the latest.
+func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
+	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
+		if err != nil {
+			return err
+		}
+		if e, _ := strconv.ParseUint(strings.TrimPrefix(path.Base(o.Key), leftPrefix), 10, 64); e > uint64(view.Epoch) {
+			return errors.New("the backup shows that the cluster was recovered without this node: stop it, or if it is to go on, give its backup another place")
+		}
+	}
+	return nil
 }
 
 // findLostChanges describes something in the folder that stems from a change which was lost at one of forks, or returns "".
@@ -83,10 +115,12 @@ func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks 
 
 // lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as foreign, because view never knows it.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
+	g, _ := view.FindGroup(e.Group)
+	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name // the successor has got its real name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
 		return "its catalog is later than the one from which group 0 was recovered"
-	case e.Group < f.FirstFree && isForeign(view, e):
+	case e.Group < f.FirstFree && (isForeign(view, e) || lostSwap):
 		return fmt.Sprintf("its %s is not that of the recovered catalog", e.subject())
 	}
 	return ""
@@ -104,30 +138,23 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
 			"the backup may be ahead of the surviving replicas, and cannot begin a new life (%v): mend that, or give the backup another place", why)}
 	}
+	g, _ := s.host.View().FindGroup(id)
+	_, copies, err := s.compare(ctx, []remains{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
+	at, _, _ := s.tracker.position(id)
+	if found := copies[id]; err == nil && (found.Earlier || !found.Ahead && max(found.Index, at.Index) <= keptUpTo) {
+		return false, nil
+	}
 	t, err := s.open(settings)
 	if err != nil {
 		return false, refusal(err)
 	}
 	defer t.close()
-	if !s.mayBeAhead(ctx, t, id, keptUpTo) {
-		return false, nil
-	}
 	if !s.mayBeginIncarnation() {
 		return false, refusal("the upgrade is not finalized")
 	}
 	// Once the catalog has the new incarnation, a bucket that is down must not hold up the recovery.
-	if err := s.beginIncarnation(ctx, *t); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
+	if err := s.beginIncarnation(ctx, *t, nextIncarnationID(t.cluster)); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}
 	return true, nil
-}
-
-// mayBeAhead reports whether the folder may have a snapshot of a group after an index. The survivors may not know of the last one.
-func (s *Shipper) mayBeAhead(ctx context.Context, t *target, id wire.GroupID, index wire.Index) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*shipInterval)
-	defer cancel()
-	s.followSeries()
-	at, _, _ := s.tracker.position(id)
-	saved, err := (&Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}).newestSnapshots(ctx)
-	return err != nil || max(at.Index, saved[id].To) > index
 }

@@ -81,9 +81,13 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
+	if text, next := s.leftBehind.describe(s.host.View()); text != "" {
+		warn(findings.BackupLeftBehind, text, next)
+	}
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginIncarnation() {
 		warn(findings.BackupFailing, fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newIncarnationAdvice)
-	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes); why != "" {
+	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes,
+		workLeftBehind); why != "" {
 		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
 	}
 	return list
@@ -121,6 +125,7 @@ const (
 	workMaintenance  = "tidying the bucket"
 	workAuditing     = "checking the bucket"
 	workFinalFlushes = "shipping a deleted keyspace"
+	workLeftBehind   = "reading an earlier life"
 )
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.

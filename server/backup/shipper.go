@@ -77,6 +77,7 @@ type Shipper struct {
 	forkDetector forkDetector
 	audits       audits
 	finalFlushes finalFlushes
+	leftBehind   leftBehind
 
 	ctx           context.Context
 	cancel        context.CancelFunc
@@ -123,6 +124,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	finalFlushService.Serve(s.host, s.serveFinalFlush)
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
+	entriesService.Serve(s.host, s.serveEntries)
 	probeService.Serve(s.host, s.serveProbe)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)

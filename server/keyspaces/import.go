@@ -22,8 +22,10 @@ import (
 )
 
 const (
-	// maxImports bounds the imports that a node runs at once. Others wait.
-	maxImports = 2
+	// maxImports bounds the imports that a node runs at once. Others wait. One of up to smallImport bytes stops counting once it has
+	// its data, because it then only waits for commits.
+	maxImports  = 2
+	smallImport = 4 << 20
 	// An import that has its file may take importTimeout, and a second for each minImportRate bytes.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
@@ -61,7 +63,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return flotilla.Imported{}, err
 	}
-	defer n.tempFiles.imports.Release(1)
+	release := sync.OnceFunc(func() { n.tempFiles.imports.Release(1) })
+	defer release()
 	ctx, cancel := context.WithCancel(ctx)
 	var (
 		producing  sync.WaitGroup
@@ -86,6 +89,9 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 		})
 		to.CloseWithError(produceErr)
 		if produceErr == nil {
+			if summary.Size <= smallImport {
+				release()
+			}
 			n.awaitStall(ctx, name, summary.Size)
 			cancel()
 		}

@@ -51,7 +51,12 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 	case o.Replace || o.Bump > 0 || o.Renumber:
 		produce = rewritten(produce, rewrite)
 	}
-	imported, err := n.create(ctx, name, o.Replace, produce)
+	var imported flotilla.Imported
+	if o.Recover {
+		imported, err = n.succeedLost(ctx, name, produce)
+	} else {
+		imported, err = n.create(ctx, name, o.Replace, produce)
+	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
 		_ = n.host.Admin().SettleMissing(ctx, name, property.Link) // at worst, status reports a link that is not missing
 	}
@@ -125,6 +130,11 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		return imported, nil
 	}
+	if g, _ := n.host.View().FindGroup(old); 2*n.host.View().LostVoters(&g) >= max(len(g.Members.Voters), 1) { // no quorum is left
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+		imported.Notes = append(imported.Notes, fmt.Sprintf("what it has replaced is kept until you delete it, suspended, as the keyspace %s", oldName))
+		return imported, nil
+	}
 	retired := make(chan bool, 1)
 	go func() {
 		defer close(retired)
@@ -141,6 +151,26 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 		imported.Notes = append(imported.Notes, unconfirmedNote(unconfirmed, isRetired))
 	}
 	return imported, nil
+}
+
+// succeedLost gives a name that is free, or whose keyspace has lost voters for good, to a new keyspace. It never takes the name from any
+// other, because that may be the result of the same recovery, run twice at once, and have later writes. The caller removes the old group.
+func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
+	view := n.host.View()
+	old, exists := view.Keyspace(name)
+	if g, _ := view.FindGroup(old); exists && view.LostVoters(&g) == 0 {
+		return flotilla.Imported{}, &wire.Error{Code: wire.CodeConflict, Group: old, Detail: "the keyspace has all its voters, so a recovery does not replace it"}
+	}
+	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, func(context.Context, flotilla.GroupID) error { return nil })
+		if err == nil {
+			n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
+			notified, cancel := context.WithTimeout(ctx, swapTimeout)
+			defer cancel()
+			catalogsync.Unconfirmed(notified, n.host, n.host.View())
+		}
+		return imported, err
+	})
 }
 
 func unconfirmedNote(unconfirmed []flotilla.NodeID, retired bool) string {

@@ -87,6 +87,7 @@ var (
 	BackupBehind      = warning("backup_behind", "The backup lacks changes that are more than a minute old.", "FlotillaBackupBehind")
 	BackupFailing     = warning("backup_failing", "Some of a node's work for the backup fails.", "FlotillaBackupFailing")
 	BackupIncomplete  = warning("backup_incomplete", "The bucket has lost objects that a restore needs.", "FlotillaBackupLostObjects")
+	BackupLeftBehind  = warning("backup_left_behind", "An earlier life of the backup has keyspaces or revocations that a recovery has lost.")
 	LinkBehind        = warning("link_behind", "A keyspace is more than 30 seconds behind the source that it follows.", "FlotillaLinkBehind")
 	LinkDiverged      = warning("link_diverged", "A keyspace differs from its source, and has stopped following it.", "FlotillaLinkDiverged")
 	LinkQuota         = warning("link_quota", "A keyspace cannot follow its source, because its quota is full.")

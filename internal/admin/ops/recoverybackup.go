@@ -2,7 +2,11 @@ package ops
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"time"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -34,4 +38,76 @@ type BackupCopy struct {
 	Index wire.Index `json:"up_to"`
 	// Revision is the highest that the backup knows the keyspace to have had.
 	Revision int64 `json:"revision,omitzero"`
+	// Life is the id of the life that has it. Earlier says that the cluster no longer ships there.
+	Life    string `json:"life" cut:"text"`
+	Earlier bool   `json:"earlier_life,omitzero"`
+	// Name and Group are those in the backup. The group is a later one than the cluster's if a restore was lost.
+	Name  string       `json:"keyspace,omitzero" cut:"text"`
+	Group wire.GroupID `json:"group"`
+	// Only says that the cluster has no keyspace of that name.
+	Only bool `json:"only_in_backup,omitzero"`
+	// Time is that of the last change, in Unix milliseconds.
+	Time int64 `json:"time_ms,omitzero"`
+	// Doubt names an object that cannot be read and may have later changes. The copy then counts as Ahead.
+	Doubt string `json:"doubt,omitzero" cut:"text"`
+}
+
+// Describe says in a sentence what a copy that is Ahead has.
+func (c BackupCopy) Describe() string {
+	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
+	switch {
+	case c.Doubt != "":
+		return fmt.Sprintf("the backup may have later writes of keyspace %s in its life %s, but part of that cannot be read: %s", c.Name, c.Life, c.Doubt)
+	case c.Name == "":
+		return fmt.Sprintf("the backup has a later state of group %d in its life %s, from %s, up to entry %d", c.Group, c.Life, until, c.Index)
+	}
+	return fmt.Sprintf("the backup has later writes of keyspace %s in its life %s, up to revision %d of %s", c.Name, c.Life, c.Revision, until)
+}
+
+// The commands with which a recovery uses the backup.
+var (
+	// ReviewBackup says what the backup has of one keyspace that has no quorum or does not exist. Without a name it lists what recoveries
+	// of group 0 have lost. It needs no leader of group 0.
+	ReviewBackup = NewCommand[KeyspaceRequest, BackupReview](Op{
+		Name: "backup review", Action: "compare the backup", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet, Traits: LongTimeout,
+	})
+	// SettleBackup records that what recoveries have lost of some lives is back, or was named to the operator.
+	SettleBackup = NewCommand[Lives, None](Op{
+		Name: "backup settle", Action: "settle an earlier life of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+		Traits: LongTimeout,
+	})
+	// RestoreGroup replaces a group of kv whose majority was removed by its last snapshot in the backup, which the node must be able to read.
+	RestoreGroup = NewCommand[LostGroup, GroupRecovery](Op{
+		Name: "group restore", Action: "restore group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+)
+
+// BackupRecovery carries out those commands at a node. A *backup.Shipper is one.
+type BackupRecovery interface {
+	Compare(context.Context, []Remains) (BackupComparison, error)
+	Review(ctx context.Context, keyspace string) (BackupReview, error)
+	Settle(ctx context.Context, lives []string) error
+	RestoreGroup(context.Context, wire.GroupID) (successor wire.GroupID, _ error)
+}
+
+// Lives names lives of the backup.
+type Lives struct{ IDs []string }
+
+// BackupReview is the result of ReviewBackup.
+type BackupReview struct {
+	Keyspaces []BackupCopy `max:"groups"`
+	// LaterCatalogs are the lives that have a catalog with changes which the cluster may have lost, oldest first.
+	LaterCatalogs []string
+	// Error says why the backup cannot be read.
+	Error string `cut:"text"`
+}
+
+// Lives returns the lives that r names, sorted.
+func (r *BackupReview) Lives() []string {
+	lives := slices.Clone(r.LaterCatalogs)
+	for _, k := range r.Keyspaces {
+		lives = append(lives, k.Life)
+	}
+	slices.Sort(lives)
+	return slices.Compact(lives)
 }

@@ -1,11 +1,15 @@
 package restore
 
 import (
+	"cmp"
 	"context"
+	"os"
 
+	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -13,6 +17,15 @@ import (
 type Source struct {
 	terms func(context.Context) (backup.Terms, error)
 	bump  func(ctx context.Context, live int64) (int64, error)
+}
+
+// Locate gives source the location in a cluster's settings. The credentials are those of the nodes, if this machine has that file too.
+func Locate(source backup.Source, b catalog.Backup) backup.Source {
+	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
+	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
+		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
+	}
+	return source
 }
 
 // Backup is the part of *backup.Reader that a restore uses.

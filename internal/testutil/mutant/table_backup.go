@@ -14,6 +14,24 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "backup-not-compared", Breaks: "a recovery takes the survivors although the backup has more",
+		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
+		Edits: []Edit{{
+			"server/backup/compare.go",
+			`found.Ahead = found.Ahead || !x.held`,
+			`found.Ahead = (found.Ahead || !x.held) && !FAULT`,
+		}},
+	},
+	{
+		Name: "stale-replica-shipped", Breaks: "a replica without a quorum gives a new life of the backup its first base",
+		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
+		Edits: []Edit{{
+			"server/backup/pack.go",
+			`if ships && !known && t.settings.Life != "" {`,
+			`if ships && !known && t.settings.Life != "" && !FAULT {`,
+		}},
+	},
+	{
 		Name: "overlap-applied-twice", Breaks: "a restore applies commands again that it has had",
 		Killer: "server/backup TestCommandsThatWereShippedTwice",
 		Edits: []Edit{{

@@ -19,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/restore"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/state"
@@ -99,6 +100,9 @@ type restorer struct {
 	saved restoreResult
 	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
 	head *state.Head
+	// newest is what the backup has of a keyspace without a quorum. laterWrites warns if that is more than what is restored.
+	newest      ops.BackupCopy
+	laterWrites []string
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -120,8 +124,15 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		s.Refuse("a file has one moment only: --at and --revision need the continuous backup")
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		if x.Connection = c; fromFile {
+		x.Connection = c
+		if x.newest, x.laterWrites = c.BackupOf(x.name); fromFile {
 			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
+		}
+		// A life that a recovery has begun lacks the keyspaces that have had no quorum since.
+		inEarlierLife := x.newest.Earlier && source.URL == "" && source.Cluster == "" && source.Life == ""
+		if inEarlierLife {
+			source.Life = x.newest.Life
+			sh.PrintNotes([]string{fmt.Sprintf("the backup has %s only in its earlier life %s, which is read", x.name, source.Life)})
 		}
 		r, err := openOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
@@ -131,9 +142,12 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			return err
 		}
 		defer r.Close()
-		return classifyBackupError(x.fromBackup(r, moment, isOwnBackup(c, r, source)))
+		return classifyBackupError(x.fromBackup(r, moment, !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))))
 	})
 }
+
+// isLostKeyspace reports whether r has a keyspace that the cluster's catalog has lost. The cluster then knows nothing of its backup.
+func (x *restorer) isLostKeyspace(r *backup.Reader) bool { return x.newest.Only && x.newest.Life == r.Life() }
 
 // survivorRestoreHint returns the commands that bring a keyspace back from a replica that is left.
 func survivorRestoreHint(name string) string {
@@ -173,7 +187,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		return suggestOtherLives(x.BaseCtx, r, x.name, err)
 	}
 	defer state.Close()
-	if p.End(); live.Group != 0 && state.Group != live.Group {
+	if p.End(); live.Group != 0 && state.Group != live.Group && state.Group != x.newest.Group {
 		if err := x.checkPredecessor(state, live, m); err != nil {
 			return err
 		}
@@ -186,6 +200,9 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 		if lagsBehind(live.Backup, wanted) {
 			x.sh.PrintNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
 		}
+	}
+	if m != (backup.Moment{}) && own || state.Group == x.newest.Group && state.Revision >= x.newest.Revision || own && x.newest.Life == "" {
+		x.laterWrites = nil // it is an earlier moment on purpose, or the newest state, or the command could read what the node cannot
 	}
 	if state.Successor != 0 {
 		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d",
@@ -260,6 +277,10 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 			return err
 		}
 	}
+	if !x.options.Replace {
+		x.laterWrites = nil
+	}
+	x.sh.PrintNotes(x.laterWrites)
 	sent := &shell.ProgressWriter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
 	r, err := restore.Keyspace(x.BaseCtx, x.Client, restore.Request{
 		Name: x.as, Options: x.options, Source: x.source, DataOnly: x.dataOnly, Timeout: x.Timeout, ConfirmAccess: x.confirmAccess,
@@ -284,7 +305,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	x.saved.GivenBack, x.saved.Withheld = r.Applied, r.Withheld
 	x.sh.PrintNotes(imported.Notes)
 	result := x.saved
-	result.Name, result.Group, result.Revision, result.Notes = x.as, imported.Group, imported.Revision, imported.Notes
+	result.Name, result.Group, result.Revision, result.Notes = x.as, imported.Group, imported.Revision, append(x.laterWrites, imported.Notes...)
 	message := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, imported.Revision)
 	if x.as != x.name {
 		message = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)

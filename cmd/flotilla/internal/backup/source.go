@@ -1,11 +1,9 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -14,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/restore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -37,8 +36,23 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 		cmdline.Text("from", "", from),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
 		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
-		cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
+		identityFlag(),
 	)...)
+}
+
+func identityFlag() cli.Flag {
+	return cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup")
+}
+
+// OwnSourceFlags are those of a command that reads the cluster's own backup, and finds the lives by itself.
+func OwnSourceFlags() []cli.Flag {
+	return append(s3Flags("on this machine"),
+		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"), identityFlag())
+}
+
+// ReadOwnSource returns the values of OwnSourceFlags.
+func ReadOwnSource(s *cmdline.Settings) backup.Source {
+	return backup.Source{Location: readLocation(s), IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool { return path == "" })}
 }
 
 // absolute makes the name of a directory absolute, and leaves a URL alone.
@@ -54,11 +68,9 @@ func readLocation(s *cmdline.Settings) bucket.Location {
 }
 
 func readSource(s *cmdline.Settings) backup.Source {
-	return backup.Source{
-		Location: readLocation(s),
-		Cluster:  s.Text("cluster-id"), Life: s.Text("life"),
-		IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool { return path == "" }),
-	}
+	source := ReadOwnSource(s)
+	source.Cluster, source.Life = s.Text("cluster-id"), s.Text("life")
+	return source
 }
 
 // openOwnBackup opens the backup that source names. Without a location, it is that of the cluster.
@@ -73,7 +85,7 @@ func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Sour
 
 var errNoBackup = errors.New("the cluster has no continuous backup")
 
-// ownSource completes source from the cluster's settings. The credentials are those of the nodes, if this machine has that file too.
+// ownSource completes source from the cluster's settings.
 func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
@@ -82,10 +94,7 @@ func ownSource(ctx context.Context, c connect.Connection, source backup.Source) 
 	if b.IsZero() {
 		return source, exit.New(exit.Precondition, errNoBackup, "start one with 'flotilla backup configure', or name a backup with --from")
 	}
-	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
-	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
-		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
-	}
+	source = restore.Locate(source, b)
 	if source.Cluster == "" && source.Life == "" {
 		source.Life, err = currentLife(ctx, c)
 	}

@@ -67,6 +67,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		got := &shell.ProgressWriter{Progress: sh.Progress(), Verb: "received"}
+		var notes []string
 		export := func(w io.Writer) (int64, error) {
 			defer got.Progress.End()
 			got.Progress.Waiting("a node writes the file")
@@ -80,6 +81,8 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
 			if got.Progress.End(); err == nil {
 				sh.PrintNotes([]string{fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision)})
+				_, notes = c.BackupOf(name)
+				sh.PrintNotes(notes)
 			}
 			return revision, err
 		}
@@ -99,6 +102,6 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		message := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
-		return sh.ShowDone(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
+		return sh.ShowDone(c.Mode, message, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale, Notes: notes})
 	})
 }

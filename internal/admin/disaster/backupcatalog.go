@@ -1,0 +1,217 @@
+package disaster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// The backup may have a later catalog than the survivors. Whatever keeps clients out there is repeated before any keyspace serves again.
+// All other changes are only named: nothing is deleted and nobody is let in on the word of a catalog that the cluster has not committed.
+
+// lostChange is a difference between that catalog and the cluster's. repeat is nil unless it keeps clients out.
+type lostChange struct {
+	what   string
+	repeat func(context.Context) error
+}
+
+// review asks a node what recoveries of group 0 have lost, or would lose.
+func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
+	err = b.call(ctx, func(ctx context.Context) error {
+		review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
+		return err
+	})
+	if err == nil && review.Error != "" {
+		err = errors.New(review.Error)
+	}
+	return review, err
+}
+
+// findLostChanges compares the cluster's catalog with each later one.
+func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
+	review, err := b.review(ctx)
+	b.unsettled = len(review.Lives()) > 0
+	var live *catalog.View
+	if err == nil && len(review.LaterCatalogs) > 0 {
+		live, err = b.liveCatalog(ctx)
+	}
+	for i := 0; err == nil && i < len(review.LaterCatalogs); i++ {
+		var later *catalog.View
+		if later, err = b.savedCatalog(ctx, review.LaterCatalogs[i]); err == nil {
+			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
+		}
+	}
+	if err != nil && b.options.WithoutBackup {
+		b.unsettled = b.unsettled && review.Error == ""
+		return append(changes, lostChange{what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err)}), nil
+	} else if err != nil {
+		return changes, fmt.Errorf("the backup may have revocations, suspensions and withdrawals of trust that the survivors lack, but this has failed: %w; %s",
+			err, remedy(err))
+	}
+	return changes, nil
+}
+
+func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, error) {
+	r, err := b.reader(ctx, life)
+	if err != nil {
+		return nil, err
+	}
+	return r.NewestCatalog(ctx)
+}
+
+func (b *Bucket) liveCatalog(ctx context.Context) (view *catalog.View, err error) {
+	err = b.call(ctx, func(ctx context.Context) error {
+		return b.cluster.Export(ctx, ops.NewestReachableCatalog, func(r io.Reader) error {
+			d, err := snapshotstream.NewDecoder(r)
+			if err == nil {
+				view, err = catalog.ReadState(d.Header().State.Index, d)
+			}
+			return err
+		})
+	})
+	return view, err
+}
+
+func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChange) {
+	for _, r := range later.Revocations() {
+		known, found := live.FindRevocation(r.Kind, r.Name)
+		if certauth.IsRecord(r) || r.Until < uint64(time.Now().Unix()) || found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At) {
+			continue
+		}
+		what := "the revocation " + r.String()
+		if r.Kind == catalog.RevokedKeyspace {
+			what += ", which now covers all its certificates so far: issue new ones"
+		}
+		changes = append(changes, lostChange{what, func(ctx context.Context) error { return b.cluster.Revoke(ctx, r) }})
+	}
+	return changes
+}
+
+func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChange) {
+	name := func(format string, args ...any) { changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)}) }
+	for g := range live.Live() {
+		id, exists := later.Keyspace(g.Name)
+		saved, _ := later.FindGroup(id)
+		same, _ := later.FindGroup(g.ID)
+		switch {
+		case g.ID == wire.MetadataGroup:
+			if saved, _ = later.FindGroup(g.ID); !saved.Wishes.Equal(g.Wishes) {
+				name("a change of the cluster's settings")
+			}
+			if saved.Backup.Life, saved.Backup.Series = g.Backup.Life, g.Backup.Series; !saved.Backup.Equal(g.Backup) {
+				name("a change of the backup's settings")
+			}
+		case g.Name == "" || g.Until != 0:
+		case exists:
+			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
+			if !saved.Wishes.Equal(g.Wishes) {
+				name("a change of the settings of keyspace %s", g.Name)
+			}
+		case same.Deleted || later.Swept(g.ID):
+			name("the deletion of keyspace %s", g.Name)
+		}
+	}
+	for g := range later.Live() {
+		if _, known := live.FindGroup(g.ID); !known && g.Name == "" && !live.Swept(g.ID) {
+			name("the creation of group %d, which is no keyspace", g.ID)
+		}
+	}
+	if !slices.Equal(live.Routing.Shards[:], later.Routing.Shards[:]) && live.Routing.Version < later.Routing.Version {
+		name("a change of the routes of kv")
+	}
+	return changes
+}
+
+func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (changes []lostChange) {
+	add := func(differs bool, what string, repeat func(context.Context) error) {
+		if differs {
+			changes = append(changes, lostChange{what + " keyspace " + name, repeat})
+		}
+	}
+	add(later.Suspended && !live.Suspended, "the suspension of", func(ctx context.Context) error { return b.cluster.SetKeyspaceSuspended(ctx, name, true) })
+	add(!later.Suspended && live.Suspended, "the resumption of", nil)
+	add(!later.Open && live.Open, "the closing of", func(ctx context.Context) error { return b.cluster.SetKeyspaceOpen(ctx, name, false) })
+	add(later.Open && !live.Open, "the opening of", nil)
+	for _, ca := range live.Authorities {
+		add(!slices.Contains(later.Authorities, ca), fmt.Sprintf("the end of the trust in the authority %.8x by", ca.Fingerprint()),
+			func(ctx context.Context) error { return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint()) })
+	}
+	for _, ca := range later.Authorities {
+		add(!slices.Contains(live.Authorities, ca), fmt.Sprintf("the trust in the authority %.8x by", ca.Fingerprint()), nil)
+	}
+	return changes
+}
+
+const (
+	repeatedNote = "repeated from the backup's later catalog: "
+	lostNote     = "lost with the gone nodes, and not repeated: "
+)
+
+// planRestrictions returns the notes that Restrict would.
+func (b *Bucket) planRestrictions(ctx context.Context) (notes []string, _ error) {
+	changes, err := b.findLostChanges(ctx)
+	for _, c := range changes {
+		if c.repeat != nil {
+			notes = append(notes, repeatedNote+c.what)
+		} else {
+			notes = append(notes, lostNote+c.what)
+		}
+	}
+	return notes, err
+}
+
+// Restrict implements Backup.
+func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
+	changes, failures := b.findLostChanges(ctx)
+	for _, c := range changes {
+		if c.repeat == nil {
+			notes = append(notes, lostNote+c.what)
+		} else if err := b.call(ctx, c.repeat); err != nil {
+			failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
+		} else {
+			notes = append(notes, repeatedNote+c.what)
+		}
+	}
+	return notes, failures
+}
+
+// Finish implements Backup. It names the keyspaces that are still only in the backup, and then ends the warning about them.
+func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
+	if !b.unsettled {
+		return nil, nil
+	}
+	review, err := b.review(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, k := range review.Keyspaces {
+		how := fmt.Sprintf("`flotilla keyspace restore %s --life %s`", k.Name, k.Life)
+		switch {
+		case b.deleted[k.Name]:
+			notes = append(notes, fmt.Sprintf("keyspace %s was created and deleted on the gone nodes; if it is wanted, use %s", k.Name, how))
+		case !k.Only:
+			notes = append(notes, fmt.Sprintf("keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
+				k.Name, k.Describe(), how))
+		case !b.options.WithoutBackup:
+			return notes, fmt.Errorf("keyspace %s is still only in the backup: repeat the command", k.Name)
+		default:
+			notes = append(notes, fmt.Sprintf("keyspace %s is only in the backup, up to revision %d; %s brings it back", k.Name, k.Revision, how))
+		}
+	}
+	if lives := review.Lives(); len(lives) > 0 {
+		err = b.call(ctx, func(ctx context.Context) error {
+			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Lives{IDs: lives})
+			return err
+		})
+	}
+	return notes, err
+}

@@ -1,0 +1,170 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
+)
+
+// cutOff cuts a node of three off, and returns the other two. The methods of c then use only those.
+func (c *cluster) cutOff(left *Shipper) (gone []flotilla.NodeID) {
+	delete(c.nodes, left.host.NodeID())
+	for id := range c.nodes {
+		gone = append(gone, id)
+		c.net.Cut(c.addrs[left.host.NodeID()], c.addrs[id])
+	}
+	return gone
+}
+
+// compared compares the replicas of some keyspaces at a node with the backup.
+func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []string, result ops.BackupComparison) {
+	c.t.Helper()
+	var list []ops.Remains
+	for _, g := range groups {
+		list = append(list, ops.Remains{Group: g, Keyspace: at.host.View().NameOf(g), Source: at.host.NodeID()})
+	}
+	result, err := at.Compare(c.t.Context(), list)
+	check(c.t, err)
+	for _, r := range list {
+		if result.Copies[r.Group].Ahead {
+			ahead = append(ahead, r.Keyspace)
+		}
+	}
+	for _, g := range result.OnlyInBackup {
+		ahead = append(ahead, "only "+g.Keyspace)
+	}
+	return ahead, result
+}
+
+// proposeAtOnce has a node propose some entries without waiting for any of them.
+func (c *cluster) proposeAtOnce(at *Shipper, g flotilla.GroupID, entries int) {
+	for i := range entries {
+		go func() {
+			ctx, cancel := context.WithTimeout(c.t.Context(), time.Second)
+			defer cancel()
+			_, _ = at.node.Propose(ctx, at.host.Group(g), put("k", fmt.Sprint("at once ", i), 0))
+		}()
+		_ = syncutil.Sleep(c.t.Context(), 200*time.Microsecond)
+	}
+}
+
+func withAndWithoutEncryption(t *testing.T, test func(*testing.T, *cluster, catalog.Backup)) {
+	key, err := age.GenerateX25519Identity()
+	check(t, err)
+	for name, b := range map[string]catalog.Backup{"plain": {}, "encrypted": {Recipients: []string{key.Recipient().String()}}} {
+		t.Run(name, func(t *testing.T) { simulateRunning(t, 3, func(t *testing.T, c *cluster) { test(t, c, b) }) })
+	}
+}
+
+func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		idle, behind, deposed := c.create("idle"), c.create("behind"), c.create("deposed")
+		c.configure(b)
+		c.apply(idle, put("k", "early", 0))
+		left := c.leader(deposed)
+		gone := c.cutOff(left)
+		c.proposeAtOnce(left, deposed, 10)
+		c.wait(3 * shipInterval)
+		c.create("newcomer")
+		c.apply(deposed, put("k", "late", 0))
+		late := c.apply(behind, put("k", "late", 0))
+		c.wait(2 * shipInterval)
+		each(gone, c.kill)
+		c.nodes[left.host.NodeID()] = left
+		c.wait(shipInterval)
+
+		want := []string{"behind", "deposed", "only newcomer"}
+		ahead, result := c.compared(left, idle, behind, deposed)
+		if last, _, _ := left.host.Group(deposed).LogEnd(); last <= result.Copies[deposed].Index {
+			t.Fatalf("the deposed leader's log ends at %d, and the backup at %d", last, result.Copies[deposed].Index)
+		}
+		if found := result.Copies[behind]; !slices.Equal(ahead, want) || found.Revision != late.revision || found.Earlier {
+			t.Fatalf("without group 0 the backup has more of %q, and %+v", ahead, found)
+		}
+
+		c.recoverWithout(gone)
+		c.wait(2 * followerCheckAfter)
+		lives := c.incarnations(2)
+		ahead, result = c.compared(left, idle, behind, deposed)
+		if found := result.Copies[behind]; !slices.Equal(ahead, want) || !found.Earlier || found.Life != lives[0].ID {
+			t.Fatalf("in the new life the backup has more of %q, and %+v", ahead, found)
+		}
+		if got := c.findings(); !slices.Equal(got, []string{findings.BackupLeftBehind.Code}) {
+			t.Errorf("findings %v", got)
+		}
+
+		check(t, left.Settle(t.Context(), []string{lives[0].ID}))
+		c.wait(2 * shipInterval)
+		if ahead, _ = c.compared(left, idle, behind, deposed); !slices.Equal(ahead, want[:2]) || c.findings() != nil {
+			t.Errorf("in a settled life the backup has more of %q, and the findings are %v", ahead, c.findings())
+		}
+
+		// The lost nodes start again, out of the survivor's reach.
+		each(gone, c.start)
+		c.wait(6 * shipInterval)
+		if c.incarnations(2); !strings.Contains(fmt.Sprint(c.nodes[gone[0]].Findings()), "recovered without this node") {
+			t.Errorf("a lost node has the findings %v", c.nodes[gone[0]].Findings())
+		}
+	})
+}
+
+// A follower may crash before it learns that the end of its log is committed.
+func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		g := c.create("a")
+		c.configure(b)
+		leader := c.leader(g)
+		follower := leader.host.NodeID()%3 + 1
+		c.net.CutOneWay(c.addrs[follower%3+1], c.addrs[leader.host.NodeID()])
+		c.net.CutOneWay(c.addrs[follower], c.addrs[leader.host.NodeID()]) // so the entries arrive, and none is committed yet
+		c.proposeAtOnce(leader, g, 4)
+		c.wait(100 * time.Millisecond)
+		c.kill(follower)
+		c.net.Heal()
+		c.wait(3 * shipInterval)
+		c.killAll()
+		c.start(follower)
+		c.wait(shipInterval)
+		ahead, result := c.compared(c.nodes[follower], g)
+		if r, _ := c.nodes[follower].host.Replica(g); r.Commit+1 >= result.Copies[g].Index {
+			t.Fatalf("the replica knows that %d is committed, and the backup ends at %d", r.Commit, result.Copies[g].Index)
+		}
+		if ahead != nil {
+			t.Errorf("the backup has more: %+v", result)
+		}
+	})
+}
+
+func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.apply(g, put("k", "v", 0))
+		c.wait(2 * shipInterval)
+		packs := c.files("packs/*")
+		check(t, os.Truncate(packs[len(packs)-1], 10))
+		if _, result := c.compared(c.nodes[1], g); !result.Copies[g].Ahead || result.Copies[g].Doubt == "" {
+			t.Errorf("with a damaged pack: %+v", result)
+		}
+		c.setBucketUp(false)
+		for _, state := range []string{"missing", "empty"} {
+			if result, err := c.nodes[1].Compare(t.Context(), nil); err == nil {
+				t.Errorf("a directory that is %s: %+v", state, result)
+			}
+			check(t, os.MkdirAll(c.source.URL, 0o700))
+		}
+	})
+}

@@ -1,0 +1,151 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// A life that a recovery has left behind may have keyspaces and revocations that the recovered catalog lacks. `flotilla cluster recover`
+// brings those back or names them, and then settles that life with a marker object. Until then status warns. Afterwards no recovery takes
+// anything from that catalog again, so a keyspace that is deleted later stays deleted.
+
+// leftBehindInterval is how often the coordinator looks for the marker while it warns.
+const leftBehindInterval = 3 * shipInterval
+
+func settledKey(life wire.ClusterID) string { return recoveriesFolder(life) + "settled" }
+
+// Review says what the backup has that the cluster lacks. With a name it is about that keyspace, and otherwise about the changes that
+// recoveries of group 0 have lost. An error means that the backup cannot be read.
+func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
+	view, reached := s.host.View(), s.host.Reached()
+	var groups []remains
+	id, exists := view.Keyspace(name)
+	if g, _ := view.FindGroup(id); exists && !hasMajority(g.Members.Voters, reached) {
+		groups = []remains{{group: id, name: name, nodes: s.reachedMembers(&g)}}
+	} else if exists || view.Recovery().Index == 0 && s.catalogHasLeader() {
+		return review, nil
+	}
+	c, copies, err := s.compare(ctx, groups)
+	if err != nil {
+		return review, err
+	}
+	if review = c.review(); name == "" {
+		return review, nil
+	}
+	found, has := copies[id]
+	if i := slices.IndexFunc(review.Keyspaces, func(k ops.BackupCopy) bool { return k.Name == name }); i >= 0 && !has {
+		found, has = review.Keyspaces[i], true
+	}
+	if !has {
+		return ops.BackupReview{}, nil
+	}
+	return ops.BackupReview{Keyspaces: []ops.BackupCopy{found}}, nil
+}
+
+func (c *comparison) review() ops.BackupReview {
+	return ops.BackupReview{Keyspaces: c.lostKeyspaces(), LaterCatalogs: c.laterCatalogs()}
+}
+
+// Settle records that an operator knows what the recoveries so far have lost of some lives. It removes nothing. The lives must be ones
+// that Review has named, because only those are certain to be left.
+func (s *Shipper) Settle(ctx context.Context, lives []string) error {
+	c, _, err := s.compare(ctx, nil)
+	if err != nil || !s.catalogHasLeader() {
+		return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "that needs the backup, and a leader of group 0"}
+	}
+	review := c.review()
+	t, err := s.open(c.view.Backup())
+	if err != nil {
+		return err
+	}
+	defer t.close()
+	for _, life := range review.Lives() {
+		if id, _ := parseID(life); slices.Contains(lives, life) {
+			if err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli()))); err != nil {
+				return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err)}
+			}
+		}
+	}
+	s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Wanted: true})
+	return nil
+}
+
+// leftBehind is what the coordinator knows of the lives that are not settled.
+type leftBehind struct {
+	review atomic.Pointer[ops.BackupReview]
+	// of says for which life and recovery the review was made. It and checked belong to runMaintenance.
+	of      reconciliation
+	checked time.Time
+}
+
+func (b *leftBehind) forget() {
+	b.review.Store(nil)
+	b.of = reconciliation{}
+}
+
+// watchLeftBehind lists the earlier lives once, because they no longer change. After that it only looks whether they are settled.
+func (s *Shipper) watchLeftBehind(view *catalog.View) {
+	b := &s.leftBehind
+	was := b.review.Load()
+	if view.Recovery().Index == 0 || view.Backup().Life == "" || !s.catalogHasLeader() {
+		return
+	}
+	known := b.of == reconciliationOf(view)
+	if known && len(was.Lives()) == 0 || time.Since(b.checked) < leftBehindInterval && !s.audits.wanted.Load() {
+		return
+	}
+	b.checked = time.Now()
+	s.runWork(workLeftBehind, view.Backup(), func(ctx context.Context, t *target) error {
+		for i := 0; known && i < len(was.Lives()); i++ {
+			id, _ := parseID(was.Lives()[i])
+			_, settled, err := uncheckedForks(ctx, t.bucket, id, nil)
+			if known = !settled; err != nil {
+				return err
+			}
+		}
+		if known {
+			return nil
+		}
+		review, err := s.Review(ctx, "")
+		if err == nil {
+			b.review.Store(&review)
+			b.of = reconciliationOf(view)
+		}
+		return err
+	})
+}
+
+// describe returns the text and the advice of the warning, or "" if there is none.
+func (b *leftBehind) describe(view *catalog.View) (text, next string) {
+	review := b.review.Load()
+	if review == nil {
+		return "", ""
+	}
+	var names, parts []string
+	for _, k := range review.Keyspaces {
+		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
+			names = append(names, k.Name)
+		}
+	}
+	if len(names) > 0 {
+		parts = append(parts, survey.Names("keyspace", names))
+	}
+	if len(review.LaterCatalogs) > 0 {
+		parts = append(parts, "a later catalog, perhaps with revocations")
+	}
+	if len(parts) == 0 {
+		return "", ""
+	}
+	return fmt.Sprintf("the backup's earlier life %s has what a recovery has lost: %s", strings.Join(review.Lives(), " or "), strings.Join(parts, ", and ")),
+		fmt.Sprintf("run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends this warning",
+			ops.NodeList(view.Recovery().Gone))
+}

@@ -13,8 +13,12 @@ import (
 // groupRecovery returns the director of the recoveries of data groups at this node.
 func (t *task) groupRecovery() recovery.Groups {
 	cfg := &t.conn.server.cfg
+	var compare ops.CompareBackup
+	if cfg.Backup != nil {
+		compare = cfg.Backup.Compare
+	}
 	return recovery.Groups{
-		At: t.host(), CompareBackup: cfg.CompareBackup, PrepareBackup: cfg.PrepareRecovery,
+		At: t.host(), CompareBackup: compare, PrepareBackup: cfg.PrepareRecovery,
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}), // opening a session changes no key
 		CheckKV: func(ctx context.Context, id wire.GroupID) error {
 			err := new(kvGroups).check(ctx, t.host().Group(id))

@@ -59,8 +59,6 @@ type Config struct {
 	Findings func() []protocol.Finding
 	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
-	// CompareBackup tells `flotilla cluster recover` what the backup has. Only `flotilla serve` can set it.
-	CompareBackup ops.CompareBackup
 	// PrepareRecovery is called before a group is recovered of which the backup may have more. It is meant for Shipper.PrepareRecovery,
 	// and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)

@@ -25,7 +25,7 @@ import (
 // entriesService describes one entry in each of some logs of a node.
 var entriesService = peerrpc.NewService("backup.entries", peerrpc.Record[logEntries](&codec), peerrpc.Record[logEntries](&codec))
 
-// logEntries is the request and the reply of entriesService. A reply leaves out the groups without a working replica.
+// logEntries is the request and the reply of entriesService. A reply leaves out the groups without a replica.
 type logEntries struct{ Of []logEntry }
 
 // logEntry describes the entry Index of a group's log, and that log. A request has only these two fields.
@@ -45,7 +45,10 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 		r, here := s.host.Replica(e.Group)
 		g := s.host.Group(e.Group)
 		var err error
-		if e.Last, e.LastTerm, err = g.LogEnd(); err != nil || !here || r.Err != nil {
+		if e.Last, e.LastTerm, err = g.LogEnd(); err != nil || !here {
+			continue
+		}
+		if r.Err != nil && e.Last <= e.Index { // the backup takes the place of a replica that does not work, unless that may have more
 			continue
 		}
 		if e.Commit = max(r.Commit, r.Applied); e.Commit < e.Index && e.Index <= e.Last {

@@ -97,7 +97,9 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 }
 
 func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChange) {
-	name := func(format string, args ...any) { changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)}) }
+	name := func(format string, args ...any) {
+		changes = append(changes, lostChange{what: fmt.Sprintf(format, args...)})
+	}
 	for g := range live.Live() {
 		id, exists := later.Keyspace(g.Name)
 		saved, _ := later.FindGroup(id)

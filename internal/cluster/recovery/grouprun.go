@@ -83,7 +83,7 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 		case p.From != ops.FromSurvivor:
 		case unreadable != "" && !withoutBackup:
 			p.err = refusal("the backup cannot be read (%.200s): mend that and repeat the command, or add --without-backup", unreadable)
-		case d.PrepareBackup == nil, d.CompareBackup != nil && unreadable == "" && !p.Backup.Ahead:
+		case d.PrepareBackup == nil, d.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
 		default:
 			if !prepared { // one new life serves all groups, and one failure would be that of all
 				newLife, failed = d.PrepareBackup(ctx, p.Group, p.KeptUpTo)

@@ -147,7 +147,9 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 }
 
 // isLostKeyspace reports whether r has a keyspace that the cluster's catalog has lost. The cluster then knows nothing of its backup.
-func (x *restorer) isLostKeyspace(r *backup.Reader) bool { return x.newest.Only && x.newest.Life == r.Life() }
+func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
+	return x.newest.Only && x.newest.Life == r.Life()
+}
 
 // survivorRestoreHint returns the commands that bring a keyspace back from a replica that is left.
 func survivorRestoreHint(name string) string {

@@ -42,6 +42,9 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		l := shell.Loss{Question: "Are the removed nodes off, and shall the cluster go on without what only they have?", Strict: true, Yes: yes}
 		var empty []wire.GroupID
 		for _, p := range plans {
+			if p.Backup.Ahead {
+				l.Costs = append(l.Costs, p.Backup.Describe()+": 'flotilla cluster recover' takes that instead")
+			}
 			switch {
 			case p.Done:
 			case p.Source == wire.NoNode:
@@ -130,6 +133,9 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 			text = "has no replica left: --accept-empty replaces it by an empty group"
 		}
 		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
+		if g.Backup.Ahead {
+			lines = append(lines, g.Backup.Describe())
+		}
 		if g.NewIncarnation {
 			lines = append(lines, newLifeText)
 		}

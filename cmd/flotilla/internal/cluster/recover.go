@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
@@ -31,7 +32,7 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 		cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return"),
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
 		cmdline.Toggle("without-backup", "take what the survivors have, even if the backup has more or cannot be read"),
-	}, backupFlags()...)...)
+	}, backup.OwnSourceFlags()...)...)
 	return &cli.Command{
 		Name: "recover", Usage: "bring back every keyspace and group that has lost its quorum with nodes that are gone for good",
 		Flags: flags, Action: sh.Action(clusterRecover),
@@ -55,11 +56,11 @@ func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 
 func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q := disaster.Request{Gone: readGone(s), DryRun: s.On("dry-run"), AcceptEmpty: s.On("accept-empty"), WithoutBackup: s.On("without-backup")}
-	yes, openBackup := s.On("yes"), backupFor(s)
+	yes, source := s.On("yes"), backup.ReadOwnSource(s)
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		backup, release := openBackup(c)
-		defer release()
-		q.Backup, q.Timeout = backup, c.Timeout
+		bucket := disaster.NewBackup(c.Client, disaster.BackupOptions{Source: source, Timeout: c.Timeout, WithoutBackup: q.WithoutBackup})
+		defer bucket.Close()
+		q.Backup, q.Timeout = bucket, c.Timeout
 		q.Confirm = func(plan *disaster.Result) error {
 			if yes {
 				return nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
@@ -151,13 +152,13 @@ func missingIn(g *ops.GroupRecovery) string {
 	case g.From == ops.FromEmpty:
 		return "all its keys"
 	case g.From == ops.FromBackup:
-		return "writes that were not shipped yet"
+		return fmt.Sprintf("writes after %s, which were not shipped yet", time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:
 		return "nothing that its source still has: it goes on following"
 	case g.Backup.Ahead && g.Source != wire.NoNode:
-		return after + "; the backup has such writes"
+		return after + "; " + g.Backup.Describe()
 	}
 	return after
 }

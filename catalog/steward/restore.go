@@ -42,7 +42,8 @@ type RestoreOptions struct {
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
 	Renumber bool
 	// Recover says that the state is the latest of a keyspace that has lost its quorum, or that the cluster no longer knows. The keyspace
-	// then keeps the saved link. If it follows a source, it keeps its revisions too. It needs State and Replace.
+	// then keeps the saved link. If it follows a source, it keeps its revisions too. It needs State and Replace. The group
+	// that had the name must have lost voters for good, and is deleted.
 	Recover bool
 }
 

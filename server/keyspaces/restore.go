@@ -153,8 +153,8 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	return imported, nil
 }
 
-// succeedLost gives a name that is free, or whose keyspace has lost voters for good, to a new keyspace. It never takes the name from any
-// other, because that may be the result of the same recovery, run twice at once, and have later writes. The caller removes the old group.
+// succeedLost gives a name to a new keyspace, and deletes the one that had it. That one must have lost voters for good. Any other may be
+// the result of the same recovery, run twice at once, and have later writes.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
 	view := n.host.View()
 	old, exists := view.Keyspace(name)
@@ -163,13 +163,19 @@ func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (
 	}
 	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, func(context.Context, flotilla.GroupID) error { return nil })
-		if err == nil {
-			n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
-			notified, cancel := context.WithTimeout(ctx, swapTimeout)
-			defer cancel()
-			catalogsync.Unconfirmed(notified, n.host, n.host.View())
+		if err != nil {
+			return imported, err
 		}
-		return imported, err
+		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+		defer cancel()
+		if exists {
+			if err := n.host.Admin().DiscardKeyspace(ctx, old); err != nil {
+				return imported, &wire.Error{Code: wire.CodeUnknownOutcome, Group: old, Cause: err, Detail: "it is restored, but the old group may be left"}
+			}
+		}
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+		return imported, nil
 	})
 }
 

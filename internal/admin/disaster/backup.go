@@ -92,6 +92,8 @@ func remedy(err error) string {
 		return "repeat the command with --identity FILE" + orGoOn
 	case errors.Is(err, backup.ErrScratch):
 		return "set TMPDIR to a directory with room" + orGoOn
+	case errors.As(err, new(*client.Error)):
+		return "repeat the command"
 	case backup.IsUnsound(err):
 		return "mend the backup, take what is intact with `flotilla keyspace restore --revision`" + orGoOn
 	}
@@ -211,10 +213,9 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.
 func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *backup.State, saved restore.Backup) ([]string, error) {
-	removeOld := func(ctx context.Context) error { return b.cluster.ForceDeleteGroup(ctx, g.Group) }
 	if g.Keyspace != g.Backup.Name { // a restore has replaced it already, perhaps that of a command which was interrupted
 		note := fmt.Sprintf("it had been replaced, and is removed; the life %s of the backup has it as %s, up to revision %d", g.Backup.Life, g.Backup.Name, s.Revision)
-		if err := b.call(ctx, removeOld); err != nil {
+		if err := b.call(ctx, func(ctx context.Context) error { return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace) }); err != nil {
 			return nil, err
 		}
 		return []string{note}, nil
@@ -235,11 +236,8 @@ func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *b
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
 		Data: func() io.Reader { return from },
 	})
-	notes := slices.Concat(s.Avoided, result.Imported.Notes, result.Notes)
-	if g.Successor = result.Imported.Group; err == nil && !g.Backup.Only {
-		err = b.call(ctx, removeOld)
-	}
-	return notes, err
+	g.Successor = result.Imported.Group
+	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }
 
 // unsurveyed saves each restore a survey of all keyspaces. That would only find the survivor's revision, and the backup has a later one.

@@ -4,7 +4,7 @@
 //
 //	status.go        status; statuskeyspaces.go has its table of keyspaces
 //	cluster.go       cluster get, set, confirm and upgrade
-//	recover.go       cluster recover; recovertext.go: its output; recoverbackup.go: how it reads the backup
+//	recover.go       cluster recover; recovertext.go: its output
 //	apply.go         apply and cluster dump
 //	member.go        member; removal.go says what a drain or a removal costs, and canstop.go answers member can-stop
 //	wait.go          polls the status for --wait, and prints a node or a group

@@ -129,19 +129,18 @@ func TestSurvivorWithALowCommitIndexIsNotBehind(t *testing.T) {
 		c.configure(b)
 		leader := c.leader(g)
 		follower := leader.host.NodeID()%3 + 1
-		c.net.CutOneWay(c.addrs[follower%3+1], c.addrs[leader.host.NodeID()])
-		c.net.CutOneWay(c.addrs[follower], c.addrs[leader.host.NodeID()]) // so the entries arrive, and none is committed yet
+		c.apply(g, put("k", "awake", 0))
 		c.proposeAtOnce(leader, g, 4)
-		c.wait(100 * time.Millisecond)
+		c.wait(1500 * time.Microsecond) // the entries take 1 ms to arrive, and the commit index 3 ms
 		c.kill(follower)
-		c.net.Heal()
 		c.wait(3 * shipInterval)
 		c.killAll()
 		c.start(follower)
 		c.wait(shipInterval)
 		ahead, result := c.compared(c.nodes[follower], g)
-		if r, _ := c.nodes[follower].host.Replica(g); r.Commit+1 >= result.Copies[g].Index {
-			t.Fatalf("the replica knows that %d is committed, and the backup ends at %d", r.Commit, result.Copies[g].Index)
+		last, _, _ := c.nodes[follower].host.Group(g).LogEnd()
+		if r, _ := c.nodes[follower].host.Replica(g); r.Commit+1 >= last || last != result.Copies[g].Index {
+			t.Fatalf("the replica has %d entries, of which %d are committed, and the backup ends at %d", last, r.Commit, result.Copies[g].Index)
 		}
 		if ahead != nil {
 			t.Errorf("the backup has more: %+v", result)

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/carry"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/byteio"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
@@ -166,6 +167,7 @@ func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (
 		if err != nil {
 			return imported, err
 		}
+		crashpoint.Here(crashpoint.RescueSucceeded)
 		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 		defer cancel()

@@ -15,6 +15,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/restore"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -236,6 +237,7 @@ func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *b
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
 		Data: func() io.Reader { return from },
 	})
+	crashpoint.Here(crashpoint.RecoverRestored)
 	g.Successor = result.Imported.Group
 	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
 }

@@ -71,19 +71,20 @@ const (
 	RescueOrdered       Point = "rescue-ordered"        // the election of a data group has begun
 	RescueBumped        Point = "rescue-bumped"         // a keyspace's bump is committed, and the lost nodes still are its voters
 	RescueLed           Point = "rescue-led"            // the survivors are a group's majority, and may not have stored that
+	RescueSucceeded     Point = "rescue-succeeded"      // a keyspace from the backup has its name, and the old group is not deleted
 	RescueEnded         Point = "rescue-ended"          // one group is back, and the command has not been told
 )
 
 // The steps of the command that directs a recovery; see package disaster.
 const (
 	RecoverCatalog  Point = "recover-catalog"  // group 0 is back, and no data group
-	RecoverRestored Point = "recover-restored" // one keyspace is restored from the backup, and its old group is not removed
+	RecoverRestored Point = "recover-restored" // one keyspace is restored from the backup, and others are under way
 	RecoverGroups   Point = "recover-groups"   // all groups are back, and the backup has not been told
 )
 
-// RecoveryAtNode returns the points that survivors pass when group 0 and a keyspace are recovered, in their order.
+// RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in place and one from the backup.
 func RecoveryAtNode() []Point {
-	return []Point{RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped, RescueLed, RescueEnded}
+	return []Point{RecoveryShutOut, RecoveryOrdered, RecoveryRemoved, RecoveryCatalogBack, RescueOrdered, RescueBumped, RescueLed, RescueSucceeded, RescueEnded}
 }
 
 // RecoveryAtCommand returns the points that the command passes, in their order.

@@ -3,6 +3,7 @@
 package integration
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -23,7 +24,7 @@ import (
 )
 
 var (
-	scaleGroups = flag.Int("scale-groups", testenv.Rounds(300), "data groups of TestScale")
+	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale (default 60, or 300 with the tag long)")
 	scaleIdle   = flag.Duration("scale-idle", time.Second, "how long TestScale watches the idle cluster")
 	scaleStages = flag.String("scale-stages", "idle,crash,restart,kill,join,save", "what TestScale does after creating the groups")
 )
@@ -43,7 +44,7 @@ type fleet struct {
 // TestScale takes a cluster of many groups through creation, restarts and a join, and prints what each stage takes.
 // It fails if a stage does not end.
 func TestScale(t *testing.T) {
-	if *scaleGroups < keyedGroups {
+	if *scaleGroups = cmp.Or(*scaleGroups, testenv.Rounds(300)); *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
 	}
 	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}

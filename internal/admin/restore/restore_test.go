@@ -219,9 +219,17 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 		atData, missing []string
 		note            string
 	}{
-		"all comes back":      {func(*fake, *Request) {}, all, nil, "replication=5"},
-		"a setting fails":     {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not given back: replication=5"},
-		"suspending fails":    {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
+		"all comes back":   {func(*fake, *Request) {}, all, nil, "replication=5"},
+		"a setting fails":  {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not given back: replication=5"},
+		"suspending fails": {func(f *fake, _ *Request) { f.refused = "suspend" }, all, []string{property.Open, property.Suspension, property.Trust}, "suspension"},
+		"one of two CAs fails": {
+			func(f *fake, _ *Request) {
+				f.terms.Access.Authorities = append([]catalog.Authority{"bad"}, terms.Access.Authorities...)
+			},
+			all,
+			[]string{property.Trust},
+			"not given back: trust",
+		},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, all, nil, ""},
 		"a damaged catalog":   {func(f *fake, _ *Request) { f.termsErr = backup.ErrNoMoment }, []string{property.Terms}, []string{property.Terms}, "any trust"},
 		"a copy":              {func(_ *fake, q *Request) { q.Options.Replace = false }, nil, nil, "original: " + strings.Join(all, ", ")},

@@ -53,7 +53,11 @@ var Tenant = Table{
 		Name: Quota, Fields: []string{"Head.Quota"}, Rules: withTheData,
 		Remark: "`--quota` overrides it. A snapshot of etcd has none, and gets that of the keyspace which it replaces",
 	},
-	{Name: "users and roles", Fields: []string{"Head.Auth.Revision", "Head.Auth.Enabled", "Head.Auth.EnabledAt"}, Rules: withTheData},
+	{Name: "Auth", Fields: []string{"Head.Auth.Enabled"}, Rules: withTheData, Remark: "with the users and roles"},
+	{
+		Name: "logins", Fields: []string{"Head.Auth.Revision", "Head.Auth.EnabledAt"}, Bookkeeping: true,
+		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved}, Remark: "A recovery in place raises the Auth revision, so clients log in again",
+	},
 	{
 		Name: Alarms, Fields: []string{"Head.Alarms"}, Rules: Rules{Live, Saved, Adjusted, Saved, Saved, Saved},
 		Remark: "A restore adds the [fence](follow.md) of the keyspace which it replaces. A raised revision clears `NOSPACE`. A snapshot of etcd brings none",

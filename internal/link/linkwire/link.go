@@ -104,11 +104,11 @@ func (l Link) Inherit() Link {
 	return next
 }
 
-// Recovered returns what becomes of l in a group that takes the place of a lost one in the same cluster. As after any change of leader,
-// the new group aborts a switch that was under way. Staged parts are sent again, and no other copy is about to take the name.
+// Recovered is InPlace for a group that takes the place of the lost one. Staged parts are sent again, and no other copy is about to
+// take the name.
 func (l Link) Recovered() Link {
 	l.Successor, l.Staged = 0, Staged{}
-	return l
+	return l.InPlace(l.Since)
 }
 
 // InPlace returns what becomes of l when its group goes on after the loss of its quorum, at a time. A switch may have been

@@ -37,7 +37,7 @@ A keyspace that [follows a source](follow.md) takes no writes of its own after a
 
 | way | what becomes of the link |
 |---|---|
-| in place, from backup | It stays. A switch that was under way is aborted, as after any change of leader. |
+| in place, from backup | It stays. A keyspace that was switching has diverged, and its source stays fenced, because the lost replicas may have taken writes. |
 | over live | The restore is refused while the keyspace follows, with or without a quorum. After a switch, the link and the watch of its fence stay. If no replica answers, the link is dropped as for a free name. |
 | free name | It is dropped, and missing. The keyspace takes writes. |
 | copy | It is dropped. The copy takes writes. |

@@ -201,3 +201,11 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 		t.Errorf("at level 4: %+v", v.Groups[0].Missing)
 	}
 }
+
+func TestRecoveryFromTheBackupDoesNotAbortASwitch(t *testing.T) {
+	h := state.Head{Link: string(linkwire.Link{State: linkwire.Switching, Attempt: 7}.Append(nil))}
+	o, err := carry.Head(property.FromBackup, &h, nil, nil)
+	if l, _ := linkwire.Read([]byte(h.Link)); err != nil || l.State != linkwire.Diverged || l.Attempt != 0 || l.Unlifted != nil || len(o.Notes) != 1 {
+		t.Errorf("%+v, %+v: %v", l, o, err)
+	}
+}

@@ -64,21 +64,36 @@ func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 	})
 }
 
+// standbySite returns a cluster of its own whose keyspace "copy" can follow the keyspace "default" of w.
+func (w *testCluster) standbySite(nodes int) *testCluster {
+	site := &testCluster{Cluster: w.Beside(etcdtest.Options{Nodes: nodes}), t: w.t, source: w.source, proxies: w.proxies}
+	site.copy = site.client(1, "copy")
+	return site
+}
+
 func TestRecoveredStandbyGoesOnFollowing(t *testing.T) {
-	for _, deleted := range []bool{false, true} {
-		simulate(t, 1, func(t *testing.T, w *testCluster) {
+	for _, nodes := range []int{1, 3} {
+		simulate(t, 1, func(t *testing.T, source *testCluster) {
+			w := source.standbySite(nodes)
 			w.put("a", "1")
 			w.follow(link.Options{})
 			saved := w.saved("copy")
-			if w.put("a", "2"); deleted {
+			if w.put("a", "2"); nodes == 1 { // as if only the backup knew the keyspace
 				w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
+			} else {
+				time.Sleep(5 * time.Second) // until all nodes have a replica
+				w.Kill(2)
+				w.Kill(3)
+				time.Sleep(10 * time.Second)
+				w.ok(ops.Recover.Call(t.Context(), w.Client(), ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}}))
 			}
 			if notes := w.restore("copy", saved, true); !strings.Contains(notes, "goes on following") || w.missing() != "" {
 				t.Errorf("the notes are %q, and missing is %q", notes, w.missing())
 			}
 			w.put("a", "3")
 			w.awaitEqual()
-			w.wantWriter("source")
+			_, err := w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+			w.wantErrorWith("follows a source", err)
 		})
 	}
 }
@@ -152,7 +167,7 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 
 func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, source *testCluster) {
-		w := &testCluster{Cluster: source.Beside(etcdtest.Options{}), t: t, source: source.source, proxies: source.proxies}
+		w := source.standbySite(1)
 		w.put("a", "1")
 		w.follow(link.Options{Forward: true})
 		path := filepath.Join(t.TempDir(), "archive")

@@ -124,7 +124,8 @@ func noEffectError(op string, key []byte, err error) *Error {
 	case errors.Is(err, context.Canceled):
 		e.Code = codeCanceled
 	case errors.Is(err, ErrOtherCluster):
-		e.Code, e.Hint = codeOtherCluster, "after a restore, stop every node of the old cluster; give only endpoints of one cluster"
+		e.Code, e.Hint = codeOtherCluster, "give only endpoints of one cluster; after a restore, stop every node of the old cluster; "+
+			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
 		if w.Ambiguous() { // harmless: this was a read, or opened a session that will not be used

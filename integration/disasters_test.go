@@ -16,7 +16,7 @@ import (
 // TestDisasters follows docs/backup.md through two total losses in a row, with the same settings, CA and bucket. The bucket then
 // has three lives of the cluster, and moments of all three must restore exactly: keys, values and their revisions.
 func TestDisasters(t *testing.T) {
-	for name, restore := range map[string]func(*disasters){"assemble": (*disasters).assemble, "tenants": (*disasters).restoreTenants} {
+	for name, restore := range map[string]func(*disasters){"cluster": (*disasters).restoreCluster, "tenants": (*disasters).restoreTenants} {
 		t.Run(name, func(t *testing.T) {
 			d := startDisasters(t)
 			access := d.access()
@@ -149,10 +149,15 @@ func (d *disasters) loseAllNodes() {
 	}
 }
 
-// assemble restores the whole cluster from one file.
-func (d *disasters) assemble() {
-	d.offline("backup", "assemble", d.Path("cluster.snap"), "--force", "--from", d.bucket, "--life", "latest")
-	must(d.t, d.Restore(bounded(d.t), d.Path("cluster.snap"), "--bump-revision", "1000000000"))
+// restoreCluster restores the whole cluster at node 1, and lets the others join.
+func (d *disasters) restoreCluster() {
+	first := d.nodes[0]
+	d.offline("cluster", "restore", "--from", d.bucket, "--life", "latest",
+		"--node-id", "1", "--data", first.Data, "--tls-dir", first.TLSDir, "--listen", first.Peer)
+	for _, n := range d.nodes {
+		n.SetOrigin(testbed.Join)
+	}
+	first.SetOrigin(testbed.Restored)
 	d.extra = []string{"--etcd-tls"}
 	d.startAll(d.t)
 }

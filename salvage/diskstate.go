@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 )
 
@@ -96,7 +97,9 @@ func (j *job) leadsFurther(h *history, k *diskState) bool {
 }
 
 func (j *job) startAt(h *history, k diskState) {
-	j.addNote("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
+	if !j.terse || k.Doubtful {
+		j.addNote("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
+	}
 	h.diskState, h.ranges, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
 	for _, r := range h.replicas {
 		if term, known := r.term(h.index); known && r.commit >= h.index {
@@ -108,13 +111,5 @@ func (j *job) startAt(h *history, k diskState) {
 
 // restore gives the state to machine.
 func (k *diskState) restore(machine flotilla.Snapshotter) error {
-	r, w := io.Pipe()
-	written := make(chan struct{})
-	go func() {
-		defer close(written)
-		w.CloseWithError(k.Write(w))
-	}()
-	defer func() { <-written }()
-	defer r.Close()
-	return restoreWhole(machine, k.Index, r)
+	return byteio.Pipe(k.Write, func(state io.Reader) error { return restoreWhole(machine, k.Index, state) })
 }

@@ -139,6 +139,8 @@ type job struct {
 	catalog    *catalog.View // as it is saved
 	histories  []*history    // in the order of report.Groups
 	report     Report
+	// terse leaves out the notes that say only where an intact state was found.
+	terse bool
 }
 
 func (j *job) addNote(format string, args ...any) {

@@ -23,6 +23,8 @@ type Refounding struct {
 	Epoch epoch.Epoch
 	// BumpRevision is what was added to the revision of each keyspace.
 	BumpRevision int64
+	// BumpTime is the time in Unix microseconds by which the revisions were raised further, or 0.
+	BumpTime int64
 	// Standbys is the number of keyspaces that go on following a source. Missing is what the keyspaces have lost.
 	Standbys int
 	Missing  []catalog.Missing
@@ -51,12 +53,15 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 }
 
 // ClusterID derives the id from the plan, the archive and the epoch. The archive counts because old nodes may still run with the
-// same list and CA. The epoch counts because nodes restored with different epochs would take each other for stale. BumpRevision
-// counts because replicas restored with different ones would differ, and Standbys because version 0.4 restores those otherwise.
+// same list and CA. The epoch counts because nodes restored with different epochs would take each other for stale. The bumps
+// count because replicas restored with different ones would differ, and Standbys because version 0.4 restores those otherwise.
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
-	if r.BumpRevision != 0 {
+	if r.BumpRevision != 0 || r.BumpTime != 0 {
 		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpRevision))
+	}
+	if r.BumpTime != 0 {
+		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpTime))
 	}
 	if r.Standbys > 0 {
 		numbers = append(numbers, 1)

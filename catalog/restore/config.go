@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"time"
 
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
@@ -39,6 +40,10 @@ type Config struct {
 	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted there. It should exceed the
 	// number of revisions since the save. It is part of the cluster's id, so it must be the same at each node.
 	BumpRevision int64
+	// BumpTime, if not zero, raises each keyspace further, to the revision that a restore of that keyspace alone would choose at this time.
+	// Such a restore since the save has raised the revision by far more than writes do. The time must not be before the old cluster
+	// stopped. It is part of the cluster's id, so it must be the same at each node.
+	BumpTime time.Time
 	// Progress, when not nil, is called periodically with how many bytes of the archive were read, of how many.
 	Progress func(done, total int64)
 	// Free says how many bytes are free in a directory; nil asks the operating system.

@@ -17,6 +17,8 @@ const (
 	// buildingName is the subdirectory in which the catalog is built. It is inside the data directory because that may be a
 	// mount point. If it exists and the catalog does not, a restore was interrupted.
 	buildingName = "restore-tmp"
+	// scratchName is the folder in it where a source rebuilds one state at a time. So the next restore removes what a crash leaves.
+	scratchName = "scratch"
 	// catalogName is moved last, and completes the restore.
 	catalogName = "catalog.db"
 	// lostFound is what an empty volume holds.
@@ -71,7 +73,7 @@ type directory struct {
 
 // lockDirectory creates path with an empty building directory, and locks that until cleanUp.
 func lockDirectory(path string) (*directory, error) {
-	if err := checkEmpty(path); err != nil {
+	if err := CheckEmpty(path); err != nil {
 		return nil, err
 	}
 	_, err := os.Lstat(path)
@@ -85,7 +87,7 @@ func lockDirectory(path string) (*directory, error) {
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return nil, errors.Join(fmt.Errorf("%w: %w", ErrInUse, err), d.lock.Close())
 	}
-	err = checkEmpty(path) // another restore may have finished before the lock was taken
+	err = CheckEmpty(path) // another restore may have finished before the lock was taken
 	if err == nil {
 		err = d.clear()
 	}
@@ -95,8 +97,8 @@ func lockDirectory(path string) (*directory, error) {
 	return d, nil
 }
 
-// checkEmpty returns nil if path may become a data directory.
-func checkEmpty(path string) error {
+// CheckEmpty returns nil if path may become a data directory, and otherwise a *NotEmptyError or the file system's error.
+func CheckEmpty(path string) error {
 	names, err := namesIn(path)
 	if err != nil {
 		return err

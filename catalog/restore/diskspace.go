@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"flotilla/internal/cluster/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/tenant/filesize"
 	"flotilla/internal/util/byteio"
@@ -27,10 +28,10 @@ type spaceNeeded struct {
 }
 
 // writeKeyspace copies the state of a keyspace, and records the space that it will need.
-func (m *builder) writeKeyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
+func (m *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.Membership) error {
 	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
-		return copyKeyspace(io.MultiWriter(snapshot, measured), from, m.plan.BumpRevision)
+		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 { return m.bump(revision, from.History) })
 	})
 	r := &m.spaceNeeded
 	if r.files += file; len(origin.Voters) > 1 && snapshot.N > alwaysCopied {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"testing"
 
+	"flotilla/internal/cluster/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -22,7 +23,7 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 	must(t, w.Close())
 	for copies, refused := range map[int]bool{2: true, 5: false} {
 		m := builder{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
-		must(t, m.writeKeyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}))
+		must(t, m.writeKeyspace(io.Discard, saved.Snapshot{Body: bytes.NewReader(stream.Bytes())}, wire.Membership{}))
 		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {
 			t.Errorf("with space for %d times the snapshot: %v", copies, err)
 		}

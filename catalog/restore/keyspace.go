@@ -9,15 +9,28 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/carry"
+	"flotilla/internal/tenant/revisions"
 	"flotilla/mvcc/state"
 )
 
-// copyKeyspace copies a state with the head that it has in a restored cluster. Unless it follows a source, its revision rises by bump.
-func copyKeyspace(to io.Writer, from io.Reader, bump int64) error {
+// bump returns by how much the revision of a keyspace is raised. history is what else is known of its name.
+func (m *builder) bump(revision int64, history []revisions.Seen) int64 {
+	by := m.cfg.BumpRevision
+	if !m.cfg.BumpTime.IsZero() {
+		by = max(by, revisions.Above(history, revision, m.cfg.BumpTime)-revision)
+	}
+	m.revision = max(m.revision, revision+by)
+	return by
+}
+
+// copyKeyspace copies a state with the head that it has in a restored cluster. Unless it follows a source, its revision rises by what
+// bumpOf returns for it.
+func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
 	saved, from, err := carry.Peek(from)
 	if err != nil && !errors.Is(err, state.ErrInvalid) {
 		return err
 	}
+	bump := bumpOf(saved.Revision)
 	if bump == 0 && saved.Link == "" {
 		_, err := io.Copy(to, from)
 		return err

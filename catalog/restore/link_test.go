@@ -17,7 +17,7 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 			var saved, restored bytes.Buffer
 			l := linkwire.Link{Source: linkwire.Source{Forward: true}, State: was, Attempt: 1, Unlifted: []uint64{2}, Staged: linkwire.Staged{Parts: 1}}
 			w := state.NewWriter(&saved, state.Head{Revision: 2, Link: string(l.Append(nil))})
-			must(t, errors.Join(w.Part(0, []byte("staged")), w.Close(), copyKeyspace(&restored, &saved, bump)))
+			must(t, errors.Join(w.Part(0, []byte("staged")), w.Close(), copyKeyspace(&restored, &saved, func(int64) int64 { return bump })))
 			hasPart := bytes.Contains(restored.Bytes(), []byte("staged"))
 			r, err := state.NewReader(&restored)
 			if err == nil {

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
+	"flotilla/internal/cluster/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -32,6 +33,8 @@ type Restored struct {
 	Nodes, Groups, Here int
 	// Keyspaces is the number of groups that are keyspaces.
 	Keyspaces int
+	// Revision is the highest that a keyspace on this node begins with.
+	Revision int64
 	// Bytes of the archive were read.
 	Bytes uint64
 	// Notes says what was not carried over, such as the backup, in one sentence for each line.
@@ -45,38 +48,49 @@ func Run(ctx context.Context, cfg Config) (Restored, error) {
 	if err := cfg.Validate(); err != nil {
 		return Restored{}, err
 	}
-	r, err := run(ctx, &cfg)
-	if fileutil.IsDiskFull(err) {
-		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
-	}
+	f, err := os.Open(cfg.Archive)
 	if err != nil {
-		return Restored{}, fmt.Errorf("restore %s to %s: %w", cfg.Archive, cfg.Dir, err)
+		return Restored{}, cfg.wrap(err)
+	}
+	defer f.Close()
+	src, err := readArchive(ctx, f, cfg.Progress)
+	if err != nil {
+		return Restored{}, cfg.wrap(err)
+	}
+	return RunFrom(cfg, src)
+}
+
+// RunFrom is Run for flotilla's own sources, which need no file in between. Config.Archive only names them in errors.
+func RunFrom(cfg Config, src saved.Stream) (Restored, error) {
+	if err := cfg.Validate(); err != nil {
+		return Restored{}, err
+	}
+	r, err := run(&cfg, src)
+	if err != nil {
+		return Restored{}, cfg.wrap(err)
 	}
 	return r, nil
 }
 
-func run(ctx context.Context, cfg *Config) (Restored, error) {
-	f, err := os.Open(cfg.Archive)
-	if err != nil {
-		return Restored{}, err
+func (c *Config) wrap(err error) error {
+	if fileutil.IsDiskFull(err) {
+		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return Restored{}, err
-	}
-	src, err := archive.NewReader(&progressReader{ctx: ctx, r: f, total: info.Size(), report: cfg.Progress})
-	if err != nil {
-		return Restored{}, err
-	}
+	return fmt.Errorf("restore %s to %s: %w", c.Archive, c.Dir, err)
+}
+
+func run(cfg *Config, src saved.Stream) (Restored, error) {
 	name := cmp.Or(cfg.Cluster, src.Manifest().Cluster)
 	credentials, err := cfg.credentials(name)
 	if err != nil {
 		return Restored{}, err
 	}
-	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, src.Catalog().Epoch, epoch.Epoch(src.Meta().Epoch))}
-	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: src.Catalog()}
-	m.plan.BumpRevision = cfg.BumpRevision
+	old, _ := src.Catalog()
+	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
+	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: old}
+	if m.plan.BumpRevision = cfg.BumpRevision; !cfg.BumpTime.IsZero() {
+		m.plan.BumpTime = cfg.BumpTime.UnixMicro()
+	}
 	if m.plan.Epoch, err = cfg.initialEpoch(m.last); err != nil {
 		return Restored{}, err
 	}
@@ -91,46 +105,27 @@ func run(ctx context.Context, cfg *Config) (Restored, error) {
 	return r, errors.Join(err, dir.cleanUp())
 }
 
-// progressReader is a reader that reports progress and fails once ctx ends.
-type progressReader struct {
-	ctx         context.Context
-	r           io.Reader
-	done, total int64
-	report      func(done, total int64)
-}
-
-// Read implements io.Reader.
-func (f *progressReader) Read(p []byte) (int, error) {
-	if f.ctx.Err() != nil {
-		return 0, context.Cause(f.ctx)
-	}
-	n, err := f.r.Read(p)
-	f.done += int64(n)
-	if f.report != nil {
-		f.report(f.done, f.total)
-	}
-	return n, err
-}
-
 // builder writes a data directory's contents.
 type builder struct {
 	cfg         *Config
-	src         *archive.Reader
+	src         saved.Stream
 	plan        birth.Refounding
 	last        epoch.Epoch // the highest of the archive
 	bases       []birth.Base
 	spaceNeeded spaceNeeded
+	revision    int64 // the highest that a keyspace has got
 	// keyspaceNotes has the names of the keyspaces to which each note applies.
 	keyspaceNotes map[string][]string
 }
 
 // build writes the parts into dir, and the catalog into building.
 func (m *builder) build(dir, building string) (Restored, error) {
-	groups := m.plan.Groups()
-	if err := m.writeSnapshots(dir, groups); err != nil {
+	if err := m.writeSnapshots(dir, filepath.Join(building, scratchName)); err != nil {
 		return Restored{}, err
 	}
+	m.plan.Old, _ = m.src.Catalog()
 	m.plan.Archive = m.src.Sum()
+	groups := m.plan.Groups()
 	store, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), FreeBytes: m.cfg.Free})
 	if err != nil {
 		return Restored{}, err
@@ -148,7 +143,7 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	}
 	r := Restored{
 		Identity: id, Epoch: m.plan.Epoch, From: m.src.Manifest(), Sum: m.src.Sum(), Bytes: m.src.Bytes(),
-		Nodes: len(m.cfg.Nodes), Here: len(m.bases), Notes: strings.Join(m.notes(), "\n"),
+		Nodes: len(m.cfg.Nodes), Here: len(m.bases), Revision: m.revision, Notes: strings.Join(m.notes(), "\n"),
 	}
 	for g := range view.Live() {
 		r.Groups++
@@ -159,45 +154,45 @@ func (m *builder) build(dir, building string) (Restored, error) {
 	return r, nil
 }
 
-// writeSnapshots reads the archive to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
-func (m *builder) writeSnapshots(dir string, groups []catalog.Group) error {
+// writeSnapshots reads the source to its end and writes the snapshots of this node's groups. Group 0's state is the catalog; it needs none.
+func (m *builder) writeSnapshots(dir, scratch string) error {
 	store, err := snapshotstream.Open(snapshotstream.Config{Dir: dir, Free: m.cfg.Free})
+	if err == nil {
+		err = os.Mkdir(scratch, 0o700)
+	}
 	if err != nil {
 		return err
 	}
-	view := catalog.View{Groups: groups}
-	meta := m.src.Meta()
+	view := catalog.View{Groups: m.plan.Groups()}
+	_, meta := m.src.Catalog()
 	m.bases = []birth.Base{{Group: wire.MetadataGroup, Index: meta.Index, Term: meta.Term}}
-	for {
-		g, err := m.src.Next()
-		if errors.Is(err, io.EOF) {
-			return m.checkSpace(dir)
-		}
-		if err != nil {
-			return err
-		}
-		if _, err := m.cfg.initialEpoch(max(m.last, epoch.Epoch(g.Epoch))); err != nil {
+	err = m.src.Each(scratch, func(g saved.Snapshot) error {
+		if _, err := m.cfg.initialEpoch(max(m.last, g.Epoch)); err != nil {
 			return err
 		}
 		group, _ := view.FindGroup(g.Group)
-		var body io.Reader = g
 		if group.Kind == catalog.KeyspaceKind {
-			if body, err = m.noteKeyspace(&group, g); err != nil {
+			if g.Body, err = m.noteKeyspace(&group, g.Body); err != nil {
 				return fmt.Errorf("group %d: %w", g.Group, err)
 			}
 		}
 		if !group.Origin.Contains(m.cfg.NodeID) {
-			continue
+			return nil
 		}
-		if err := m.writeSnapshot(store, g, body, group.Origin); err != nil {
+		if err := m.writeSnapshot(store, g, group.Origin); err != nil {
 			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
 		m.bases = append(m.bases, birth.Base{Group: g.Group, Index: g.Index, Term: g.Term})
+		return nil
+	})
+	if err = cmp.Or(err, os.RemoveAll(scratch)); err != nil {
+		return err
 	}
+	return m.checkSpace(dir)
 }
 
 // writeSnapshot writes one group's snapshot with the new membership.
-func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, body io.Reader, origin wire.Membership) error {
+func (m *builder) writeSnapshot(store *snapshotstream.Store, g saved.Snapshot, origin wire.Membership) error {
 	w, err := store.Create(snapshotstream.State{
 		Group: g.Group, Index: g.Index, Term: g.Term, Membership: origin, Epoch: snapshotstream.Epoch(m.plan.Epoch),
 	})
@@ -205,9 +200,9 @@ func (m *builder) writeSnapshot(store *snapshotstream.Store, g *archive.Group, b
 		return err
 	}
 	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
-		err = m.writeKeyspace(w, body, origin)
+		err = m.writeKeyspace(w, g, origin)
 	} else {
-		_, err = io.Copy(w, body)
+		_, err = io.Copy(w, g.Body)
 	}
 	if err != nil {
 		return errors.Join(err, w.Abort())

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -10,10 +9,10 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/byteio"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -88,10 +87,13 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 		return Assembled{}, err
 	}
 	for _, err := range a.truncated {
-		a.addFault(err)
+		a.addFault(0, err)
 	}
-	if a.result.Lacking = append(append([]string{}, a.lacking...), a.result.Lacking...); len(a.faults) > 0 {
-		err = fmt.Errorf("%w: %w", ErrPartial, a.faults[0])
+	a.result.Lacking = []string{}
+	for _, x := range a.remarks {
+		if a.result.Lacking = append(a.result.Lacking, x.text); x.fault != nil && err == nil {
+			err = fmt.Errorf("%w: %w", ErrPartial, x.fault)
+		}
 	}
 	return a.result, err
 }
@@ -184,7 +186,7 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 		return s, nil
 	case isPieceError(err) || IsUnsound(err):
 		delete(a.keyspaces, id)
-		a.addFault(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		a.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return nil, errLeftOut
 	}
 	return s, err
@@ -232,15 +234,7 @@ func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, w
 	}, add)
 }
 
-// piped lets consume read what produce writes. An error of produce reaches consume as a read error.
+// piped is byteio.Pipe for a producer that may panic.
 func piped(produce func(io.Writer) error, consume func(io.Reader) error) error {
-	from, to := io.Pipe()
-	var producing sync.WaitGroup
-	defer producing.Wait()
-	defer from.Close()
-	producing.Go(func() {
-		buffered := bufio.NewWriterSize(to, chunkBytes)
-		to.CloseWithError(cmp.Or(guard.Catch(func() error { return produce(buffered) }), buffered.Flush()))
-	})
-	return consume(from)
+	return byteio.Pipe(func(w io.Writer) error { return guard.Catch(func() error { return produce(w) }) }, consume)
 }

@@ -76,4 +76,5 @@
 //	purge.go           removing a deleted keyspace
 //	plan.go            what goes into an archive
 //	assemble.go        an archive of the whole cluster
+//	saved.go           the same groups one by one, for a restore of the whole cluster
 package backup

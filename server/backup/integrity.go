@@ -24,15 +24,15 @@ func (r *Reader) withoutMixed(ctx context.Context, histories []*keyspaceHistory,
 }
 
 // checkEnds names the keyspaces whose last objects are lost, and those that are not known to be complete up to the moment.
-func (p *plan) checkEnds(watermarks watermarks) {
+func (p *plan) checkEnds() {
 	var uncertain []string
 	at, earliest := p.moment.Time, p.moment.Time
 	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
 		c := p.keyspaces[id].chain
-		switch until, err := watermarks.completeUntil(c); {
+		switch until, err := p.watermarks.completeUntil(c); {
 		case c.afterGap != nil || !at.IsZero() && !at.After(until):
 		case err != nil:
-			p.addFault(fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
+			p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
 		case !at.IsZero():
 			if uncertain = append(uncertain, c.base.Name); until.Before(earliest) {
 				earliest = until
@@ -40,7 +40,7 @@ func (p *plan) checkEnds(watermarks watermarks) {
 		}
 	}
 	if len(uncertain) > 0 {
-		p.addWarning("the backup of %s is known to be complete only up to %s: a later write may be missing", abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
+		p.addWarning(0, "the backup of %s is known to be complete only up to %s: a later write may be missing", abbreviateNames(uncertain), formatTime(earliest.UnixMilli()))
 	}
 }
 

@@ -20,9 +20,17 @@ type plan struct {
 	newest    savedCatalog
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
-	// lacking are the sentences for Assembled.Lacking. faults are those of them that make the archive partial.
-	lacking []string
-	faults  []error
+	// later are the histories of keyspaces that have got their names after the catalog was saved.
+	later      []*keyspaceHistory
+	watermarks watermarks
+	remarks    []remark
+}
+
+// remark is a sentence for Assembled.Lacking about a group, or about all if that is 0. One with a fault makes the archive partial.
+type remark struct {
+	group wire.GroupID
+	text  string
+	fault error
 }
 
 // keyspaceSource is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
@@ -31,12 +39,12 @@ type keyspaceSource struct {
 	chain   chain
 }
 
-func (p *plan) addWarning(format string, args ...any) {
-	p.lacking = append(p.lacking, fmt.Sprintf(format, args...))
+func (p *plan) addWarning(id wire.GroupID, format string, args ...any) {
+	p.remarks = append(p.remarks, remark{id, fmt.Sprintf(format, args...), nil})
 }
 
-func (p *plan) addFault(err error) {
-	p.lacking, p.faults = append(p.lacking, err.Error()), append(p.faults, err)
+func (p *plan) addFault(id wire.GroupID, err error) {
+	p.remarks = append(p.remarks, remark{id, err.Error(), err})
 }
 
 // newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
@@ -49,26 +57,27 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
+	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
 	histories, err := r.histories(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
 		if err := r.unreadable[key]; errors.Is(err, errUndelivered) {
-			p.addFault(err)
+			p.addFault(0, err)
 		} else {
-			p.addWarning("%v", err)
+			p.addWarning(0, "%v", err)
 		}
 	}
 	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
-		p.addFault(fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
+		id, _ := p.catalog.Keyspace(name)
+		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
 	}
 	byName := p.byName(histories)
 	for g := range p.catalog.Live() {
 		if g.Name != "" && g.Until == 0 && mixed[g.Name] == nil {
-			p.findKeyspace(g.ID, g.Name, byName[g.Name], watermarks[g.ID].To)
+			p.findKeyspace(g.ID, g.Name, byName[g.Name], p.watermarks[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
 				return nil, err
@@ -78,7 +87,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
-	p.checkEnds(watermarks)
+	p.checkEnds()
 	return p, nil
 }
 
@@ -86,7 +95,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
-		p.addFault(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
+		p.addFault(0, fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
 	}
 	if p.catalog, p.newest = newest, newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
@@ -95,7 +104,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		return err
 	}
 	for _, fault := range faults {
-		p.addFault(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
+		p.addFault(0, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
 	}
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
@@ -104,7 +113,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		} else if g.Name != "" && g.Until == 0 {
 			last, err := p.lastTerms(ctx, catalogs, newest, g.Name, g.ID)
 			if err != nil {
-				p.addFault(fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
+				p.addFault(0, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 			}
 			g.Access = intersectAccess(g.Access, last.Access)
 			if owner, exists := newest.Keyspace(g.Name); exists {
@@ -126,9 +135,10 @@ func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistor
 			byName[e.Name] = append(byName[e.Name], l)
 		case !p.existedByMoment(l):
 		case isLater(e, p.catalog.View):
-			p.addWarning("keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
+			p.later = append(p.later, l)
+			p.addWarning(e.Group, "keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
 		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveExisted(l):
-			p.addWarning("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
+			p.addWarning(0, "keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
 		}
 	}
 	return byName
@@ -161,7 +171,7 @@ func (p *plan) mayHaveExisted(l *keyspaceHistory) bool {
 // were created afterwards.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
-		p.addWarning("keyspace %s is left out: its backup begins after that moment", name)
+		p.addWarning(id, "keyspace %s is left out: its backup begins after that moment", name)
 		return
 	}
 	c, err := p.chainOf(histories)
@@ -170,13 +180,13 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	waitsForBase := now.Name == name && shipped == 0 && !slices.ContainsFunc(histories, hasChanges)
 	switch {
 	case err != nil && waitsForBase:
-		p.addWarning("keyspace %s is left out: it has no base", name)
+		p.addWarning(id, "keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
-		p.addFault(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return
 	case c.afterGap != nil && p.moment.Time.IsZero():
-		p.addFault(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
+		p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
 	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c}
 }
@@ -203,23 +213,23 @@ func (l *keyspaceHistory) newestChain() (chain, bool) {
 // findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all are later.
 func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
 	if len(snapshots) == 0 {
-		p.addWarning("group %d is left out: it was never saved", id)
+		p.addWarning(id, "group %d is left out: it was never saved", id)
 		return nil
 	}
 	until := savedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
 		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {
-			p.addFault(fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
+			p.addFault(id, fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
 			continue
 		} else if err != nil {
 			return err
 		}
 		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
-			p.addWarning("group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
+			p.addWarning(id, "group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil
 	}
-	p.addWarning("group %d is left out: none of its snapshots can be used", id)
+	p.addWarning(id, "group %d is left out: none of its snapshots can be used", id)
 	return nil
 }
 

@@ -27,7 +27,8 @@ const NodeFailed = findings.NodeFailedCode
 func Foreign(id wire.NodeID) protocol.Finding {
 	return emit.Finding(findings.NodeForeign,
 		fmt.Sprintf("node %d runs, but belongs to another cluster", id),
-		"after a restore, stop every node of the old cluster; at a first start, give all nodes the same list and authority, and empty data directories")
+		"after a restore, stop every node of the old cluster, and let one that was restored alone join with an empty data directory; "+
+			"at a first start, give all nodes the same list and authority, and empty data directories")
 }
 
 // Reverted is the finding for a member that has stopped taking part because its data directory went back in time.

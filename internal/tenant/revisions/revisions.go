@@ -73,3 +73,15 @@ func BumpAbove(history []Seen, saved int64) (bump int64) {
 	}
 	return bump
 }
+
+// Above returns the revision at which a state with the revision saved goes on: above the clock, and above all that its name has had, even if
+// this machine's clock is behind. history is as for BumpAbove.
+func Above(history []Seen, saved int64, now time.Time) int64 {
+	highest := saved
+	for _, s := range slices.Backward(history) {
+		if highest = max(highest, s.Revision); FromClock(s.Revision) {
+			break
+		}
+	}
+	return max(Fresh(highest, now), saved+BumpAbove(history, saved))
+}

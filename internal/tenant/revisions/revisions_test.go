@@ -45,3 +45,14 @@ func TestBumpLeadsAboveTheHistory(t *testing.T) {
 		}
 	}
 }
+
+func TestAboveAlsoIfTheClockIsBehind(t *testing.T) {
+	seen := time.Date(2027, time.March, 1, 0, 0, 0, 0, time.UTC)
+	restored := Fresh(0, seen.Add(-time.Hour))
+	history := []Seen{{3, seen.Add(-2 * time.Hour)}, {restored, seen}}
+	for _, now := range []time.Time{seen, seen.AddDate(-1, 0, 0)} {
+		if got := Above(history, 3, now); got <= restored || got < Fresh(0, now) {
+			t.Errorf("at %v, the revision after %d is %d", now, restored, got)
+		}
+	}
+}

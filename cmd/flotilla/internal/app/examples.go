@@ -92,6 +92,11 @@ var examples = map[string][]string{
 	"cluster set":     {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
 	"cluster confirm": {"flotilla cluster confirm"},
 	"cluster recover": {"flotilla cluster recover --gone 1,2,3 --dry-run", "flotilla cluster recover --gone 1,2,3"},
+	"cluster restore": {
+		"flotilla cluster restore --from s3://backups/prod --dry-run",
+		"flotilla cluster restore --from /mnt/backups --config /etc/flotilla/flotilla.yaml",
+		"flotilla cluster restore --from old-1,old-2 --data new-1 --node-id 1 --listen 10.0.0.1:7400 --tls-dir tls-1",
+	},
 	"cluster upgrade": {"flotilla cluster upgrade", "flotilla cluster upgrade --finalize"},
 
 	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},

@@ -411,7 +411,7 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return exit.ClassifyFileError(err)
 		}
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
-		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
+		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
 		if shown := sh.ShowDone(c.Mode, message, assembled); err == nil {
 			return shown

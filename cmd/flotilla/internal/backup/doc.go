@@ -1,4 +1,4 @@
-// Package backup has the commands that save and restore data: backup, keyspace restore, snapshot and offline.
+// Package backup has the commands that save and restore data: backup, keyspace restore, cluster restore, snapshot and offline.
 //
 // # Files
 //
@@ -10,5 +10,7 @@
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go and snapshotrestore.go
 //	offline.go          offline verify and dump
-//	offlinesave.go      offline save; offlinemachines.go has its state machines
+//	offlinesave.go      offline save
+//	clusterrestore.go   cluster restore, whose work is in flotilla/internal/admin/clusterrestore
+//	nextsteps.go        the commands that start the cluster which it has made
 package backup

@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/salvage"
 
@@ -40,10 +41,10 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 
 func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	mode := shell.ReadOutput(s, sh)
-	machines := &salvageMachines{parentDir: filepath.Dir(s.Args[0])}
-	defer machines.discard()
+	machines := &clusterrestore.Machines{Parent: filepath.Dir(s.Args[0])}
+	defer machines.Discard()
 	cfg := salvage.Config{
-		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
+		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.Next, Kept: clusterrestore.KeyspaceFiles,
 		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
 		Version: sh.Version.Version, FreeSpace: fileutil.FreeSpace,
 	}
@@ -111,6 +112,8 @@ func classifySalvageError(err error) error {
 	switch {
 	case errors.Is(err, salvage.ErrMismatch):
 		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --data")
+	case errors.Is(err, clusterrestore.ErrKind):
+		return exit.New(exit.Usage, err, "call salvage.Save from the program that has it")
 	case fileutil.IsDiskFull(err):
 		const hint = "make room, or put FILE on another disk: it needs room for the archive, and about twice the largest group beside it"
 		return exit.Named(exit.Unhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint)
@@ -145,7 +148,7 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 	}
 	lines := append([]string{t.String()}, r.Notes...)
 	if saved {
-		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla snapshot restore", path, r.Cluster, progress.Size(int64(r.Bytes))))
+		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla cluster restore --from %[1]s", path, r.Cluster, progress.Size(int64(r.Bytes))))
 	}
 	return sh.Show(mode, strings.Join(lines, "\n"), struct {
 		File     string          `json:"file"`

@@ -16,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/epoch"
+	"flotilla/internal/cluster/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
@@ -39,7 +40,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		var names string
 		if partial {
 			if without, names = leaderless(c); len(without) > 0 {
-				m.Program = m.Program[:min(len(m.Program), 50)] + partialSuffix
+				m.Program = m.Program[:min(len(m.Program), 50)] + saved.PartialSuffix
 			}
 		}
 		f, err := archive.Create(path, m, policy)
@@ -80,9 +81,6 @@ func reportSaving(p *progress.Progress, now *client.Saving) {
 		p.Transferred(what, now.Done, now.Total)
 	}
 }
-
-// partialSuffix ends the program's version in the manifest of an archive that lacks groups.
-const partialSuffix = "+partial"
 
 // leaderless returns the groups that have no leader and will not soon have one, and all their names.
 func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {

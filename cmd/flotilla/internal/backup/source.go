@@ -32,12 +32,16 @@ func s3Flags(whose string) []cli.Flag {
 
 // sourceFlags are those of the commands that read a backup.
 func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
-	return connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(append(more, s3Flags("on this machine")...),
-		cmdline.Text("from", "", from),
+	return connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, slices.Concat(more, []cli.Flag{cmdline.Text("from", "", from)}, readerFlags())...)
+}
+
+// readerFlags say how to reach and open the backup at a place.
+func readerFlags() []cli.Flag {
+	return append(s3Flags("on this machine"),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
 		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
 		identityFlag(),
-	)...)
+	)
 }
 
 func identityFlag() cli.Flag {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
@@ -24,7 +25,7 @@ import (
 // Command returns "flotilla cluster".
 func Command(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster",
+		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster; recover or restore it after a disaster",
 		Subcommands: []*cli.Command{
 			{
 				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
@@ -44,7 +45,7 @@ func Command(sh *shell.Shell) *cli.Command {
 					"turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: sh.Action(clusterUpgrade),
 			},
-			dumpCommand(sh), recoverCommand(sh),
+			dumpCommand(sh), recoverCommand(sh), backup.ClusterRestoreCommand(sh),
 		},
 	}
 }

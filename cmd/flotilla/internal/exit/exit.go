@@ -99,7 +99,7 @@ func Classify(err error) *Error {
 	case HasCause[*flotilla.UnsafeError](err):
 		return Named(Refused, "unsafe", err, "")
 	case errors.Is(err, flotilla.ErrUnfinished):
-		return Named(Refused, "unfinished", err, "run the same 'flotilla snapshot restore' again, then start the node")
+		return Named(Refused, "unfinished", err, "run the same 'flotilla cluster restore' or 'flotilla snapshot restore' again, then start the node")
 	case errors.Is(err, catalog.ErrInUse), errors.Is(err, logstore.ErrInUse):
 		return Named(Unavailable, "in_use", err, "stop the process that holds it, or choose another --data")
 	case errors.Is(err, catalog.ErrNewerFormat):

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -90,6 +91,20 @@ func Flags() []cli.Flag {
 		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
 		cmdline.ConfigFlag(),
 	}, etcdFlags()...))
+}
+
+// FlagsShowing returns the flags of serve for another command that takes a node's settings. Its help has only those that are named.
+func FlagsShowing(names ...string) []cli.Flag {
+	flags := Flags()
+	for _, f := range flags {
+		switch hidden := !slices.Contains(names, f.Names()[0]); f := f.(type) {
+		case *cli.StringFlag:
+			f.Hidden, f.Category = hidden, ""
+		case *cli.BoolFlag:
+			f.Hidden, f.Category = hidden, ""
+		}
+	}
+	return flags
 }
 
 // options are serve's settings, parsed.

@@ -1,12 +1,13 @@
-package backup
+package clusterrestore
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 
 	"flotilla"
-	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -14,20 +15,25 @@ import (
 	"flotilla/salvage"
 )
 
-// salvageMachines makes the machines of an offline save, one at a time. That of a keyspace needs a scratch directory.
-type salvageMachines struct {
-	parentDir string // where the scratch directory is made
-	dir       string
-	store     *mvcc.Store
+// ErrKind says that data directories have a group that only another program can rebuild.
+var ErrKind = errors.New("this program has no state machine")
+
+// Machines makes the machines that package salvage rebuilds groups in, one at a time. That of a keyspace needs a scratch directory.
+type Machines struct {
+	// Parent is where the scratch directory is made.
+	Parent string
+	dir    string
+	store  *mvcc.Store
 }
 
-func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
-	m.discard()
+// Next is for salvage.Config.NewMachine. It discards the machine before.
+func (m *Machines) Next(id flotilla.GroupID, kind string) (_ flotilla.StateMachine, err error) {
+	m.Discard()
 	switch kind {
 	case "":
 		return kv.New(), nil
 	case mvccwire.Kind:
-		if m.dir, err = os.MkdirTemp(m.parentDir, "flotilla-scratch-"); err != nil {
+		if m.dir, err = os.MkdirTemp(m.Parent, "flotilla-scratch-"); err != nil {
 			return nil, err
 		}
 		// A Store keeps a reserve for its node's log. Here that would refuse a save that fits.
@@ -37,11 +43,11 @@ func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.Sta
 		}
 		return m.store.Machine(id)
 	}
-	return nil, cmdline.Usagef("call salvage.Save from the program that has it")("this program has no state machine of kind %q", kind)
+	return nil, fmt.Errorf("%w of kind %q", ErrKind, kind)
 }
 
-// discard removes the files of the last machine.
-func (m *salvageMachines) discard() {
+// Discard removes the files of the last machine.
+func (m *Machines) Discard() {
 	if m.store != nil {
 		m.store.Abandon()
 	}
@@ -49,9 +55,9 @@ func (m *salvageMachines) discard() {
 	m.dir, m.store = "", nil
 }
 
-// keyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their damage may lie in a part that
+// KeyspaceFiles lists the files of keyspaces in a data directory. Those set aside count too: their damage may lie in a part that
 // the state does not need.
-func keyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
+func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {
 		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside}

@@ -1,0 +1,185 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/serve"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/clusterrestore"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/salvage"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+
+	"github.com/urfave/cli/v2"
+)
+
+// ClusterRestoreCommand returns "flotilla cluster restore".
+func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name:  "restore",
+		Usage: "make a new cluster from a backup, a saved file or the data directories that are left; run it at ONE node, with its flags of serve",
+		Flags: slices.Concat([]cli.Flag{
+			cmdline.Text("from", "", "what is left, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
+			cmdline.Toggle("dry-run", "say what each keyspace comes back from and what may be missing, and write nothing"),
+			cmdline.Text("at", "", "as the backup had it at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
+			cmdline.Toggle("accept-loss", "restore what is left although some data is known to be lost"),
+			cmdline.Toggle("without-backup", "do not read the backup that the directories or the file name, although it may have later writes"),
+		}, readerFlags(), serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"), []cli.Flag{shell.OutputFlag()}),
+		Action: sh.Action(clusterRestore),
+	}
+}
+
+func clusterRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	mode := shell.ReadOutput(s, sh)
+	q := clusterrestore.Request{
+		From: s.Paths("from"), Backup: readSource(s), At: readAt(s),
+		DryRun: s.On("dry-run"), AcceptLoss: s.On("accept-loss"), WithoutBackup: s.On("without-backup"),
+	}
+	if shell.ReadRequired(s, "from"); len(q.From) == 1 && bucket.IsS3(q.From[0]) { // Paths splits only what is on this machine
+		q.From = strings.Split(q.From[0], ",")
+	}
+	q.Node = readRestoredNode(s, q.DryRun)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	p := sh.Progress()
+	p.Waiting("reading what is left")
+	q.Progress = func(done, all int) { p.Waiting(fmt.Sprintf("%d of %d groups", done, all)) }
+	r, err := clusterrestore.Run(ctx, q)
+	switch p.End(); {
+	case errors.Is(err, clusterrestore.ErrLoss):
+		_ = printClusterRestore(sh, mode, &r, nil) // the refusal matters more than a failed print
+		return exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was made: %w", clusterrestore.ErrLoss),
+			"add whatever else is left to --from; to restore what is there, repeat with --accept-loss")
+	case err != nil && ctx.Err() != nil:
+		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was made; run the command again")
+	case err != nil:
+		return classifyClusterRestoreError(err)
+	case q.DryRun:
+		return printClusterRestore(sh, mode, &r, nil)
+	}
+	return sh.Done("restored to "+q.Node.Dir, func() error { return printClusterRestore(sh, mode, &r, nextSteps(s, &q.Node, &r)) })
+}
+
+// readRestoredNode reads the node's own settings as serve does. A dry run needs none of them.
+func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
+	id, listed := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))), shell.ReadInitialCluster(s)
+	addr := cmp.Or(s.Address("advertise"), listed[id], s.Address("listen"))
+	cfg := flotilla.RestoreConfig{Dir: s.Text("data"), NodeID: id, Nodes: map[flotilla.NodeID]string{id: addr}, TLSDir: s.Text("tls-dir")}
+	if s.Given("cluster") {
+		cfg.Cluster = shell.ReadClusterName(s)
+	}
+	if dryRun {
+		if !s.Given("data") {
+			cfg.Dir = ""
+		}
+		return cfg
+	}
+	shell.ReadRequired(s, "node-id")
+	// A script that runs the command at every node would make as many clusters.
+	if ids := slices.Sorted(maps.Keys(listed)); id != wire.NoNode && len(ids) > 1 && id != ids[0] {
+		s.Invalid(s.Find("initial-cluster"), "a cluster is restored at one node, the first of this list, and the others join it with empty data directories; "+
+			"to restore it at this node and not at node %d, give --initial-cluster %d=%s instead", ids[0], id, addr)
+	}
+	return cfg
+}
+
+func classifyClusterRestoreError(err error) error {
+	switch {
+	case errors.Is(err, clusterrestore.ErrBackup):
+		return exit.Named(exit.Refused, "backup_unreadable", err,
+			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")
+	case errors.Is(err, clusterrestore.ErrLives):
+		return exit.New(exit.Precondition, err, "restore the later one from the backup alone, with --life ID; to use these sources, name their life with --life")
+	case errors.Is(err, clusterrestore.ErrMismatch), errors.Is(err, salvage.ErrMismatch):
+		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --from, or add --without-backup; --dry-run says what each has")
+	case errors.Is(err, clusterrestore.ErrKind):
+		return exit.New(exit.Usage, err, "make a file with salvage.Save in the program that has it, and restore from that")
+	case exit.HasCause[*flotilla.ConfigError](err):
+		return exit.New(exit.Usage, err, "see: flotilla cluster restore --help")
+	case exit.HasCause[*flotilla.NotEmptyError](err):
+		return exit.Named(exit.Refused, "not_empty", err,
+			"what is there is left alone: if an earlier restore has made it, start it with 'flotilla serve'; otherwise move it away and add it to --from")
+	case errors.Is(err, catalog.ErrInUse):
+		return exit.Named(exit.Unavailable, "in_use", err, "that node runs: bring its cluster back with 'flotilla cluster recover', or stop it")
+	case exit.HasCause[*catalog.CorruptionError](err):
+		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --from")
+	case fileutil.IsDiskFull(err), errors.Is(err, wire.ErrNoSpace):
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was made; --data needs room for all data, and for the largest keyspace once more")
+	case errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*backup.ObjectError](err):
+		return exit.New(exit.Precondition, err, "see what is there with 'flotilla backup lives' and 'flotilla backup list', each with --from")
+	case exit.HasCause[*pki.Error](err):
+		return err
+	}
+	if e := exit.Classify(exit.ClassifyFileError(err)); e.Code != exit.Internal && e.Name != "network" {
+		return e
+	}
+	return classifyBackupError(err)
+}
+
+// clusterRestoreResult is the JSON form of cluster restore.
+type clusterRestoreResult struct {
+	Restored  bool                   `json:"restored"`
+	Cluster   string                 `json:"cluster"`
+	ClusterID string                 `json:"cluster_id,omitzero"`
+	Backup    string                 `json:"backup,omitzero"`
+	Life      string                 `json:"life,omitzero"`
+	Groups    []clusterrestore.Group `json:"groups"`
+	Losses    []string               `json:"losses"`
+	Notes     []string               `json:"notes"`
+	Next      []step                 `json:"next"`
+}
+
+// printClusterRestore prints a plan, or with next a result.
+func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
+	t := shell.NewTable("group", "keyspace", "from", "may lack")
+	for _, g := range r.Groups {
+		name, lacks := cmp.Or(g.Keyspace, "(kv)"), cmp.Or(g.Lacks, "nothing")
+		if g.ID == wire.MetadataGroup {
+			name = "(catalog)"
+		}
+		if g.Lost {
+			lacks = "LOST: " + lacks
+		}
+		t.Row(g.ID, name, shell.OrDash(g.From), lacks)
+	}
+	lines := []string{t.String(), ""}
+	if r.Life != "" {
+		lines = append(lines, fmt.Sprintf("the backup at %s was read in its life %s", r.Backup, r.Life))
+	}
+	for _, loss := range r.Losses {
+		lines = append(lines, "LOST: "+loss)
+	}
+	lines = append(lines, r.Notes...)
+	out := clusterRestoreResult{
+		Restored: next != nil, Cluster: r.Cluster, Backup: r.Backup, Life: r.Life, Groups: r.Groups,
+		Losses: append([]string{}, r.Losses...), Notes: append([]string{}, r.Notes...), Next: append([]step{}, next...),
+	}
+	if id := r.Restored.Identity; out.Restored {
+		out.Cluster, out.ClusterID = id.ClusterName, id.ClusterID.String()
+		lines = append(lines, fmt.Sprintf("restored %s as node %d of the new cluster %s (%s)", shell.Plural(r.Restored.Keyspaces, "keyspace"), id.NodeID, out.Cluster, out.ClusterID))
+	} else {
+		lines = append(lines, "nothing was written")
+	}
+	for i, x := range next {
+		if lines = append(lines, "", fmt.Sprintf("%d. %s", i+1, x.What)); len(x.Commands) > 0 {
+			lines = append(lines, "   "+strings.Join(x.Commands, "\n   "))
+		}
+	}
+	return sh.Show(mode, strings.Join(lines, "\n"), out)
+}

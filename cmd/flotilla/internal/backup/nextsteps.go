@@ -1,0 +1,89 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/serve"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/clusterrestore"
+
+	"github.com/urfave/cli/v2"
+)
+
+// step is something that the operator does after cluster restore.
+type step struct {
+	What     string   `json:"what"`
+	Commands []string `json:"commands,omitzero"`
+}
+
+func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
+	steps := []step{
+		{What: "Keep the old nodes off. They cannot enter the new cluster, but a majority of them would serve clients beside it."},
+		{"Start this node.", []string{serveCommand(s)}},
+	}
+	if joins := joinCommands(s, node, r); len(joins) > 0 {
+		steps = append(steps, step{
+			"Do NOT restore at the other nodes: each would be a cluster of its own. Let them join, each with an empty data directory, " +
+				"a certificate of the same CA, and its other flags. These are their old ids and addresses.", joins,
+		})
+	}
+	return append(steps, step{
+		"Check the cluster. It has the saved users, passwords, trust and revocations, so take away again any access that was withdrawn since.",
+		[]string{"flotilla status --endpoints " + escape.Word(node.Nodes[node.NodeID])},
+	})
+}
+
+// firstStartFlags say how a node enters a cluster. The restored node is in one already.
+var firstStartFlags = []string{"initial-cluster", "bootstrap", "join", "join-token-file"}
+
+// serveCommand returns the command line that starts the restored node with the settings that the restore was given.
+func serveCommand(s *cmdline.Settings) string {
+	words := []string{"flotilla serve"}
+	for _, f := range serve.Flags() {
+		x := s.Find(f.Names()[0])
+		_, toggle := f.(*cli.BoolFlag)
+		switch {
+		case x.Origin != cmdline.FromFlag, slices.Contains(firstStartFlags, x.Name):
+		case toggle:
+			words = append(words, strings.TrimSuffix(fmt.Sprintf("--%s=%s", x.Name, x.Value), "=true"))
+		default:
+			words = append(words, "--"+x.Name, escape.Word(x.Value))
+		}
+	}
+	return strings.Join(words, " ") + withoutList(s)
+}
+
+// withoutList returns the flag that overrides an initial cluster which a file or the environment may have. A node refuses to start with
+// a list of members that its cluster does not have yet, and to join with any.
+func withoutList(s *cmdline.Settings) string {
+	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
+		return " --initial-cluster ''"
+	}
+	return ""
+}
+
+// joinCommands returns a command line for each node that the cluster needs to be as large as it was.
+func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) (commands []string) {
+	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)
+	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool { return n.ID == node.NodeID || n.Addr == self })
+	for _, n := range others[max(len(others)+1-max(len(r.Nodes), 1), 0):] {
+		if addr, found := listed[n.ID]; found {
+			n.Addr = addr
+		}
+		command := fmt.Sprintf("flotilla serve --node-id %d --listen %s --join %s", n.ID, escape.Word(n.Addr), escape.Word(self))
+		if name := r.Restored.Identity.ClusterName; name != s.Default("cluster") {
+			command += " --cluster " + escape.Word(name)
+		}
+		if n.Zone != "" {
+			command += " --zone " + escape.Word(n.Zone)
+		}
+		commands = append(commands, command+withoutList(s))
+	}
+	return commands
+}

@@ -1,0 +1,59 @@
+package salvage
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+
+	"flotilla/internal/cluster/saved"
+	"flotilla/raft/wire"
+)
+
+// Open is Save for flotilla's own restore, which compares the groups with other sources and needs no archive. Of cfg it uses Dirs,
+// NewMachine and Kept.
+func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
+	j := &job{cfg: cfg, terse: true}
+	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.traceGroups} {
+		if err := step(ctx); err != nil {
+			j.close()
+			return nil, err
+		}
+	}
+	c := &saved.Cluster{
+		ID: j.dirs[0].view.Identity.ClusterID, Name: j.report.Cluster, Catalog: j.catalog, Epoch: j.catalog.Epoch,
+		Groups: map[wire.GroupID]*saved.Group{}, Notes: j.report.Notes, Close: sync.OnceFunc(j.close),
+	}
+	for i, h := range j.histories {
+		c.Groups[h.group] = j.describe(h, &j.report.Groups[i])
+	}
+	return c, nil
+}
+
+// describe puts the verdict on a group into words.
+func (j *job) describe(h *history, found *Group) *saved.Group {
+	g := &saved.Group{Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed}, From: h.from, Damaged: found.Damaged}
+	if g.From == "" {
+		g.From = j.dirs[0].path
+	}
+	switch {
+	case found.Verdict == Missing:
+		g.Fault = "no directory has a usable replica"
+		return g
+	case found.Verdict == Complete:
+		g.Committed = g.Index // a new leader would commit the end of the log
+	case len(found.Absent) > 0:
+		g.Lacks = "writes that reached only node " + strings.ReplaceAll(strings.Trim(fmt.Sprint(found.Absent), "[]"), " ", " or ")
+	default:
+		g.Lacks = fmt.Sprintf("writes after entry %d of its log", found.Committed)
+	}
+	if found.Damaged {
+		g.Fault = fmt.Sprintf("parts of it are damaged in every directory, with %d keys; the notes name them", len(found.LostKeys))
+	}
+	g.Open = func(ctx context.Context) (saved.State, error) {
+		entry, _ := j.catalog.FindGroup(h.group)
+		return saved.State{Position: g.Position, Write: func(w io.Writer) error { return j.writeState(ctx, w, &entry, h) }}, nil
+	}
+	return g
+}

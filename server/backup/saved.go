@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/epoch"
+	"flotilla/internal/cluster/saved"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// spoolReserve is how many times the stored bytes of the largest keyspace a spool leaves free.
+const spoolReserve = 4
+
+// Saved is AssembleAt for flotilla's own restore, which compares the groups with other sources and needs no archive. It reads the listings,
+// the catalog and the groups that are no keyspaces. A keyspace is read when it is opened. Closing the result closes r.
+func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
+	var p *plan
+	if err := reread(ctx, func() (err error) { p, err = r.newPlan(ctx, at); return err }); err != nil {
+		return nil, err
+	}
+	state, endSpool := p.catalog.state, func() {}
+	c := &saved.Cluster{
+		ID: r.Cluster(), Name: r.incarnation.name(ctx, r.bucket), Catalog: p.catalog.View, Epoch: max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),
+		Groups: map[wire.GroupID]*saved.Group{wire.MetadataGroup: {
+			Position: saved.Position{Index: state.Index, Term: state.Term, Committed: state.Index}, From: r.url,
+			Lacks: "changes after " + formatTime(p.catalog.saved),
+		}},
+		Close: sync.OnceFunc(func() { endSpool(); r.Close() }),
+	}
+	for g := range p.catalog.Live() {
+		if g.ID != wire.MetadataGroup {
+			c.Groups[g.ID] = &saved.Group{From: r.url}
+		}
+	}
+	for _, l := range p.later {
+		if e := l.pieces[0]; at.IsZero() && len(l.ofKind(kindEnded)) == 0 {
+			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{l}, p.watermarks[e.Group].To)
+			c.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
+		}
+	}
+	var chains []chain
+	var largest int64
+	for id, k := range p.keyspaces {
+		p.describeKeyspace(c.Groups[id], id)
+		chains, largest = append(chains, k.chain), max(largest, storedBytes(k.chain.until(p.moment)))
+	}
+	for id, snapshot := range p.snapshots {
+		if err := p.describeSnapshot(ctx, c.Groups[id], snapshot); err != nil {
+			return nil, err
+		}
+	}
+	p.sortRemarks(c)
+	if i := slices.IndexFunc(chains, func(c chain) bool { return r.unreadableSince(c.end.Last) != nil }); i >= 0 {
+		c.Faults = append(c.Faults, fmt.Sprintf("a pack may have had later writes of any keyspace: %v", r.unreadableSince(chains[i].end.Last)))
+	}
+	c.Begin = func(scratch string) {
+		r.tempDir = scratch
+		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
+	}
+	return c, nil
+}
+
+// sortRemarks gives each remark of the plan to its group, or else to the cluster.
+func (p *plan) sortRemarks(c *saved.Cluster) {
+	for _, x := range p.remarks {
+		g := c.Groups[x.group]
+		switch ofGroup := g != nil && x.group != wire.MetadataGroup; {
+		case !ofGroup && x.fault != nil:
+			c.Faults = append(c.Faults, x.text)
+		case !ofGroup, x.fault == nil && g.Open == nil && !p.moment.Time.IsZero(): // it may not have existed at that moment
+			c.Notes = append(c.Notes, x.text)
+		case x.fault != nil || g.Open == nil:
+			g.Fault = x.text
+		}
+	}
+}
+
+func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
+	c := p.keyspaces[id].chain
+	until, _ := p.watermarks.completeUntil(c) // the plan has a remark for the error
+	g.Index, g.Committed = c.end.To, max(c.end.To, p.watermarks[id].To)
+	if c.afterGap != nil {
+		g.Committed = max(g.Committed, c.afterGap.To)
+	}
+	if at := p.moment.Time; !at.IsZero() {
+		if g.Committed = 0; at.Before(until) {
+			until = at
+		}
+	}
+	g.Lacks = "writes after " + formatTime(until.UnixMilli())
+	g.FindTerm = func(ctx context.Context) wire.Term { return p.lastTerm(ctx, c) }
+	g.Open = func(ctx context.Context) (saved.State, error) {
+		a := &assembly{plan: p}
+		s, err := a.stateOf(ctx, id)
+		if errors.Is(err, errLeftOut) {
+			err = fmt.Errorf("%w: %w", saved.ErrUnusable, errors.Unwrap(p.remarks[len(p.remarks)-1].fault))
+		}
+		if err != nil {
+			return saved.State{}, err
+		}
+		state := saved.State{
+			Position: saved.Position{Index: s.index, Term: s.term, Committed: g.Committed}, Notes: s.Avoided, Write: s.machine.WriteState, Close: s.Close,
+		}
+		if len(a.truncated) > 0 {
+			state.Fault = a.truncated[0].Error()
+		}
+		return state, nil
+	}
+}
+
+// lastTerm returns the term of the last command of a chain. It is 0 if that command is in the base, or cannot be read.
+func (r *Reader) lastTerm(ctx context.Context, c chain) (term wire.Term) {
+	for _, p := range slices.Backward(c.changes) {
+		err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
+			return readChanges(content, func(c change) error { term = c.Term; return nil })
+		})
+		if err != nil {
+			return 0
+		} else if term != 0 {
+			break
+		}
+	}
+	return term
+}
+
+func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
+	read := func(ctx context.Context, use func(*snapshotstream.Decoder) error) error {
+		return p.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
+			d, err := snapshotstream.NewDecoder(content)
+			if err != nil {
+				return err
+			}
+			return use(d)
+		})
+	}
+	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
+	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s", formatTime(snapshot.Last), textutil.FormatDuration(every))
+	g.Open = func(ctx context.Context) (saved.State, error) {
+		return saved.State{Position: g.Position, Write: func(w io.Writer) error {
+			return read(ctx, func(d *snapshotstream.Decoder) error { _, err := io.Copy(w, d); return err })
+		}}, nil
+	}
+	return read(ctx, func(d *snapshotstream.Decoder) error { // the object's name has only an earlier index
+		g.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
+		return errStopReading
+	})
+}

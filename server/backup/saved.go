@@ -26,6 +26,7 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 	if err := reread(ctx, func() (err error) { p, err = r.newPlan(ctx, at); return err }); err != nil {
 		return nil, err
 	}
+	p.catalog.Groups[0].Backup = p.newest.Backup() // an earlier moment must not advise earlier keys, or none
 	state, endSpool := p.catalog.state, func() {}
 	c := &saved.Cluster{
 		ID: r.Cluster(), Name: r.incarnation.name(ctx, r.bucket), Catalog: p.catalog.View, Epoch: max(p.catalog.Epoch, epoch.Epoch(state.Epoch)),

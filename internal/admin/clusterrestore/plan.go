@@ -10,6 +10,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/cluster/saved"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/carry"
 	"flotilla/raft/wire"
 )
 
@@ -95,11 +98,20 @@ func (p *plan) put(g catalog.Group) {
 
 // dropLeftOut deletes the groups that do not come back from the catalog. It then encodes and decodes that, which checks it.
 func (p *plan) dropLeftOut() (err error) {
+	var missing []catalog.Missing
 	for _, c := range p.choices {
 		if c.leftOut() {
 			p.put(catalog.Group{ID: c.group.ID, Deleted: true})
 		}
+		switch _, listed := c.describe(); {
+		case c.group.Name == "" || !listed:
+		case c.leftOut():
+			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Keys, Value: "no source had a usable state"})
+		case c.remark != "":
+			missing = append(missing, catalog.Missing{Keyspace: c.group.Name, Name: property.Terms})
+		}
 	}
+	p.recordMissing(missing)
 	var state bytes.Buffer
 	if _, err = p.view.WriteState(&state); err == nil {
 		p.view, err = catalog.ReadState(p.position().Index, &state)
@@ -108,6 +120,22 @@ func (p *plan) dropLeftOut() (err error) {
 		return fmt.Errorf("make the catalog: %w", err)
 	}
 	return nil
+}
+
+// recordMissing has status report what does not come back. That needs upgrade level 5, also for the backup, which package restore records.
+// No node of an earlier version runs in the new cluster, so raising the level takes none away.
+func (p *plan) recordMissing(missing []catalog.Missing) {
+	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
+		return
+	}
+	if was := p.view.Level(); was < level.Version05 {
+		p.view.Finalized = level.Version05
+		p.notes = append(p.notes, fmt.Sprintf("the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
+			was, level.Version05))
+	}
+	meta, _ := p.view.FindGroup(wire.MetadataGroup)
+	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
+	p.put(meta)
 }
 
 // position returns where the catalog ends. A log has no index 0 or term 0, and only terms after EpochTerm raise the epoch.
@@ -179,6 +207,11 @@ func (p *plan) result() Result {
 	for _, n := range p.view.Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			r.Nodes = append(r.Nodes, n)
+		}
+	}
+	for _, m := range carry.ClusterMissing(property.WholeCluster, p.view) {
+		if m.Name == property.Backup {
+			r.BackupFlags = "--to " + m.Value
 		}
 	}
 	meta := p.base.Groups[wire.MetadataGroup]

@@ -10,6 +10,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/restore"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/carry"
 	"flotilla/internal/tenant/revisions"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -67,6 +69,8 @@ type Result struct {
 	Nodes   []catalog.Node
 	// Backup and Life say which backup was read. They are empty if none was.
 	Backup, Life string
+	// BackupFlags are those with which "flotilla backup configure" starts the backup again. They are empty if the cluster had none.
+	BackupFlags string
 	// Groups is sorted by id, and begins with group 0, the catalog.
 	Groups []Group
 	// Losses are the known ones that belong to no single group. Notes are what else an operator should know.
@@ -104,14 +108,18 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if r := p.result(); r.HasLoss() && !q.AcceptLoss {
+	r := p.result()
+	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.view)...)
+	if r.HasLoss() && !q.AcceptLoss {
 		return r, ErrLoss
 	} else if q.DryRun {
 		return r, nil
 	}
 	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
-	r := p.result()
+	if r = p.result(); restored.Notes != "" {
+		r.Notes = append(r.Notes, strings.Split(restored.Notes, "\n")...)
+	}
 	if r.Restored = restored; revisions.Long(restored.Revision) {
 		r.Notes = append(r.Notes, revisions.Warning)
 	}

@@ -214,6 +214,9 @@ func TestDamageIsAvoidedOrNeedsConsent(t *testing.T) {
 		if _, made := restored.Node(1).Host.View().Keyspace("default"); made {
 			t.Error("a keyspace of which nothing is left was made empty")
 		}
+		if missing := restored.Node(1).Host.View().Missing(); len(missing) != 2 || missing[0].Name != "backup" || missing[1].Keyspace != "default" {
+			t.Errorf("status reports as missing: %v", missing)
+		}
 		expect(t, restored, "intact", "v", 0)
 
 		q.From = append(q.From, c.dirs[lagging])

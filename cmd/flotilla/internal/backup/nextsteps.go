@@ -33,9 +33,16 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 				"a certificate of the same CA, and its other flags. These are their old ids and addresses.", joins,
 		})
 	}
+	endpoints := " --endpoints " + escape.Word(node.Nodes[node.NodeID])
+	if r.BackupFlags != "" {
+		steps = append(steps, step{
+			"Start the backup again, with an administrator's certificate. It begins a new life, and the old one stays.",
+			[]string{"flotilla backup configure " + r.BackupFlags + endpoints},
+		})
+	}
 	return append(steps, step{
 		"Check the cluster. It has the saved users, passwords, trust and revocations, so take away again any access that was withdrawn since.",
-		[]string{"flotilla status --endpoints " + escape.Word(node.Nodes[node.NodeID])},
+		[]string{"flotilla status" + endpoints},
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Verdict is a tally of the peers that refuse this node for one reason. A single peer may lie or lag, so only a majority
-// counts. The zero value is ready; safe for concurrent use.
+// Verdict is a tally of the peers that refuse this node for one reason. A single peer may lie or lag, so its word
+// alone stops nothing that a majority accepts. The zero value is ready; safe for concurrent use.
 type Verdict struct {
 	by sync.Map // the keys are wire.NodeID
 }

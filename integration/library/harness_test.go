@@ -198,12 +198,6 @@ func (c *testCluster) close(id flotilla.NodeID) {
 	delete(c.hosts, id)
 }
 
-func (c *testCluster) kill(id flotilla.NodeID) {
-	c.t.Helper()
-	check(c.t, c.hosts[id].Kill())
-	delete(c.hosts, id)
-}
-
 func (c *testCluster) closeAll() {
 	for id := range c.hosts {
 		c.close(id)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package library_test
 
 import (
@@ -14,6 +16,12 @@ import (
 	"flotilla/internal/cluster/recovery"
 	"flotilla/internal/testutil/testenv"
 )
+
+func (c *testCluster) kill(id flotilla.NodeID) {
+	c.t.Helper()
+	check(c.t, c.hosts[id].Kill())
+	delete(c.hosts, id)
+}
 
 // shutOutAtNode1 restarts node 1 as the first step of a recovery leaves it.
 func (c *testCluster) shutOutAtNode1(gone ...flotilla.NodeID) {

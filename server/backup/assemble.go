@@ -43,7 +43,7 @@ type Assembled struct {
 type assembly struct {
 	*plan
 	result Assembled
-	// truncated has an error for each keyspace that ends before a piece which cannot be used.
+	// truncated has an error for each keyspace that ends before a piece which cannot be used, or whose moment is in doubt.
 	truncated []error
 }
 
@@ -181,6 +181,9 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 		return err
 	})
 	switch name := k.chain.base.Name; {
+	case errors.Is(err, errClock):
+		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s has revision %d, which may be that of another moment: %w", name, s.Revision, err))
+		return s, nil
 	case err != nil && s != nil:
 		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, formatTime(s.Time.UnixMilli()), err))
 		return s, nil

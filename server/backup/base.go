@@ -118,13 +118,23 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 		leads = true
 		at, known, _ := s.tracker.position(g.ID)
-		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
+		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && at.savedBefore(time.Duration(t.settings.EverySeconds)*time.Second) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
 		}
 	}
 	if !leads {
 		s.workErrors.record(workSnapshots, nil)
 	}
+}
+
+// savedBefore reports whether the last snapshot of a group is at least that old, or has no credible time. BaseAt never falls, so after
+// a clock was ahead only Shipped is of use.
+func (p position) savedBefore(age time.Duration) bool {
+	last, now := p.BaseAt, time.Now().UnixMilli()
+	if isFuture(last, now) {
+		last = p.Shipped
+	}
+	return isFuture(last, now) || now-last >= age.Milliseconds()
 }
 
 func (s *Shipper) saveCatalog(t *target, view *catalog.View) {

@@ -8,12 +8,21 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/mvcc/mvccwire"
 )
 
 // change is a command with its time (timeOf), in Unix milliseconds.
 type change struct {
 	flotilla.Command
 	time int64
+}
+
+// leaderTime is c.time, unless that was raised above the time of its leader. Release 0.4 raised it however far the clock had fallen.
+func (c change) leaderTime() int64 {
+	if proposedAt, found := mvccwire.ReadTime(c.Data); found {
+		return min(c.time, proposedAt)
+	}
+	return c.time
 }
 
 // appendChange appends c. Its index and time are written as the distance from those of the change before, or from 0.
@@ -23,11 +32,15 @@ func appendChange(b []byte, c, before change) []byte {
 	return append(b, c.Data...)
 }
 
-// encodeChanges returns the content of a section with the commands, and gives e their times if there are any.
+// encodeChanges returns the content of a section with the commands, and gives e their times if there are any. It evens out the ordinary
+// skew between leaders. A greater fall stays, so that the extents show it.
 func encodeChanges(e *extent, commands []flotilla.Command, appliedPoints []appliedPoint) (content []byte) {
 	now, before := time.Now().UnixMilli(), change{}
 	for i, command := range commands {
-		c := change{command, max(timeOf(command, appliedPoints, now), before.time)}
+		c := change{command, timeOf(command, appliedPoints, now)}
+		if _, timed := mvccwire.ReadTime(before.Data); !timed || c.time >= before.time-ordinarySkew {
+			c.time = max(c.time, before.time)
+		}
 		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
 			e.First = c.time
 		}

@@ -54,12 +54,15 @@
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
 //	readback.go        reading an object back before deleting those that it replaces
+//	clock.go           whether the clock can be trusted with the retention
 //	retention.go       removing what no kept moment needs
 //
 // Reading:
 //
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
 //	keyspacehistory.go which pieces lead to a moment
+//	timeline.go        times that are out of order, and the moments that they put in doubt
+//	doubt.go           refusing such a moment, and the revisions to choose from
 //	mixed.go           refusing pieces of two histories
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
 //	replay.go          Restore

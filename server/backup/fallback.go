@@ -23,11 +23,13 @@ type fallback struct {
 }
 
 // replayWithFallback returns the state to which the chain target of l leads at m, by other bases and overlapping changes where it must. If
-// no chain leads that far, the error is a *pieceError. The state is then the furthest that can be recovered, or nil.
+// no chain leads that far, the error is a *pieceError. The state is then the furthest that can be recovered, or nil. With errClock it is the
+// one that the times lead to as they are.
 func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, target chain, m Moment) (*State, error) {
 	d := fallback{target: target, moment: m, usable: *l}
 	for c, found := target, true; found; c, found = d.next() {
-		s, stopped, err := r.replay(ctx, c, m, target.base.To)
+		times := newTimeline(l)
+		s, stopped, err := r.replay(ctx, c, m, target.base.To, times)
 		if f, ok := errors.AsType[*pieceError](err); ok {
 			d.avoid(f)
 			continue
@@ -41,7 +43,13 @@ func (r *Reader) replayWithFallback(ctx context.Context, l *keyspaceHistory, tar
 		for _, f := range d.faults {
 			s.Avoided = append(s.Avoided, fmt.Sprintf("keyspace %s is whole without an object that cannot be used: %v", target.base.Name, f))
 		}
-		return s, nil
+		if m.Time.IsZero() {
+			return s, nil
+		}
+		if err = r.checkTimes(ctx, l, c, s, times, m.Time); err != nil && !errors.Is(err, errClock) {
+			return nil, errors.Join(err, s.Close())
+		}
+		return s, err
 	}
 	return nil, errors.Join(d.faults...)
 }

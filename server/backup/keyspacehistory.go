@@ -78,6 +78,9 @@ func (l *keyspaceHistory) chainFrom(base piece) chain {
 			break
 		}
 		p.after = c.end.To
+		if n := len(c.changes); n > 0 && p.Last < c.changes[n-1].Last-ordinarySkew { // a time that was ahead must not hide what follows
+			c.end.Last = p.Last
+		}
 		c.changes = append(c.changes, p)
 		c.end.To, c.end.Revision, c.end.Last = p.To, max(c.end.Revision, p.Revision), max(c.end.Last, p.Last)
 	}

@@ -62,6 +62,7 @@ func (s *Shipper) runMaintenance() {
 	var expiry time.Time
 	var settings catalog.Backup
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+		s.observeClock()
 		view := s.host.View()
 		if time.Since(checked) >= sortInterval {
 			checked = time.Now()
@@ -95,7 +96,7 @@ func (s *Shipper) runMaintenance() {
 		}
 		if sorting.done && s.mayApplyRetention() && retention.due(min(retentionInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
 			retention = periodicTask{time.Now(), shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
-				expiry, err = applyRetention(ctx, t, s.host.View, time.Now())
+				expiry, err = s.retain(ctx, t)
 				return err
 			})}
 		}
@@ -130,7 +131,7 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	}
 	var sweepErr error
 	if s.mayApplyRetention() {
-		_, sweepErr = applyRetention(ctx, t, s.host.View, time.Now())
+		_, sweepErr = s.retain(ctx, t)
 	}
 	packs, err := listPacks(ctx, t.bucket, t.cluster)
 	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {

@@ -229,8 +229,11 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
-	// A base that replaces a lost one must count as later, whatever the clocks say.
-	if at.BaseAt, at.SinceBase = max(now, s.audits.of(at.Group).BaseAt+1), 0; restart {
+	// A base must count as later than one that is lost or was dated by a clock that was ahead. Otherwise each round would ship another.
+	if at.BaseAt > now {
+		at.BaseAt++
+	}
+	if at.BaseAt, at.SinceBase = max(now, at.BaseAt, s.audits.of(at.Group).BaseAt+1), 0; restart {
 		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
 	}
 	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at

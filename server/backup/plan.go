@@ -88,6 +88,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
 	p.checkEnds()
+	p.checkSnapshotTimes(snapshots)
 	return p, nil
 }
 
@@ -183,10 +184,13 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 		p.addWarning(id, "keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
-		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, err))
+		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, explainTimes(histories, p.moment, err)))
 		return
 	case c.afterGap != nil && p.moment.Time.IsZero():
 		p.addFault(id, fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
+	}
+	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
+		p.addFault(id, err)
 	}
 	p.keyspaces[id] = &keyspaceSource{historyOf(histories, c), c}
 }

@@ -70,7 +70,8 @@ func (s *State) Close() error {
 }
 
 // Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns. Where an object
-// cannot be used, it takes any other chain to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
+// cannot be used, it takes any other chain to the same state. It refuses a time that a wrong clock has put in doubt.
+// Errors are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -86,12 +87,17 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		}
 		c, err := chooseChain(histories, m)
 		if err != nil {
-			return errors.Join(r.unreadableSince(c.end.Last), err)
+			return errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
+		}
+		if err := checkSuccessors(histories, c, m.Time); err != nil {
+			return err
 		}
 		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
 			return err
 		}
-		if s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m); err != nil && s != nil {
+		if s, err = r.replayWithFallback(ctx, historyOf(histories, c), c, m); errors.Is(err, errClock) {
+			return errors.Join(err, s.Close())
+		} else if err != nil && s != nil {
 			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
 		}
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
@@ -117,14 +123,16 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, nil
 }
 
-// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m.
-func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.Index) (s *State, stopped bool, err error) {
+// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m. times gets
+// the commands that it applies.
+func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.Index, times *timeline) (s *State, stopped bool, err error) {
 	if s, err = r.loadBase(ctx, c.base); err != nil {
 		return nil, false, err
 	}
 	if m.Time.IsZero() {
 		s.through = m.Revision
 	}
+	times.pass(c.base.To, false)
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
 		if s.through > 0 && s.mayReach(s.through) {
@@ -133,7 +141,9 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.In
 			}
 			stop = s.Revision >= m.Revision
 		}
-		stopped = stop && next.Index > minIndex
+		if stopped = stop && next.Index > minIndex; !stopped && !m.Time.IsZero() {
+			times.addCommand(next)
+		}
 		return !stopped, nil
 	})
 	if err != nil {

@@ -125,7 +125,7 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 	}
 	bases, needed := l.ofKind(kindBase), 0
 	for i := 1; i < len(bases); i++ {
-		if dueAt(bases[i].Last + keep); bases[i].Last+keep <= now {
+		if dueAt(bases[i].Last + keep); bases[i].Last+keep <= now && !l.isBackdated(bases[i], now) {
 			needed = i
 		}
 	}
@@ -136,4 +136,13 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 		}
 	}
 	return expired, due
+}
+
+// isBackdated reports whether a base is dated clearly before something that precedes it. Its clock was
+// behind then, and it may be of today. A time in the future is the wrong one of the two.
+func (l *keyspaceHistory) isBackdated(base piece, now int64) bool {
+	return slices.ContainsFunc(l.pieces, func(p piece) bool {
+		precedes := p.To <= base.To && (p.Kind == kindChanges || p.Kind == kindBase)
+		return precedes && p.Last > base.Last+ordinarySkew && !isFuture(p.Last, now)
+	})
 }

@@ -78,6 +78,8 @@ type Shipper struct {
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
+	leaps        leapWatch
+	began        time.Time
 
 	ctx           context.Context
 	cancel        context.CancelFunc
@@ -110,6 +112,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.workErrors.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
+	s.began = time.Now()
+	s.observeClock()
 	s.tracker.reset(0)
 	s.named, s.roundRequests = map[flotilla.GroupID]int64{}, make(chan func(), 1)
 	s.audits.results, s.finalFlushes.of = map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]*finalFlush{}
@@ -125,6 +129,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
 	entriesService.Serve(s.host, s.serveEntries)
+	clockService.Serve(s.host, s.serveClock)
 	probeService.Serve(s.host, s.serveProbe)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)

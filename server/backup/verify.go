@@ -27,6 +27,8 @@ type Verdict struct {
 	// Compared counts the later bases whose hash the replay has reached. Live says that it has also reached that of the running keyspace.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
+	// Clock says which moments of the span a wrong clock has put in doubt. It is empty if the times are in order.
+	Clock string `json:"clock,omitzero"`
 	// Err is nil if the span is intact. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is missing, or that of the bucket.
 	Err error `json:"-"`
 }
@@ -292,9 +294,17 @@ func (r *Reader) verifyChain(ctx context.Context, l *keyspaceHistory, c chain, l
 		}
 		return nil
 	}
-	if err := r.advance(ctx, s, c.changes, func(next change) (bool, error) { return true, compareBefore(next.Index) }); err != nil {
+	times := newTimeline(l)
+	times.pass(c.base.To, false)
+	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
+		times.addCommand(next)
+		return true, compareBefore(next.Index)
+	})
+	if err != nil {
 		return err
 	}
+	times.pass(c.end.To, true)
+	v.Clock = times.describe(c.base.To, c.end.To)
 	return compareBefore(wire.MaxNumber)
 }
 

@@ -44,6 +44,17 @@ func (r watermarks) add(x watermark) {
 	r[x.Group] = watermark{x.Group, max(old.To, x.To), max(old.Until, x.Until), max(old.Seen, x.Seen)}
 }
 
+// asOf drops the times that are in the future. They come from a clock that was ahead, and would outlast all later ones.
+func (x watermark) asOf(now int64) watermark {
+	if isFuture(x.Until, now) {
+		x.Until = 0
+	}
+	if isFuture(x.Seen, now) {
+		x.Seen = 0
+	}
+	return x
+}
+
 // readWatermarks returns the merged watermarks of the folder, and the keys of their objects. An object that is damaged or gone adds nothing, so
 // less counts as complete.
 func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum watermarks, keys []string, _ error) {
@@ -68,7 +79,7 @@ func readWatermarks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (sum
 		body := content[:o.Size-sha256.Size]
 		if sha256.Sum256(body) == [32]byte(content[len(body):]) && codec.Unmarshal(body, &stored) == nil && stored.Format == 1 && stored.Life == c {
 			for _, x := range stored.Reaches {
-				sum.add(x)
+				sum.add(x.asOf(time.Now().UnixMilli()))
 			}
 		}
 	}

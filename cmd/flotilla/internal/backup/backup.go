@@ -393,6 +393,9 @@ func describeVerification(v backup.Verdict) string {
 	if v.Live {
 		what += "; the running keyspace has the same hash"
 	}
+	if v.Clock != "" {
+		what += "; " + v.Clock
+	}
 	return "sound  " + what
 }
 

@@ -1,0 +1,85 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
+)
+
+// The retention deletes by this node's clock, and a clock that leaps ahead would have it delete the whole history. So it runs only if
+// the other nodes confirm the time. A node that has nobody to ask waits after a leap of its own clock.
+
+const (
+	// maxClockError is how wrong the clock may be for the retention.
+	maxClockError = 10 * time.Minute
+	// leapTrustedAfter is how long a clock must keep a new time before that counts as right.
+	leapTrustedAfter = retentionInterval
+)
+
+// clockReading is the request and the reply of clockService. Nodes of release 0.4 do not answer.
+type clockReading struct{ UnixMilli int64 }
+
+var clockService = peerrpc.NewService("backup.clock", peerrpc.Record[clockReading](&codec), peerrpc.Record[clockReading](&codec))
+
+func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
+	return clockReading{time.Now().UnixMilli()}, nil
+}
+
+// leapWatch compares the wall clock with the time that has really passed.
+type leapWatch struct {
+	mu sync.Mutex
+	// zero is the wall time at which the process is trusted to have started. It is the zero time before the first reading.
+	zero time.Time
+	// trustedAt is the uptime at which the clock last agreed with that.
+	trustedAt time.Duration
+}
+
+// observe takes a reading, and returns by how much the clock has leapt lately. That is 0 while it is trusted.
+func (w *leapWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	zero := wall.Round(0).Add(-uptime)
+	if leap := zero.Sub(w.zero); !w.zero.IsZero() && leap.Abs() > maxClockError && uptime-w.trustedAt < leapTrustedAfter {
+		return leap
+	}
+	w.zero, w.trustedAt = zero, uptime
+	return 0
+}
+
+func (s *Shipper) observeClock() time.Duration {
+	return s.leaps.observe(time.Now(), time.Since(s.began))
+}
+
+// checkClock returns why this node's clock cannot be trusted, or nil.
+func (s *Shipper) checkClock(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
+	defer cancel()
+	readings := clockService.Gather(ctx, s.host, s.host.Reached(), clockReading{})
+	delete(readings, s.host.NodeID())
+	var differing int
+	for _, theirs := range readings {
+		if time.Since(timeAt(theirs.UnixMilli)).Abs() > maxClockError {
+			differing++
+		}
+	}
+	switch leap := s.observeClock(); {
+	case 2*differing > len(readings):
+		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks", differing, maxClockError)
+	case leap != 0 && len(readings) == 0:
+		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has leapt by %v: check it", leapTrustedAfter, leap.Round(time.Second))
+	}
+	return nil
+}
+
+// retain applies the retention, unless the clock is in doubt.
+func (s *Shipper) retain(ctx context.Context, t *target) (next time.Time, _ error) {
+	now := time.Now() // before the check, which then covers it
+	if err := s.checkClock(ctx); err != nil {
+		return time.Time{}, err
+	}
+	return applyRetention(ctx, t, s.host.View, now)
+}

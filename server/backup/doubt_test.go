@@ -1,0 +1,255 @@
+//go:build integration
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/snapshotstream/archive"
+)
+
+// timedWrite is a put that is acknowledged some seconds after the beginning, while its leader's clock is off by some seconds.
+type timedWrite struct{ at, off int }
+
+// forged is a backup whose changes a test has written, because nodes on simulated time all have one clock.
+type forged struct {
+	*cluster
+	target *target
+	base   piece
+	began  time.Time
+}
+
+// forge runs f with the backup of a stopped cluster, which has the first base of keyspace a.
+func forge(t *testing.T, f func(*testing.T, *forged)) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		target, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		check(t, err)
+		defer target.close()
+		c.killAll()
+		histories, err := c.reader().histories(t.Context(), "a")
+		check(t, err)
+		f(t, &forged{c, target, histories[0].ofKind(kindBase)[0], time.Now()})
+	})
+}
+
+func (f *forged) time(seconds int) time.Time {
+	return f.began.Add(time.Duration(seconds) * time.Second)
+}
+
+// ship stores one object for each batch of writes. With released, it dates them as release 0.4 does, whose times never fall in a section.
+func (f *forged) ship(released bool, batches ...[]timedWrite) {
+	e := extent{Kind: kindChanges, Group: f.base.Group, Name: "a", To: f.base.To, Revision: f.base.Revision}
+	for _, batch := range batches {
+		var commands []flotilla.Command
+		var points []appliedPoint
+		e.From = e.To
+		for _, w := range batch {
+			e.To, e.Revision = e.To+1, e.Revision+1
+			stamp := f.time(w.at + w.off).UnixMilli()
+			commands = append(commands, flotilla.Command{Index: e.To, Term: 1, Data: mvccwire.AppendTime(put("k", "v", 0), stamp)})
+			points = append(points, appliedPoint{e.To, e.Revision, stamp, stamp})
+		}
+		content := encodeChanges(&e, commands, points)
+		if before := (change{}); released {
+			content = nil
+			for i, command := range commands {
+				c := change{command, max(points[i].last, before.time)}
+				content, before, e.Last = appendChange(content, c, before), c, c.time
+			}
+		}
+		check(f.t, putObject(f.t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
+			return w.addSmall(e, parentHash{}, content)
+		}))
+	}
+}
+
+// revisionAt returns the revision that the keyspace really had.
+func (f *forged) revisionAt(writes []timedWrite, seconds int) int64 {
+	return f.base.Revision + int64(len(slices.DeleteFunc(slices.Clone(writes), func(w timedWrite) bool { return w.at > seconds })))
+}
+
+func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
+	const hour, day = 3600, 24 * 3600
+	for name, tc := range map[string]struct {
+		writes []timedWrite
+		// The moments in refused must be refused with the right revision among the choices, and those in restored must be restored.
+		refused, restored []int
+		now               int
+	}{
+		"ahead for seconds": {
+			writes:  []timedWrite{{10, 0}, {20, hour}, {30, 0}, {31, 0}, {40, 0}, {2 * day, 0}, {2*day + 9, 0}},
+			refused: []int{25, 35, 100}, restored: []int{5, 2*day + 5},
+		},
+		"behind for seconds": {
+			writes:  []timedWrite{{10, 0}, {2 * hour, 0}, {2*hour + 10, -hour}, {2*hour + 20, -hour}, {2*hour + 30, 0}, {2*hour + 40, 0}},
+			refused: []int{2*hour + 5}, restored: []int{5, 2*hour + 35},
+		},
+		"behind to the end": {
+			writes:  []timedWrite{{10, 0}, {2 * hour, 0}, {2*hour + 10, -hour}, {2*hour + 20, -hour}},
+			refused: []int{2*hour + 5}, restored: []int{5, 2 * day},
+		},
+		"a leader that is a minute ahead": {
+			writes:  []timedWrite{{10, 0}, {12, 0}, {14, 60}, {16, 60}, {18, 0}, {20, 0}, {200, 0}, {202, 0}},
+			refused: []int{17, 19}, restored: []int{11, 201},
+		},
+		"the last write is dated in the future": {
+			writes: []timedWrite{{10, 0}, {20, hour}}, now: 100, refused: []int{25}, restored: []int{5},
+		},
+		"ordinary skew": {
+			writes:   []timedWrite{{10, 0}, {20, 2}, {21, -1}, {30, 0}, {40, -2}, {50, 0}},
+			restored: []int{5, 15, 25, 35, 45, 55},
+		},
+	} {
+		for batch, released := range map[int]bool{1: false, 2: true, 3: false, 100: true} {
+			t.Run(fmt.Sprintf("%s, %d in an object", name, batch), func(t *testing.T) {
+				forge(t, func(t *testing.T, f *forged) {
+					f.ship(released, slices.Collect(slices.Chunk(tc.writes, batch))...)
+					f.wait(time.Duration(cmp.Or(tc.now, 3*day)) * time.Second)
+					f.expectMoments(tc.writes, tc.refused, tc.restored)
+					f.expectVerified(len(tc.refused) > 0)
+				})
+			})
+		}
+	}
+}
+
+func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
+	for _, at := range refused {
+		choice := fmt.Sprintf("--revision %d", f.revisionAt(writes, at))
+		if got, err := f.restored("a", Moment{Time: f.time(at)}); !errors.Is(err, errClock) || !strings.Contains(err.Error(), choice) || !strings.Contains(err.Error(), "clock") {
+			f.t.Errorf("second %d: revision %d, %v; want a refusal that offers %s", at, got.revision, err, choice)
+		}
+	}
+	for _, at := range restored {
+		if got, err := f.restored("a", Moment{Time: f.time(at)}); err != nil || got.revision != f.revisionAt(writes, at) {
+			f.t.Errorf("second %d: revision %d, %v; want %d", at, got.revision, err, f.revisionAt(writes, at))
+		}
+	}
+	for _, w := range writes {
+		if got, err := f.restored("a", Moment{Time: f.time(w.at)}); len(refused) > 0 && !errors.Is(err, errClock) && got.revision != f.revisionAt(writes, w.at) {
+			f.t.Errorf("second %d: revision %d, %v; want %d or a refusal", w.at, got.revision, err, f.revisionAt(writes, w.at))
+		}
+	}
+	last := f.base.Revision + int64(len(writes))
+	for _, m := range []Moment{{}, {Revision: last}} {
+		if got, err := f.restored("a", m); err != nil || got.revision != last {
+			f.t.Errorf("%+v: revision %d, %v; want %d", m, got.revision, err, last)
+		}
+	}
+}
+
+func (f *forged) expectVerified(outOfOrder bool) {
+	check(f.t, f.reader().Verify(f.t.Context(), "a", nil, func(v Verdict) {
+		if v.Err != nil || strings.Contains(v.Clock, "clock") != outOfOrder {
+			f.t.Errorf("verify says %q, %v", v.Clock, v.Err)
+		}
+	}))
+}
+
+// copyPiece stores the content of a base or a snapshot again, under another extent.
+func (f *forged) copyPiece(p piece, e extent) {
+	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ extent, content io.Reader) error {
+		return putObject(f.t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
+			return w.add(e, parentHash{}, func(to io.Writer) error { _, err := io.Copy(to, content); return err })
+		})
+	}))
+}
+
+func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
+	forge(t, func(t *testing.T, f *forged) {
+		f.ship(false, []timedWrite{{100, 0}, {200, 0}})
+		f.wait(time.Hour)
+		s, err := f.reader().Restore(t.Context(), "a", Moment{})
+		check(t, err)
+		defer s.Close()
+		e := f.base.extent
+		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
+		check(t, putObject(t.Context(), f.target.bucket, e.key(f.target.cluster), f.target.writer(), func(w *objectWriter) error {
+			return w.add(e, parentHash{}, func(to io.Writer) error { _, err := s.WriteTo(to); return err })
+		}))
+		f.expectMoments([]timedWrite{{100, 0}, {200, 0}}, []int{60, 150}, []int{1000})
+	})
+}
+
+func TestSuccessorThatIsDatedInTheFutureHidesNothing(t *testing.T) {
+	forge(t, func(t *testing.T, f *forged) {
+		e := f.base.extent
+		e.Group, e.First, e.Last = e.Group+1, f.time(3600).UnixMilli(), f.time(3600).UnixMilli()
+		f.copyPiece(f.base, e)
+		f.wait(time.Minute)
+		if got, err := f.restored("a", Moment{Time: f.time(30)}); !errors.Is(err, errClock) {
+			t.Errorf("revision %d of the earlier keyspace, %v", got.revision, err)
+		}
+	})
+}
+
+func TestAssembleNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
+	forge(t, func(t *testing.T, f *forged) {
+		f.ship(true, []timedWrite{{10, 0}, {20, 3600}, {30, 0}})
+		catalogs, err := f.reader().newestSnapshots(t.Context())
+		check(t, err)
+		e := catalogs[0].extent
+		for _, at := range []int{3620, 30} {
+			e.To, e.First, e.Last = e.To+1, f.time(at).UnixMilli(), f.time(at).UnixMilli()
+			f.copyPiece(catalogs[0], e)
+		}
+		f.wait(3 * time.Hour)
+		made, err := f.reader().AssembleAt(t.Context(), f.time(35), filepath.Join(f.dir, "all.snap"), archive.Fresh, "test", nil)
+		said := strings.Join(made.Lacking, "\n")
+		if !errors.Is(err, ErrPartial) || made.Keyspaces != 1 || !strings.Contains(said, "--revision 4") || !strings.Contains(said, "the list of keyspaces may be") {
+			t.Errorf("%+v, %v", made, err)
+		}
+	})
+}
+
+func TestRetentionWaitsWhileTheOtherNodesHaveAnotherTime(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{})
+		target, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
+		check(t, err)
+		defer target.close()
+		for _, id := range []flotilla.NodeID{2, 3} {
+			if _, err := c.nodes[1].retain(t.Context(), target); err != nil {
+				t.Errorf("while most clocks agree: %v", err)
+			}
+			clockService.Serve(c.nodes[id].host, behindByAYear)
+		}
+		if _, err := c.nodes[1].retain(t.Context(), target); err == nil || !strings.Contains(err.Error(), "clock") {
+			t.Errorf("with a clock that is a year ahead: %v", err)
+		}
+	})
+}
+
+func behindByAYear(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
+	return clockReading{time.Now().AddDate(-1, 0, 0).UnixMilli()}, nil
+}
+
+// The tracker takes only a base that is later than the one that it knows.
+func TestBaseAfterOneThatIsDatedInTheFutureCounts(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, s := c.createBackedUp("a"), c.nodes[1]
+		at, _, _ := s.tracker.position(g)
+		at.BaseAt, at.SinceBase = time.Now().Add(time.Hour).UnixMilli(), 2*minRenewal
+		s.tracker.merge(s.series.Load(), []position{at})
+		for range 3 {
+			c.apply(g, put("k", "v", 0))
+			c.wait(shipInterval)
+		}
+		if compared, err := c.verify(); compared != 1 || err != nil {
+			t.Errorf("%d further bases, %v; want one", compared, err)
+		}
+	})
+}

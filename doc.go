@@ -81,8 +81,7 @@
 //	host.go          Host; the steps of Open and Close
 //	identity.go      bootstrapping a cluster, joining one, or recognising it again
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
-//	splitbrain.go    noticing that a cluster was bootstrapped over an earlier one
-//	shutout.go       asking the peers whether the node is still a member, and staying out if it is not
+//	splitbrain.go    staying out of a cluster that has gone on without the node; noticing one that was bootstrapped over an earlier one
 //	readiness.go     when the node serves, and when it is ready
 //	behind.go        which replicas are so far behind that it is not ready
 //	zone.go          registering the node's zone, and preferring peers in it

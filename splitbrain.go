@@ -1,12 +1,160 @@
 package flotilla
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/internal/cluster/rollcall"
+	"flotilla/internal/util/ticks"
 	"flotilla/quictransport"
+	"flotilla/raft/wire"
 )
+
+// A cluster may go on without a node that is away. Several such nodes can be the majority of a group as they remember it, and would
+// acknowledge writes that the cluster never sees. So a node that comes back asks its peers before its replicas act, and stores a
+// refusal (ADR 0032).
+
+// A process that has not run for pauseElections election timeouts, and at least for minPause, has been away as if it had restarted.
+// Its peers have closed their connections long before, so asking them again costs nothing.
+const (
+	pauseElections = 5
+	minPause       = 5 * time.Second
+)
+
+// members returns the other nodes that the catalog here does not have as removed.
+func (h *Host) members() (ids []NodeID) {
+	for _, n := range h.catalog.View().Topology.Nodes {
+		if n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// beginAsking dials all members. The node is away until finishAsking returns.
+func (h *Host) beginAsking() {
+	h.answers.Begin(h.members())
+	h.transport.Redial()
+}
+
+// finishAsking waits until each member has accepted or refused this node, but no longer than an election timeout.
+func (h *Host) finishAsking() {
+	if silent := h.answers.Wait(h.ctx, h.cfg.ElectionTimeout); len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
+		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer", "peers", silent)
+	}
+	h.checkRemovalReports()
+	h.presence.Confirm()
+}
+
+// watchPauses asks the members again after each long pause of the process.
+func (h *Host) watchPauses() {
+	for ticks.Sleep(h.ctx, h.cfg.ElectionTimeout) == nil {
+		if h.presence.Renew() {
+			continue
+		}
+		h.log.Info("this process was paused: it asks its peers whether it is still a member")
+		h.beginAsking()
+		h.finishAsking()
+	}
+}
+
+// isAway reports whether the node has yet to ask its members, after a start or a pause.
+func (h *Host) isAway() bool { return h.presence.Lapsed() && !h.alone() && !h.closing.Load() }
+
+func (h *Host) newPresence() *rollcall.Presence {
+	return rollcall.NewPresence(max(pauseElections*h.cfg.ElectionTimeout, minPause))
+}
+
+// noteAnswer records what e says about this node's membership. It follows handleRefusal, so that a refusal has taken effect when the
+// last answer lets the replicas start.
+func (h *Host) noteAnswer(e quictransport.Event) {
+	switch reason := closeErrorOf(e.Err).Reason; reason {
+	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
+		h.answers.Note(e.Peer)
+		h.told.Note(e.Peer)
+	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload: // the next attempt decides
+	default:
+		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
+			h.answers.Note(e.Peer)
+		}
+	}
+}
+
+// handleBan handles a peer's word that this node was shut out or removed.
+func (h *Host) handleBan(e quictransport.Event) {
+	switch {
+	case !slices.Contains(h.members(), e.Peer):
+	case e.Said() == quictransport.ReasonShutOut:
+		// One member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
+		h.stayOut(e)
+	default:
+		h.removalReports.Note(e.Peer)
+		h.lastRemovalReport.Store(&e)
+		if !h.isAway() || h.removalReports.Reached(h.identity.NodeID, h.catalog.View()) {
+			h.checkRemovalReports()
+		}
+	}
+}
+
+// checkRemovalReports believes a removal that most members report, or that no quorum of group 0 contradicts by accepting this node.
+func (h *Host) checkRemovalReports() {
+	e, self, view := h.lastRemovalReport.Load(), h.identity.NodeID, h.catalog.View()
+	if e != nil && (h.removalReports.Reached(self, view) || h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))) {
+		h.stayOut(*e)
+	}
+}
+
+// stayOut ends the node's work for good, because of the refusal e. The replicas stop here, since a program may be slow to close a
+// node that has failed. The node fails before it stores the refusal, since its disk may hang.
+func (h *Host) stayOut(e quictransport.Event) {
+	h.stayOutOnce.Do(func() {
+		refusal := birth.Refusal{Peer: e.Peer, Addr: e.Addr, ShutOut: e.Said() == quictransport.ReasonShutOut}
+		why := fmt.Errorf("node %d: %w", h.identity.NodeID, refusal.Err(h.cfg.Dir))
+		h.quarantineAll(why)
+		h.passOn(e)
+		h.fail(why)
+		if err := refusal.Store(h.cfg.Dir); err != nil {
+			h.alertLog.Error("the refusal of this node could not be stored", "error", err,
+				"next", "do not start it again: if no member is in reach then, it serves what the cluster has left behind")
+		}
+	})
+}
+
+// stopRemoved fails a node whose own catalog has it as removed, which also refuses its next start. Group 0 goes on, so that a request
+// for that removal is answered.
+func (h *Host) stopRemoved(why error) {
+	for _, g := range h.store.Groups() {
+		if g.Group != wire.MetadataGroup {
+			h.engine.Quarantine(g.Group, why)
+		}
+	}
+	h.fail(why)
+}
+
+// passOn refuses the other nodes that the refusal e names, for the same reason. They may be unable to reach its sender.
+func (h *Host) passOn(e quictransport.Event) {
+	others := slices.DeleteFunc(h.members(), func(id NodeID) bool { return id == e.Peer || !slices.Contains(e.Banned(), id) })
+	h.told.Begin(others)
+	if e.Said() == quictransport.ReasonShutOut {
+		h.transport.ShutOut(others)
+		return
+	}
+	for _, id := range others {
+		h.transport.RemovePeer(id)
+	}
+}
+
+// closeTransport gives the nodes that passOn has named an election timeout to connect and be refused.
+func (h *Host) closeTransport(ctx context.Context) error {
+	h.told.Wait(ctx, h.cfg.ElectionTimeout)
+	return h.transport.Close(ctx)
+}
 
 // A node that bootstraps a cluster alone has nobody to ask whether it has lost the disk of an earlier one. It finds out when a member
 // of that cluster dials it. Once the new cluster has a second node, such a caller is treated as stale and stops nothing.

@@ -64,3 +64,33 @@ func TestRecover(t *testing.T) {
 		}
 	}
 }
+
+func TestShutOutMovesNoCounter(t *testing.T) {
+	one := nodes(1)
+	v := &View{
+		Born: true, Applied: 10, Epoch: 3, EpochTerm: 3, Settings: Settings{Groups: 1, Replication: 1}, Routing: Routing{Version: 1},
+		Topology: Topology{Version: 1, Nodes: []Node{{ID: 1, Addr: "a:1", State: NodeListed}, {ID: 2, Addr: "a:2", State: NodeListed}}},
+		Groups:   []Group{Group{Voters: one}.Founded(), Group{ID: 1, Voters: one}.Founded()},
+	}
+	for i := range v.Routing.Shards {
+		v.Routing.Shards[i] = 1
+	}
+	for _, step := range []struct {
+		change Change
+		want   Outcome
+	}{{RaiseLevel{To: level.Version05}, Done}, {ShutOut{nodes(2, 9)}, RefusedUnknown}, {ShutOut{nodes(2)}, Done}, {ShutOut{nodes(2)}, Unchanged}} {
+		next, results, err := v.After(v.Applied+1, []Command{{Index: v.Applied + 1, Term: 3, Data: step.change.Append(nil)}})
+		must(t, err)
+		var state bytes.Buffer
+		_, _ = next.WriteState(&state)
+		v, err = ReadState(next.Applied, &state)
+		must(t, err)
+		if r, _ := ParseResult(results[0]); r.Outcome != step.want {
+			t.Fatalf("%+v: %v, want %v", step.change, r.Outcome, step.want)
+		}
+	}
+	n, _ := v.Topology.Find(2)
+	if r := v.Recovery(); n.State != NodeRemoved || !r.equal(&Recovery{Gone: nodes(2)}) || v.Epoch != 3 {
+		t.Errorf("node 2 is %v at epoch %d, with %+v", n.State, v.Epoch, r)
+	}
+}

@@ -3,10 +3,12 @@ package recovery
 import (
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -76,5 +78,27 @@ func TestGoneFile(t *testing.T) {
 	}
 	if got, err := LoadGone(dir, 7); err == nil {
 		t.Errorf("a damaged file is read as %v", got)
+	}
+}
+
+func TestGroup0WithAQuorumRemovesOnceAllHaveShutOut(t *testing.T) {
+	gone, reports := ids{1}, running(2, 3, 4, 5)
+	for _, stage := range []struct {
+		edit func(*Report)
+		want Step
+	}{
+		{func(*Report) {}, Step{ShutOutAt: ids{2, 3, 4, 5}}},
+		{func(r *Report) { r.ShutOut, r.Voters, r.Level = gone, ids{1, 2, 3}, level.Numbered }, Step{Remove: true}},
+		{func(r *Report) { r.Removed = gone }, Step{}},
+		{func(r *Report) { r.Voters = ids{2, 3} }, Step{Done: true}},
+		{func(r *Report) { r.Level = level.Version05 }, Step{Remove: true}},
+		{func(r *Report) { r.Recovery.Gone, r.ShutOut = gone, nil }, Step{Done: true}},
+	} {
+		for i := range reports {
+			stage.edit(&reports[i])
+		}
+		if step, err := NextOrRemove(gone, reports); err != nil || !reflect.DeepEqual(step, stage.want) {
+			t.Fatalf("%+v, %v; want %+v", step, err, stage.want)
+		}
 	}
 }

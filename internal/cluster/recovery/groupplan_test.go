@@ -1,0 +1,170 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// lastNode is node 1 of three, which wins every election at once. Group 1 is one of kv, and the others are keyspaces.
+type lastNode struct {
+	*peerrpc.Exchange
+	view *catalog.View
+	edit func(wire.GroupID, *ReplicaReport)
+
+	mu     sync.Mutex
+	orders map[wire.GroupID][]byte
+}
+
+func (n *lastNode) NodeID() wire.NodeID { return 1 }
+func (n *lastNode) View() *catalog.View { return n.view }
+
+func (n *lastNode) report(id wire.GroupID) ReplicaReport {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	r := ReplicaReport{HasReplica: true, Top: level.Top, Report: Report{
+		Node: 1, Level: level.Top, Removed: ids{2, 3}, Members: wire.Membership{Voters: ids{1, 2, 3}}, LastTerm: 1, Last: 9,
+	}}
+	if n.orders[id] != nil {
+		r.Report.Leads, r.Report.Members = true, wire.Membership{Index: 12, Voters: ids{1}}
+	}
+	n.edit(id, &r)
+	return r
+}
+
+func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaReport)) *lastNode {
+	n := &lastNode{Exchange: peerrpc.New(1, nil), view: new(catalog.View), edit: edit, orders: map[wire.GroupID][]byte{}}
+	n.view.Identity.NodeID = 1
+	n.view.Topology.Nodes = []catalog.Node{{ID: 1, State: catalog.NodeActive}, {ID: 2, State: catalog.NodeRemoved}, {ID: 3, State: catalog.NodeRemoved}}
+	for id := range wire.GroupID(groups + 1) {
+		g := catalog.Group{ID: id, Members: wire.Membership{Voters: ids{1, 2, 3}}}
+		if id > 1 {
+			g.Name = fmt.Sprintf("%063d", id)
+		}
+		n.view.Groups = append(n.view.Groups, g)
+	}
+	if batches {
+		replicasService.Serve(n, func(_ context.Context, _ wire.NodeID, q replicasRequest) (reply replicaReports, _ error) {
+			for _, id := range q.Groups {
+				reply.Reports = append(reply.Reports, n.report(id))
+			}
+			return reply, nil
+		})
+	}
+	replicaService.Serve(n, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
+		return n.report(id), nil
+	})
+	barrierService.Serve(n, func(context.Context, wire.NodeID, wire.GroupID) (peerrpc.None, error) { return peerrpc.None{}, nil })
+	leadGroupService.Serve(n, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.orders[o.Group] = o.First
+		return peerrpc.None{}, nil
+	})
+	return n
+}
+
+func TestEachPageOfAPlanFitsAReply(t *testing.T) {
+	const groups = 2*ops.MaxGroupsPerRequest + 1
+	n := newLastNode(groups, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = strings.Repeat("x", 300) })
+	var seen wire.GroupID
+	for q, more := (ops.LostGroups{}), true; more; more = q.After != 0 {
+		page, err := Groups{At: n}.Plan(t.Context(), q)
+		testenv.Must(t, err)
+		_, err = ops.PlanGroups.EncodeReply(page)
+		testenv.Must(t, err)
+		for _, g := range page.Groups {
+			if seen++; g.Group != seen || g.From != ops.FromNothing || g.Problem == "" {
+				t.Fatalf("in place of group %d: %+v", seen, g)
+			}
+		}
+		q.After = page.Next
+	}
+	if seen != groups {
+		t.Errorf("the plan has %d of %d groups", seen, groups)
+	}
+}
+
+func TestWhichGroupsANodeRecovers(t *testing.T) {
+	none := func(wire.GroupID, *ReplicaReport) {}
+	only := func(id wire.GroupID, edit func(*ReplicaReport)) func(wire.GroupID, *ReplicaReport) {
+		return func(g wire.GroupID, r *ReplicaReport) {
+			if g == id {
+				edit(r)
+			}
+		}
+	}
+	type groups = []wire.GroupID
+	for name, c := range map[string]struct {
+		edit                      func(wire.GroupID, *ReplicaReport)
+		old, ahead, unreadable    bool
+		ownMachine, withoutBackup bool
+		elected, done             groups
+		problem                   string
+		newLives                  int
+	}{
+		"all":               {edit: none, elected: groups{1, 2, 3}, done: groups{1, 2, 3}},
+		"a broken replica":  {edit: only(2, func(r *ReplicaReport) { r.Report.Fault = "left closed" }), elected: groups{1, 3}, done: groups{1, 3}, problem: "left closed"},
+		"no replica":        {edit: only(2, func(r *ReplicaReport) { r.HasReplica = false }), elected: groups{1, 3}, done: groups{1, 3}, problem: "no replica is left"},
+		"being deleted":     {edit: only(2, func(r *ReplicaReport) { r.Closed = true }), elected: groups{1, 3}, done: groups{1, 2, 3}},
+		"a slow election":   {edit: only(2, func(r *ReplicaReport) { r.Report.Members.Outgoing = ids{1, 2, 3} }), elected: groups{1, 2, 3}, done: groups{1, 3}},
+		"not yet refused":   {edit: only(2, func(r *ReplicaReport) { r.Report.Connected = ids{3} }), elected: groups{1, 3}, done: groups{1, 3}, problem: "does not refuse"},
+		"an own machine":    {edit: none, ownMachine: true, elected: groups{2, 3}, done: groups{2, 3}, problem: "its own"},
+		"the backup's":      {edit: none, ahead: true, elected: groups{1, 3}, done: groups{1, 3}, problem: "the backup has more"},
+		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
+		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
+		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
+		"not finalized": {
+			edit: func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Numbered }, elected: groups{1}, done: groups{1}, problem: "every node runs",
+		},
+		"version 0.4": {
+			edit: func(_ wire.GroupID, r *ReplicaReport) { r.Top, r.Report.Level = 0, level.Numbered }, old: true,
+			elected: groups{1}, done: groups{1}, problem: "every node runs",
+		},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			const shipped = 5e12 // ahead of the bubble's clock
+			n, newLives := newLastNode(3, !c.old, c.edit), 0
+			d := Groups{At: n, FirstOfKV: []byte("kv")}
+			d.CompareBackup = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
+				if c.unreadable {
+					return ops.BackupComparison{}, errors.New("down")
+				}
+				return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{2: {Ahead: c.ahead}, 3: {Revision: shipped}}}, nil
+			}
+			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) { newLives++; return true, nil }
+			if c.ownMachine {
+				d.CheckKV = func(context.Context, wire.GroupID) error { return errors.New("its own") }
+			}
+			reply, err := d.Recover(testenv.Context(t, 10*time.Second), ops.LostGroups{Groups: groups{1, 2, 3}, WithoutBackup: c.withoutBackup})
+			testenv.Must(t, err)
+			for _, g := range reply.Groups {
+				elected, done := n.orders[g.Group] != nil, slices.Contains(c.done, g.Group)
+				if elected != slices.Contains(c.elected, g.Group) || g.Done != done || (done || c.problem == "") != (g.Problem == "") ||
+					!done && !strings.Contains(g.Problem, c.problem) {
+					t.Errorf("%s: elected %v: %+v", name, elected, g)
+				}
+			}
+			var fields [3]int64
+			if first := n.orders[3]; first != nil && !c.unreadable && (mvccwire.Decode(first[1:], fields[:], nil) != nil || fields[1] <= shipped) {
+				t.Errorf("%s: the keyspace goes on at revision %d", name, fields[1])
+			}
+			if len(reply.Groups) != 3 || newLives != c.newLives {
+				t.Errorf("%s: %d groups, and %d new lives of the backup", name, len(reply.Groups), newLives)
+			}
+		})
+	}
+}

@@ -100,6 +100,9 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		} else if err != nil && s != nil {
 			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
 		}
+		if err == nil && s.through > 0 && s.Revision > s.through {
+			return errors.Join(fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d", ErrNoMoment, name, s.through, s.Revision), s.Close())
+		}
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
 			return err
 		}

@@ -78,7 +78,7 @@ func TestShutOutMovesNoCounter(t *testing.T) {
 	for _, step := range []struct {
 		change Change
 		want   Outcome
-	}{{RaiseLevel{To: level.Version05}, Done}, {ShutOut{nodes(2, 9)}, RefusedUnknown}, {ShutOut{nodes(2)}, Done}, {ShutOut{nodes(2)}, Unchanged}} {
+	}{{RaiseLevel{To: level.Version05, Founders: nodes(1, 2)}, Done}, {ShutOut{nodes(2, 9)}, RefusedUnknown}, {ShutOut{nodes(2)}, Done}, {ShutOut{nodes(2)}, Unchanged}} {
 		next, results, err := v.After(v.Applied+1, []Command{{Index: v.Applied + 1, Term: 3, Data: step.change.Append(nil)}})
 		must(t, err)
 		var state bytes.Buffer

@@ -143,12 +143,12 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		testenv.Must(t, err)
 		s.Create("paused")
 		s.put(2, "paused", "kept")
-		before := s.put(2, "default", "kept")
 		admin := s.Client()
 		testenv.Must(t, admin.SetKeyspaceSuspended(s.ctx, "paused", true))
 		_, err = admin.Put(s.ctx, []byte("kept"), nil)
 		testenv.Must(t, err)
-		time.Sleep(time.Second)
+		before := s.put(2, "default", "kept")
+		time.Sleep(5 * time.Second) // a replica that falls asleep stores its commit index, without which it serves no read after a crash
 		q := s.lose(1, 2, 3)
 		s.Restart(1)
 		q.Gone = q.Gone[1:]

@@ -39,6 +39,8 @@ type groupPlan struct {
 	remains ops.Remains
 	// err is why the group cannot be recovered in place.
 	err error
+	// stalled is set for a group that needs no recovery by its members, but has no quorum of replicas that work.
+	stalled error
 }
 
 // result returns the plan as a client gets it.
@@ -67,6 +69,9 @@ func (d Groups) Plan(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, err
 	}
 	plans, reply, err := d.plan(ctx, q)
 	for _, p := range plans {
+		if p.stalled != nil {
+			p.Done, p.From, p.err = false, ops.FromNothing, p.stalled
+		}
 		if !p.Done {
 			reply.Groups = append(reply.Groups, p.result())
 		}
@@ -149,10 +154,36 @@ func planGroup(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers ma
 	}
 	p := new(groupPlan)
 	p.GroupRecovery, p.err = NextGroup(&g, nodes, answers)
+	if p.Done {
+		p.stalled = whyStalled(&g, answers)
+	}
 	a := answers[p.Source]
 	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{State: a.Link}.Follows(), a.Link == linkwire.Switching
 	p.remains = ops.Remains{Group: id, Keyspace: g.Name, Source: p.Source, LastTerm: a.Report.LastTerm, Last: a.Report.Last, Applied: a.Applied}
 	return p
+}
+
+// whyStalled names a replica that does not work, if a group that has lost a voter needs it for its quorum. No election is forced then:
+// that replica may have the last writes, and mending it loses nothing.
+func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why error) {
+	var working []wire.NodeID
+	hasLost := false
+	for _, n := range g.Members.Voters {
+		switch a, remains := answers[n]; {
+		case a.Closed:
+			return nil
+		case !remains:
+			hasLost = true
+		case a.Report.Fault != "":
+			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): mend that", n, a.Report.Fault)
+		default:
+			working = append(working, n)
+		}
+	}
+	if !hasLost || isMajority(working, &g.Members) {
+		return nil
+	}
+	return why
 }
 
 // compare adds what the backup has to the plans and to the reply.

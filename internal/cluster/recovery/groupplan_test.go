@@ -98,6 +98,19 @@ func TestEachPageOfAPlanFitsAReply(t *testing.T) {
 	}
 }
 
+func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
+	g := catalog.Group{Members: wire.Membership{Voters: ids{1, 2, 3}}}
+	broken := ReplicaReport{Report: Report{Fault: "damaged"}}
+	if err := whyStalled(&g, map[wire.NodeID]ReplicaReport{1: {}, 2: broken}); err == nil || !strings.Contains(err.Error(), "node 2") {
+		t.Errorf("with one voter lost and one broken: %v", err)
+	}
+	for _, answers := range []map[wire.NodeID]ReplicaReport{{1: {}, 2: {}}, {1: {}, 2: {}, 3: broken}, {1: {Closed: true}, 2: broken}} {
+		if err := whyStalled(&g, answers); err != nil {
+			t.Errorf("%+v: %v", answers, err)
+		}
+	}
+}
+
 func TestWhichGroupsANodeRecovers(t *testing.T) {
 	none := func(wire.GroupID, *ReplicaReport) {}
 	only := func(id wire.GroupID, edit func(*ReplicaReport)) func(wire.GroupID, *ReplicaReport) {

@@ -80,6 +80,8 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 		switch {
 		case p.From == ops.FromBackup:
 			p.err = refusal("the backup has more than the survivors: repeat the command")
+		case p.From == ops.FromEmpty:
+			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:
 		case unreadable != "" && !withoutBackup:
 			p.err = refusal("the backup cannot be read (%.200s): mend that and repeat the command, or add --without-backup", unreadable)

@@ -60,8 +60,10 @@ func recoveryText(r *disaster.Result, ran, all bool) string {
 	if len(shown) > 0 {
 		lines = append(lines, "", recoveryTable(shown), "")
 	}
-	if more := len(r.Groups) - len(shown); more > 0 {
-		lines = append(lines, fmt.Sprintf("%d groups are not shown, and may lack their last writes: --dry-run and -o json list every group", more))
+	if more := len(r.Groups) - len(shown); more > 0 && ran {
+		lines = append(lines, fmt.Sprintf("%d groups are not shown; each may lack its last writes", more))
+	} else if more > 0 {
+		lines = append(lines, fmt.Sprintf("%d groups are not shown; each may lack its last writes, and --dry-run lists them all", more))
 	}
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }) {
 		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")

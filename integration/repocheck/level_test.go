@@ -107,7 +107,7 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 
 // A level goes by a command's operation alone. An older replica would skip a new field of a known operation, and so diverge.
 func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
-	const known = 30
+	const known = 32
 	found := 0
 	for _, f := range sources(t) {
 		for _, c := range constants(f) {

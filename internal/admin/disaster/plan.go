@@ -12,10 +12,10 @@ import (
 )
 
 // call sends a command within the timeout of one request.
-func call[Request, Reply any](ctx context.Context, r *run, c ops.Command[Request, Reply], q Request) (Reply, error) {
+func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Request, Reply], q Request) (Reply, error) {
 	ctx, cancel := r.bounded(ctx)
 	defer cancel()
-	return c.Call(ctx, r.cluster, q)
+	return op.Call(ctx, r.cluster, q)
 }
 
 // plan fills the result with what the recovery would do. It changes nothing.

@@ -365,6 +365,26 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 	})
 }
 
+func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var closed []string
+		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
+		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.LeaveClosed = closed }})
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir()}))
+		before := s.put(1, "default", "kept")
+		time.Sleep(20 * time.Second)
+		q := s.lose(1, 2, 3)
+		closed, q.Gone = []string{"default"}, q.Gone[1:]
+		s.Restart(1)
+		saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
+		defer saved.Close()
+		q.Backup = saved
+		if r := s.recover(q); r.Groups[1].From != ops.FromBackup || s.expectKey(1, "default", "kept") <= before {
+			t.Errorf("%+v", r)
+		}
+	})
+}
+
 // oldNodes answers as nodes of version 0.4 do.
 type oldNodes struct{ disaster.Cluster }
 

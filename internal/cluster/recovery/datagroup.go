@@ -33,6 +33,8 @@ type ReplicaReport struct {
 	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and no decision depends on them.
 	Revision int64          `record:",optional"`
 	Link     linkwire.State `record:",optional"`
+	// LastCommand is an index after which the log has no command.
+	LastCommand wire.Index `record:",optional"`
 }
 
 // ReportGroup describes the node's replica of a data group as it is now.
@@ -51,6 +53,10 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 		if r.HasReplica = runs || stored; r.HasReplica {
 			s.describeReplica(&r.Report, id, &status)
 			r.Applied, r.Closed = status.Applied, errors.Is(status.Err, multiraft.ErrGroupClosed)
+			r.LastCommand = r.Report.Last
+			if applied, known := s.Engine.LastCommand(id); known && applied > 0 && status.Applied == r.Report.Last {
+				r.LastCommand = applied
+			}
 		}
 		if stored && !runs {
 			r.Report.Fault = cmp.Or(r.Report.Fault, "it is not running")
@@ -130,13 +136,13 @@ func NextGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]Re
 
 // checkGroup returns why the replicas must not elect source, or nil.
 func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []wire.NodeID) error {
-	advice := "stop that node, keep its directory for `flotilla offline save`, and remove it"
+	advice := "stop that node for good, keep its directory, and name it in `flotilla cluster recover --gone`"
 	if g.Name != "" {
-		advice = "use `flotilla keyspace restore " + g.Name + "`, from the backup or from `flotilla keyspace export --stale`"
+		advice = "use `flotilla keyspace restore " + g.Name + "`, without a backup from the file of `flotilla keyspace export --stale`"
 	}
 	for _, r := range replicas {
 		if r.Fault != "" {
-			return refusal("the replica at node %d does not work (%.200s): mend that, or %s", r.Node, r.Fault, advice)
+			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)
 		}
 		// The election is safe only if no survivor will ever accept messages of the removed nodes again.
 		if notRefused := union(without(removed, r.Removed), common(removed, r.Connected)); len(notRefused) > 0 {

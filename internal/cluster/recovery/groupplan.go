@@ -39,6 +39,8 @@ type groupPlan struct {
 	remains ops.Remains
 	// err is why the group cannot be recovered in place.
 	err error
+	// coveredFrom, unless 0, is the index from which on a backup has every command that a survivor has.
+	coveredFrom wire.Index
 	// stalled is set for a group that needs no recovery by its members, but has no quorum of replicas that work.
 	stalled error
 }
@@ -157,10 +159,23 @@ func planGroup(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers ma
 	if p.Done {
 		p.stalled = whyStalled(&g, answers)
 	}
+	p.coveredFrom = lastCommand(p.Survivors, answers)
 	a := answers[p.Source]
 	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{State: a.Link}.Follows(), a.Link == linkwire.Switching
 	p.remains = ops.Remains{Group: id, Keyspace: g.Name, Source: p.Source, LastTerm: a.Report.LastTerm, Last: a.Report.Last, Applied: a.Applied}
 	return p
+}
+
+// lastCommand returns an index after which none of the survivors has a command, or 0 if one of them cannot tell.
+func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (last wire.Index) {
+	for _, n := range survivors {
+		a := answers[n]
+		if a.Top < keyspaceLevel || a.LastCommand == 0 && a.Report.Fault != "" {
+			return 0
+		}
+		last = max(last, a.LastCommand)
+	}
+	return last
 }
 
 // whyStalled names a replica that does not work, if a group that has lost a voter needs it for its quorum. No election is forced then:
@@ -175,7 +190,7 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 		case !remains:
 			hasLost = true
 		case a.Report.Fault != "":
-			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): mend that", n, a.Report.Fault)
+			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): fix that", n, a.Report.Fault)
 		default:
 			working = append(working, n)
 		}
@@ -213,8 +228,10 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 
 // choose decides what a group without a quorum comes back from.
 func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
+	// A keyspace that cannot be elected loses nothing by a restore if the backup has all that its replicas have.
+	covered := p.err != nil && p.Keyspace != "" && p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
 	switch {
-	case p.Backup.Ahead && !withoutBackup:
+	case (p.Backup.Ahead || covered) && !withoutBackup:
 		p.From, p.err = ops.FromBackup, nil
 	case p.err != nil:
 		p.From = ops.FromNothing

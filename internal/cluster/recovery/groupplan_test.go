@@ -98,6 +98,19 @@ func TestEachPageOfAPlanFitsAReply(t *testing.T) {
 	}
 }
 
+func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T) {
+	for shipped, want := range map[wire.Index]string{6: ops.FromNothing, 7: ops.FromBackup} {
+		n := newLastNode(2, true, func(_ wire.GroupID, r *ReplicaReport) { r.LastCommand = 7 })
+		n.view.Groups[2].Members.Index = 30
+		page, err := Groups{At: n, CompareBackup: func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
+			return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{1: {Index: 9}, 2: {Index: shipped}}}, nil
+		}}.Plan(t.Context(), ops.LostGroups{})
+		if err != nil || page.Groups[0].From != ops.FromSurvivor || page.Groups[1].From != want {
+			t.Errorf("with a backup up to entry %d: %+v, %v", shipped, page.Groups, err)
+		}
+	}
+}
+
 func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
 	g := catalog.Group{Members: wire.Membership{Voters: ids{1, 2, 3}}}
 	broken := ReplicaReport{Report: Report{Fault: "damaged"}}

@@ -79,12 +79,12 @@ func (d Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutBa
 	for _, p := range plans {
 		switch {
 		case p.From == ops.FromBackup:
-			p.err = refusal("the backup has more than the survivors: repeat the command")
+			p.err = refusal("the backup has more than the survivors, or they cannot go on: repeat the command")
 		case p.From == ops.FromEmpty:
 			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:
 		case unreadable != "" && !withoutBackup:
-			p.err = refusal("the backup cannot be read (%.200s): mend that and repeat the command, or add --without-backup", unreadable)
+			p.err = refusal("the backup cannot be read (%.200s): fix that and repeat the command, or add --without-backup", unreadable)
 		case d.PrepareBackup == nil, d.CompareBackup != nil && unreadable == "" && (!p.Backup.Ahead || p.Backup.Earlier):
 		default:
 			if !prepared { // one new life serves all groups, and one failure would be that of all

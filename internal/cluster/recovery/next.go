@@ -120,10 +120,10 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	for i := range reports {
 		r := &reports[i]
 		if r.Fault != "" {
-			return refusal("group 0 cannot work at node %d (%.200s): mend that, or stop the node for good and name it in --gone", r.Node, r.Fault)
+			return refusal("group 0 cannot work at node %d (%.200s): fix that, or stop the node for good and name it in --gone", r.Node, r.Fault)
 		}
 		if disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(disconnected) > 0 {
-			return refusal("node %d does not reach nodes %s: mend the network between the survivors", r.Node, ops.NodeList(disconnected))
+			return refusal("node %d does not reach nodes %s: fix the network between the survivors", r.Node, ops.NodeList(disconnected))
 		}
 	}
 	return nil

@@ -144,7 +144,7 @@ func (s *Survivor) ShutOut(gone []wire.NodeID) error {
 		return refusal("node %d can shut out %d nodes at most", self, wire.MaxMembers)
 	}
 	if err := s.Store(all); err != nil {
-		return refusal("node %d cannot store which nodes are gone (%v): mend its disk, and repeat the command", self, err)
+		return refusal("node %d cannot store which nodes are gone (%v): fix its disk, and repeat the command", self, err)
 	}
 	crashpoint.Here(crashpoint.RecoveryShutOut)
 	s.Gone = all

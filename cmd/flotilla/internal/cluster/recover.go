@@ -81,7 +81,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // classifyRecoveryError gives an error of disaster.Recover its exit code and its next step.
 func classifyRecoveryError(err error) error {
-	const unreadableHint = "mend that and repeat the command; to go on with what the survivors have, add --without-backup"
+	const unreadableHint = "fix that and repeat the command; to go on with what the survivors have, add --without-backup"
 	clientErr, fromCluster := errors.AsType[*client.Error](err)
 	switch {
 	case exit.HasCause[*disaster.IncompleteError](err):

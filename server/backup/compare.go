@@ -103,7 +103,7 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var copies map[wire.GroupID]ops.BackupCopy
-	done, silence := make(chan error, 1), time.AfterFunc(reachTimeout, cancel)
+	done, silence := make(chan error, 1), time.NewTimer(reachTimeout)
 	defer silence.Stop()
 	go func() {
 		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
@@ -128,9 +128,10 @@ func (s *Shipper) compare(ctx context.Context, groups []remains) (*comparison, m
 			return nil, nil, fmt.Errorf("node %d cannot read %s: %w", s.host.NodeID(), s.host.View().Backup().To, err)
 		}
 		return c, copies, nil
+	case <-silence.C:
 	case <-ctx.Done():
-		return nil, nil, fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), s.host.View().Backup().To)
 	}
+	return nil, nil, fmt.Errorf("node %d cannot read %s in time", s.host.NodeID(), s.host.View().Backup().To)
 }
 
 // listLives fills c. It skips an earlier life that can change no answer.

@@ -140,7 +140,7 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	return c.View, err
 }
 
-// RestoreGroup replaces a group of kv whose majority was removed by a new one that has its last snapshot. It refuses if a survivor has as
+// RestoreGroup replaces a group of kv that has lost its quorum by a new one that has its last snapshot. It refuses if a survivor has as
 // much. A node has no private key, so that fails for an encrypted backup.
 func (s *Shipper) RestoreGroup(ctx context.Context, id wire.GroupID) (successor wire.GroupID, err error) {
 	refusal := func(why any) error {
@@ -152,7 +152,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, id wire.GroupID) (successor 
 	view := s.host.View()
 	g, _ := view.FindGroup(id)
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted || 2*view.LostVoters(&g) < len(g.Members.Voters) {
-		return 0, refusal("it is no group of kv whose majority was removed")
+		return 0, refusal("it is no group of kv that has lost its quorum")
 	}
 	_, copies, err := s.compare(ctx, []remains{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {

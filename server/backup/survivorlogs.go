@@ -48,9 +48,6 @@ func (s *Shipper) serveEntries(_ context.Context, _ flotilla.NodeID, q logEntrie
 		if e.Last, e.LastTerm, err = g.LogEnd(); err != nil || !here {
 			continue
 		}
-		if r.Err != nil && e.Last <= e.Index { // the backup takes the place of a replica that does not work, unless that may have more
-			continue
-		}
 		if e.Commit = max(r.Commit, r.Applied); e.Commit < e.Index && e.Index <= e.Last {
 			_ = g.ReadLogTail(e.Index-1, func(batch []flotilla.Command) error { // an entry that cannot be read matches nothing
 				for _, c := range batch {

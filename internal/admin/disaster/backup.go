@@ -92,13 +92,13 @@ func remedy(err error) string {
 	case errors.Is(err, backup.ErrKey):
 		return "repeat the command with --identity FILE" + orGoOn
 	case errors.Is(err, backup.ErrScratch):
-		return "set TMPDIR to a directory with room" + orGoOn
+		return "set TMPDIR to a directory with more space" + orGoOn
 	case errors.As(err, new(*client.Error)):
 		return "repeat the command"
 	case backup.IsUnsound(err):
-		return "mend the backup, take what is intact with `flotilla keyspace restore --revision`" + orGoOn
+		return "repair the backup, take what is intact with `flotilla keyspace restore --revision`" + orGoOn
 	}
-	return "mend that and repeat the command, perhaps with --from or --credentials" + orGoOn
+	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
 }
 
 // leaveUndecided gives a group its Problem. The cause is cut so that the remedy stays.

@@ -278,10 +278,10 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				had := c.objects()
 				last := slices.Max(slices.Collect(maps.Keys(had)))
 				breakBucket := func() error { return os.WriteFile(last, []byte("x"+had[last][1:]), 0o600) }
-				mendBucket := func() error { return os.WriteFile(last, []byte(had[last]), 0o600) }
+				repairBucket := func() error { return os.WriteFile(last, []byte(had[last]), 0o600) }
 				if fault == "away" {
 					breakBucket = func() error { return os.Rename(c.bucket, c.bucket+".away") }
-					mendBucket = func() error { return errors.Join(os.RemoveAll(c.bucket), os.Rename(c.bucket+".away", c.bucket)) }
+					repairBucket = func() error { return errors.Join(os.RemoveAll(c.bucket), os.Rename(c.bucket+".away", c.bucket)) }
 				}
 				testenv.Must(t, breakBucket())
 				_, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
@@ -290,7 +290,7 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 					t.Fatalf("it is not left to the operator: %v", err)
 				}
 				_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
-				testenv.Must(t, errors.Join(err, mendBucket()))
+				testenv.Must(t, errors.Join(err, repairBucket()))
 				c.expect("shop", "early")
 				c.put(1, "shop", "after")
 				c.wait(30)

@@ -144,11 +144,11 @@ func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (cha
 	add(!later.Open && live.Open, "the closing of", func(ctx context.Context) error { return b.cluster.SetKeyspaceOpen(ctx, name, false) })
 	add(later.Open && !live.Open, "the opening of", nil)
 	for _, ca := range live.Authorities {
-		add(!slices.Contains(later.Authorities, ca), fmt.Sprintf("the end of the trust in the authority %.8x by", ca.Fingerprint()),
+		add(!slices.Contains(later.Authorities, ca), fmt.Sprintf("the end of the trust in the CA %.8x by", ca.Fingerprint()),
 			func(ctx context.Context) error { return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint()) })
 	}
 	for _, ca := range later.Authorities {
-		add(!slices.Contains(live.Authorities, ca), fmt.Sprintf("the trust in the authority %.8x by", ca.Fingerprint()), nil)
+		add(!slices.Contains(live.Authorities, ca), fmt.Sprintf("the trust in the CA %.8x by", ca.Fingerprint()), nil)
 	}
 	return changes
 }

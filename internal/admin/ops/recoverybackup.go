@@ -52,12 +52,14 @@ type BackupCopy struct {
 	Doubt string `json:"doubt,omitzero" cut:"text"`
 }
 
-// Describe says in a sentence what a copy that is Ahead has.
+// Describe says in a sentence what a copy has that is to take the survivors' place.
 func (c BackupCopy) Describe() string {
 	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
 	switch {
 	case c.Doubt != "":
 		return fmt.Sprintf("the backup may have later writes of keyspace %s in its life %s, but part of that cannot be read: %s", c.Name, c.Life, c.Doubt)
+	case !c.Ahead:
+		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in its life %s", c.Name, c.Life)
 	case c.Name == "":
 		return fmt.Sprintf("the backup has a later state of group %d in its life %s, from %s, up to entry %d", c.Group, c.Life, until, c.Index)
 	}
@@ -76,7 +78,7 @@ var (
 		Name: "backup settle", Action: "settle an earlier life of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 		Traits: LongTimeout,
 	})
-	// RestoreGroup replaces a group of kv whose majority was removed by its last snapshot in the backup, which the node must be able to read.
+	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node must be able to read.
 	RestoreGroup = NewCommand[LostGroup, GroupRecovery](Op{
 		Name: "group restore", Action: "restore group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})

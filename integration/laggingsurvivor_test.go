@@ -1,0 +1,50 @@
+//go:build e2e
+
+package integration
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+// The survivor has missed writes and a keyspace, and a recovery that could not read the backup has begun a new life there. The commands
+// for one keyspace must then keep those writes, or say where they are.
+func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
+	d := startDisasters(t)
+	d.admin("backup", "configure", "--to", d.bucket)
+	d.awaitBackup()
+	must(t, d.nodes[0].Kill())
+	d.nodes[0], d.nodes[1] = d.nodes[1], d.nodes[0] // inKeyspace asks the first
+	d.admin("keyspace", "create", "newcomer")
+	for _, name := range []string{"a", "b", "newcomer"} {
+		d.inKeyspace(name, "put", "key/late", "v")
+		d.keys[name] = d.inKeyspace(name, "get", "key/late")
+	}
+	d.admin("backup", "verify", "--latest") // it waits until all is shipped
+	d.nodes[0], d.nodes[1] = d.nodes[1], d.nodes[0]
+	d.Kill()
+	must(t, d.Start(1))
+
+	atSurvivor := func(args ...string) []string { return d.ClientArgs(d.Peers()[:1], waitTimeout, args...) }
+	if out, err := run(d.bin, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes", "--from", d.Path("elsewhere"))...); err == nil {
+		t.Fatalf("a recovery that cannot read the backup succeeds: %s", out)
+	}
+	d.eventually(t, "a new life", func() error {
+		if lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json"); strings.Count(lives, `"life"`) != 2 {
+			return errors.New(lives)
+		}
+		return nil
+	})
+	for _, args := range [][]string{{"export", "a", d.Path("a.db"), "--stale"}, {"restore", "a", "--from", d.Path("a.db"), "--yes"}} {
+		if out := d.offline(atSurvivor(append([]string{"keyspace"}, append(args, "-o", "json")...)...)...); !strings.Contains(out, "has later writes") {
+			t.Errorf("keyspace %s says nothing of the backup: %s", args[0], out)
+		}
+	}
+	for _, name := range []string{"b", "newcomer"} {
+		out := d.offline(atSurvivor("keyspace", "restore", name, "--yes", "-o", "json")...)
+		if got := d.inKeyspace(name, "get", "key/late"); got != d.keys[name] || strings.Contains(out, "has later writes") {
+			t.Errorf("keyspace %s has %q after %s", name, got, out)
+		}
+	}
+}

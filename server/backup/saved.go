@@ -97,7 +97,7 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 		}
 	}
 	g.Lacks = "writes after " + formatTime(until.UnixMilli())
-	g.FindTerm = func(ctx context.Context) wire.Term { return p.lastTerm(ctx, c) }
+	g.FindTerm = func(ctx context.Context) wire.Term { return p.lastTerm(ctx, p.keyspaces[id].history, c.end.To) }
 	g.Open = func(ctx context.Context) (saved.State, error) {
 		a := &assembly{plan: p}
 		s, err := a.stateOf(ctx, id)
@@ -117,9 +117,15 @@ func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	}
 }
 
-// lastTerm returns the term of the last command of a chain. It is 0 if that command is in the base, or cannot be read.
-func (r *Reader) lastTerm(ctx context.Context, c chain) (term wire.Term) {
-	for _, p := range slices.Backward(c.changes) {
+// lastTerm returns the term of the last command of the chain that ends at an index. It is 0 if only a base has that command, or if it cannot
+// be read.
+func (r *Reader) lastTerm(ctx context.Context, l *keyspaceHistory, end wire.Index) (term wire.Term) {
+	chains := l.chains() // these reach back through later bases
+	i := slices.IndexFunc(chains, func(c chain) bool { return c.end.To == end })
+	if i < 0 {
+		return 0
+	}
+	for _, p := range slices.Backward(chains[i].changes) {
 		err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 			return readChanges(content, func(c change) error { term = c.Term; return nil })
 		})

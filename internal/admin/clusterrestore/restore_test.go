@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
@@ -20,6 +21,7 @@ import (
 	"flotilla/catalog/restore"
 	"flotilla/client"
 	"flotilla/internal/admin/clusterrestore"
+	"flotilla/internal/admin/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -279,6 +281,49 @@ func TestKeyspaceThatNoCatalogHasComesBack(t *testing.T) {
 		restored, r := c.restore(clusterrestore.Request{From: []string{c.bucket}})
 		if expect(t, restored, "new", "v", 0); !strings.Contains(groupOf(r, "new").Lacks, "trust and settings") {
 			t.Errorf("it is described as %+v", groupOf(r, "new"))
+		}
+	})
+}
+
+// The directory is that of a lost node. It has more entries than the recovered keyspace, but those were given up.
+func TestRecoveryIsNotUndoneByALostNodesDirectory(t *testing.T) {
+	simulate(t, func(t *testing.T, c *lostCluster) {
+		c.Kill(1)
+		must(t, os.Rename(c.bucket, c.bucket+".away"))
+		for range 10 {
+			c.put(c.Leader("default"), "default", "given up")
+		}
+		c.lose()
+		must(t, os.Rename(c.bucket+".away", c.bucket))
+		c.Restart(1)
+		c.ship()
+		_, err := disaster.Recover(t.Context(), c.Client(), disaster.Request{Gone: []flotilla.NodeID{2, 3}})
+		must(t, err)
+		revision := c.put(1, "default", "recovered")
+		c.ship()
+		c.lose()
+		restored, _ := c.restore(clusterrestore.Request{From: []string{c.dirs[2]}, AcceptLoss: true})
+		expect(t, restored, "default", "recovered", revision)
+	})
+}
+
+func TestEncryptedBackupNeedsItsKey(t *testing.T) {
+	simulate(t, func(t *testing.T, c *lostCluster) {
+		key, err := age.GenerateX25519Identity()
+		must(t, err)
+		must(t, c.Client().ConfigureBackup(t.Context(), catalog.Backup{To: c.bucket, Recipients: []string{key.Recipient().String()}}))
+		c.put(1, "default", "secret")
+		c.ship()
+		c.lose()
+		q := clusterrestore.Request{From: []string{c.dirs[1]}, AcceptLoss: true}
+		if _, err := c.try(t.Context(), q); !errors.Is(err, clusterrestore.ErrBackup) || !errors.Is(err, backup.ErrKey) {
+			t.Errorf("without the key: %v", err)
+		}
+		q = clusterrestore.Request{From: []string{c.bucket}, Backup: backup.Source{IdentityFiles: []string{filepath.Join(t.TempDir(), "key")}}}
+		must(t, os.WriteFile(q.Backup.IdentityFiles[0], []byte(key.String()), 0o600))
+		restored, r := c.restore(q)
+		if expect(t, restored, "default", "secret", 0); !strings.Contains(r.BackupFlags, key.Recipient().String()) {
+			t.Errorf("the backup is to go on with %q", r.BackupFlags)
 		}
 	})
 }

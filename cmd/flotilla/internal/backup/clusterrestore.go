@@ -148,7 +148,10 @@ type clusterRestoreResult struct {
 // printClusterRestore prints a plan, or with next a result.
 func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
 	t := shell.NewTable("group", "keyspace", "from", "may lack")
-	for _, g := range r.Groups {
+	lost := func(g clusterrestore.Group) bool { return g.Lost }
+	kept := func(g clusterrestore.Group) bool { return !g.Lost }
+	// The losses come last, where a thousand other rows do not hide them.
+	for _, g := range append(slices.DeleteFunc(slices.Clone(r.Groups), lost), slices.DeleteFunc(slices.Clone(r.Groups), kept)...) {
 		name, lacks := cmp.Or(g.Keyspace, "(kv)"), cmp.Or(g.Lacks, "nothing")
 		if g.ID == wire.MetadataGroup {
 			name = "(catalog)"

@@ -24,7 +24,7 @@ func (t *task) groupRecovery() recovery.Groups {
 			err := new(kvGroups).check(ctx, t.host().Group(id))
 			if wire.CodeOf(err) == wire.CodeBadRequest {
 				return &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: "its state machine is the program's own, which cannot be " +
-					"recovered in place: stop the nodes, and rebuild the cluster from their directories with `flotilla cluster restore`"}
+					"recovered in place: stop the nodes, and rebuild the cluster from their directories with salvage.Save in that program"}
 			}
 			return err
 		},

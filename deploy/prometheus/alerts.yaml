@@ -16,7 +16,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Groups at this node know no leader. Bring back their quorum.
+          summary: Groups at this node know no leader. Start the nodes that are down, or if they are gone for good, run flotilla cluster recover.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#group_leaderless
       - alert: FlotillaReplicasShort
         expr: max without (instance) (flotilla_short_groups) > 0

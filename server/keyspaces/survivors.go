@@ -85,7 +85,7 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 		if len(best) == 0 {
 			return exportHandle{}, &wire.Error{
 				Code: wire.CodeConflict, Group: id,
-				Detail: "no replica is in service at a node in reach: bring it back from the backup with flotilla keyspace restore, or see flotilla offline save",
+				Detail: "no replica is in service at a node in reach: flotilla status names the cause, and the command that brings the keyspace back",
 			}
 		}
 		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {

@@ -58,7 +58,7 @@ func TestStaleExportComesFromTheMostAdvancedSurvivor(t *testing.T) {
 		"its epoch has just changed":    {replies{wire.CodeStaleEpoch, 9}, replies{9}, 5, "9 from node 1"},
 		"a node stays in another epoch": {replies{wire.CodeStaleEpoch}, nil, 5, "5 from node 2"},
 		"a node is down or too old":     {replies{unreachable}, nil, 5, "5 from node 2"},
-		"the last replica is removed":   {replies{9, gone}, replies{gone}, unreachable, "offline save"},
+		"the last replica is removed":   {replies{9, gone}, replies{gone}, unreachable, "flotilla status names the cause"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {

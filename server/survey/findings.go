@@ -12,7 +12,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
-	"flotilla/internal/cluster/voters"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -69,6 +68,7 @@ func (m *merger) evaluate() {
 	m.checkNodes()
 	m.checkReplicas()
 	nameOf := m.view.Names()
+	m.adviseRecovery(nameOf)
 	m.checkCatalog()
 	m.checkRemovals(nameOf)
 	m.checkMajorities(nameOf)
@@ -121,122 +121,7 @@ func (m *merger) add(f protocol.Finding) {
 	}
 }
 
-// absent returns the nodes that are down or removed.
-func (m *merger) absent() (absent []wire.NodeID) {
-	for _, n := range m.view.Nodes {
-		if !n.Reached || n.State == "removed" {
-			absent = append(absent, n.ID)
-		}
-	}
-	return absent
-}
-
-// The remedies for a keyspace whose quorum is gone permanently. A surviving replica comes first, because that needs no backup.
-const (
-	restoreKeyspace = "use `flotilla keyspace export NAME FILE --stale`, then `flotilla keyspace restore NAME --from FILE`; " +
-		"or from the backup, `flotilla keyspace restore NAME`"
-	deleteReplaced = "no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; " +
-		"once you have checked the data there, use `flotilla keyspace delete NAME --unsafe-force`"
-)
-
-// withName fills in the NAME of a next step that is for a single keyspace.
-func withName(next string, keyspaces []string) string {
-	if len(keyspaces) != 1 || keyspaces[0] == "" {
-		return next
-	}
-	return strings.ReplaceAll(next, "NAME", keyspaces[0])
-}
-
-// leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
-func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
-	var metadata, keyspace, other, removed, unexplained bool
-	var replaced []string
-	absent := m.absent()
-	for _, g := range m.view.Groups {
-		switch {
-		case g.State != protocol.GroupLeaderless:
-		case quorumWithout(&g, absent):
-			unexplained = true
-		case isReplaced(nameOf(g.ID), g.ID):
-			replaced = append(replaced, nameOf(g.ID))
-		case MajorityRemoved(m.view, &g): // checkRemovals names the remedy
-			removed = true
-		case g.ID == wire.MetadataGroup:
-			metadata = true
-		case g.Kind != catalog.KeyspaceKind:
-			other = true
-		default:
-			keyspace = true
-		}
-	}
-	const ifGone = "start the nodes that are down, which loses nothing; if they are gone for good, "
-	switch {
-	case metadata:
-		return ifGone + "recover group 0 first"
-	case keyspace:
-		return ifGone + "make sure that they are off, and for each keyspace " + restoreKeyspace
-	case other:
-		return ifGone + "use `flotilla member remove ID --unsafe-force`, then for groups of kv `flotilla group recover`"
-	case removed:
-		return "waiting does not help where removed nodes had the quorum: take the steps given for those groups above"
-	case len(replaced) > 0 && !unexplained:
-		return withName(deleteReplaced, replaced)
-	}
-	return "a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes"
-}
-
-// checkCatalog names the remedy if the nodes that are down leave group 0 without a majority.
-func (m *merger) checkCatalog() {
-	absent := m.absent()
-	for _, g := range m.view.Groups {
-		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
-				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS`")
-		}
-	}
-}
-
-// checkRemovals names the remedy for each data group whose majority was removed.
-func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
-	byNext := map[string][]wire.GroupID{}
-	for _, g := range m.view.Groups {
-		var next string
-		switch {
-		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
-			continue
-		case g.Kind != catalog.KeyspaceKind:
-			next = "for groups of kv, use `flotilla group recover`"
-		case isReplaced(nameOf(g.ID), g.ID):
-			next = deleteReplaced
-		default:
-			next = restoreKeyspace
-		}
-		byNext[next] = append(byNext[next], g.ID)
-	}
-	for _, next := range slices.Sorted(maps.Keys(byNext)) {
-		var names []string
-		for _, id := range byNext[next] {
-			names = append(names, nameOf(id))
-		}
-		m.addFinding(findings.MajorityRemoved, "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
-	}
-}
-
-// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait gives it a quorum again.
-func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
-	var removed []wire.NodeID
-	for _, n := range st.Nodes {
-		if n.State == "removed" {
-			removed = append(removed, n.ID)
-		}
-	}
-	return len(g.Voters) > 0 && !quorumWithout(g, removed)
-}
-
-// isReplaced reports whether a keyspace has the name that a restore gives to the one it replaces.
-func isReplaced(name string, id wire.GroupID) bool {
-	return strings.HasSuffix(name, fmt.Sprint("-replaced-", id))
-}
+const startOrRemove = "start what has stopped; remove a node that is gone for good with `flotilla member remove`"
 
 func (m *merger) checkNodes() {
 	var refused *pki.Error
@@ -266,7 +151,7 @@ func (m *merger) checkNodes() {
 		}
 	}
 	if len(down) > 0 {
-		next := "start what has stopped; remove a node that is gone for good with `flotilla member remove`"
+		next := startOrRemove
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
 			next = "start what has stopped; if all nodes run, this one is cut off, so ask another"
 		}
@@ -339,7 +224,7 @@ func (m *merger) checkReplicas() {
 // Waiting repairs such a group only if enough of them are getting the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	var lost, repairing []wire.GroupID
-	var replaced []string
+	var names, replaced []string
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
@@ -352,13 +237,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			repairing = append(repairing, g.ID)
 			continue
 		}
-		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
+		lost, names = append(lost, g.ID), append(names, nameOf(g.ID))
+		onlyKeyspaces = onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 	}
 	if len(repairing) > 0 {
 		m.addFinding(findings.MajorityOutOfService, "a majority is out of service and is being mended in "+Names("group", repairing),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
-	const remedy = "stop all nodes and use `flotilla offline save`"
 	var next string
 	switch {
 	case len(lost) == 0:
@@ -366,18 +251,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	case len(replaced) == len(lost):
 		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " + replaced[0] + "`"
 	case onlyKeyspaces: // the other tenants need not be stopped
-		next = "one sound replica can mend damaged files: start their nodes that are down, mend what the nodes log and restart them, " +
-			"and wait for transfers; if that mends nothing, use `flotilla keyspace restore`; without a backup, delete the keyspace, " +
-			"or to save what its files still hold, " + remedy
+		next = withName("one sound replica can repair damaged files: start their nodes that are down, fix what the nodes log and restart them, "+
+			"and wait for transfers; if that repairs nothing, run `flotilla keyspace restore NAME`, which needs a backup or a saved file", names)
 	default:
-		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + remedy
+		next = "if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " +
+			"stop all nodes, and give their data directories to `flotilla cluster restore`"
 	}
 	m.addFinding(findings.MajorityOutOfService, "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
-}
-
-// quorumWithout reports whether g would have a quorum if only the voters in out did not work.
-func quorumWithout(g *protocol.GroupStatus, out []wire.NodeID) bool {
-	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return voters.Facts{OutOfService: slices.Contains(out, id)} }).HasQuorum()
 }
 
 // votersOutOfService returns the voters of g that are out of service on a node that works. notFetching are those of them that are not getting

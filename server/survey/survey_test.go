@@ -9,7 +9,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -69,37 +68,6 @@ func (w testCluster) mergeAt(self wire.NodeID) *protocol.Status {
 		}
 	}
 	return Merge(w[self], others, silent)
-}
-
-func TestRemovedMajorityPointsToItsRemedy(t *testing.T) {
-	for name, want := range map[string]string{"": "group recover", "a": "keyspace restore", "a-replaced-7": "keyspace delete a-replaced-7"} {
-		g := protocol.GroupStatus{ID: 7, State: protocol.GroupLeaderless, Voters: []wire.NodeID{1, 2, 3}}
-		if name != "" {
-			g.Kind = catalog.KeyspaceKind
-		}
-		m := merger{view: &protocol.Status{Groups: []protocol.GroupStatus{g}}}
-		for i, id := range g.Voters[:2] {
-			m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: id, State: "removed"})
-			m.checkRemovals(func(wire.GroupID) string { return name })
-			if found := m.view.Findings; len(found) != i || i == 1 && !strings.Contains(found[0].Next, want) {
-				t.Errorf("%q with %d removed voters: %+v", name, i+1, found)
-			}
-		}
-		if next := m.leaderlessAdvice(func(wire.GroupID) string { return name }); strings.Contains(next, "no tenant is affected") != isReplaced(name, 7) {
-			t.Errorf("%q without a leader: %s", name, next)
-		}
-	}
-}
-
-func TestLostCatalogPointsToItsRecovery(t *testing.T) {
-	w := healthy(1)
-	for _, id := range []wire.NodeID{5, 4, 3} {
-		w.stop(id)
-		points := slices.ContainsFunc(w.mergeAt(1).Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
-		if points != (id == 3) {
-			t.Errorf("with %d of five nodes, a finding names the command: %t", len(w), points)
-		}
-	}
 }
 
 func TestMerge(t *testing.T) {

@@ -91,7 +91,7 @@ var examples = map[string][]string{
 	"cluster get":     {"flotilla cluster get", "flotilla cluster get replication"},
 	"cluster set":     {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
 	"cluster confirm": {"flotilla cluster confirm"},
-	"cluster recover": {"flotilla cluster recover --gone 1,2,3 --dry-run", "flotilla cluster recover --gone 1,2,3"},
+	"cluster recover": {"flotilla cluster recover --gone 2,3 --dry-run", "flotilla cluster recover --gone 2,3"},
 	"cluster restore": {
 		"flotilla cluster restore --from s3://backups/prod --dry-run",
 		"flotilla cluster restore --from /mnt/backups --config /etc/flotilla/flotilla.yaml",

@@ -75,7 +75,8 @@ func Command(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(backupVerify),
 			},
 			{
-				Name: "assemble", ArgsUsage: "FILE", Usage: "write the state of the whole cluster to a FILE for 'flotilla snapshot restore'",
+				Name: "assemble", ArgsUsage: "FILE",
+				Usage: "write the state of the whole cluster to a FILE; after a disaster, use 'cluster restore', which reads the backup itself",
 				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there"),
 					cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
 				Action: sh.Action(backupAssemble),

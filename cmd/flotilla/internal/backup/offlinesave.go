@@ -26,7 +26,8 @@ import (
 
 func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "save", ArgsUsage: "FILE", Usage: "make a FILE for 'snapshot restore' from the data directories that are left, and say what may be missing",
+		Name: "save", ArgsUsage: "FILE",
+		Usage: "save what data directories hold to a FILE, and say what may be missing; after a disaster, use 'cluster restore', which reads them itself",
 		Flags: []cli.Flag{
 			cmdline.Text("data", "", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
 			cmdline.Toggle("accept-loss", "save although acknowledged writes may be missing"),

@@ -136,7 +136,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		}
 		r, err := openOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
-			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+survivorRestoreHint(x.name))
+			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+recoverHint)
 		}
 		if err != nil {
 			return err
@@ -151,10 +151,8 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 	return x.newest.Only && x.newest.Life == r.Life()
 }
 
-// survivorRestoreHint returns the commands that bring a keyspace back from a replica that is left.
-func survivorRestoreHint(name string) string {
-	return fmt.Sprintf("run 'flotilla keyspace export %s FILE --stale', then 'flotilla keyspace restore %[1]s --from FILE'", name)
-}
+// recoverHint names the command that brings a keyspace back from a replica that is left.
+const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
 // survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. That happens if
 // its node cannot reach the bucket.
@@ -162,8 +160,8 @@ func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) [
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil
 	}
-	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s "+
-		"(once this restore is done, export %s-replaced-%d instead)", saved, live.Revision, survivorRestoreHint(live.Name), live.Name, live.Group)}
+	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s instead "+
+		"(once this restore is done, that replica is in %s-replaced-%d)", saved, live.Revision, recoverHint, live.Name, live.Group)}
 }
 
 // fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.

@@ -32,7 +32,7 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 				Flags: []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.Printing(snapshotInspect)),
 			}, {
 				Name: "restore", ArgsUsage: "FILE",
-				Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
+				Usage: "make one node's data directory of a saved FILE, with the same FILE and --initial-cluster at each node; after a disaster, use 'cluster restore'",
 				Flags: []cli.Flag{
 					cmdline.Text("data", "", "`DIR` to make; only its tls may be there already"),
 					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),

@@ -22,7 +22,8 @@ import (
 
 func groupRecoverCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "recover", ArgsUsage: "[GROUP]", Usage: "bring back the groups of kv whose quorum was removed, from the replicas that are left",
+		Name: "recover", ArgsUsage: "[GROUP]",
+		Usage:  "bring back only the groups of kv whose quorum was removed; after a disaster, use 'cluster recover', which includes them",
 		Flags:  recoveryFlags(cmdline.Toggle("accept-empty", "replace a group that has no replica left by an empty one")),
 		Action: sh.Action(groupRecover),
 	}
@@ -57,7 +58,7 @@ func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		case dryRun, len(l.Costs) == 0:
 		case len(empty) > 0 && !acceptEmpty:
 			return exit.New(exit.Refused, errors.New("nothing was changed: no replica is left of "+survey.Names("group", empty)),
-				"if you need those keys, first save them with 'flotilla backup assemble'; to go on without them, add --accept-empty")
+				"'flotilla cluster recover' takes those keys from the backup, if it has them; to go on without them, add --accept-empty")
 		default:
 			if err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) }); err != nil {
 				return err

@@ -39,7 +39,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 					"although groups are left with fewer replicas than wanted"), shell.YesFlag(), wait),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.Bind(memberRemove),
 				cmdline.Toggle("unsafe-force",
-					"at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost"),
+					"at once: groups that lose their quorum by it stay unavailable, and what only this node had is lost. After a disaster, use 'cluster recover'"),
 				cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				memberAddress(sh, (*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),

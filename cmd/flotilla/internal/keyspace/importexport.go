@@ -74,7 +74,7 @@ func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if !stale {
 				revision, err := c.ExportKeyspace(c.BaseCtx, name, io.MultiWriter(w, got))
 				if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
-					e.Hint += "; if the keyspace has lost its majority, --stale exports what is left"
+					e.Hint += "; if the keyspace has lost its quorum for good, 'flotilla cluster recover' brings it back"
 				}
 				return revision, err
 			}

@@ -57,7 +57,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			{
 				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("force", "replace FILE if it is there"),
-					cmdline.Toggle("stale", "without a quorum, take the most advanced replica in reach; it may lack acknowledged writes")),
+					cmdline.Toggle("stale", "without a quorum, take the most advanced replica in reach; it may lack acknowledged writes. To bring the keyspace back, use 'cluster recover'")),
 				Action: shell.FileAction(sh.Bind(keyspaceExport)),
 			},
 			{

@@ -215,8 +215,8 @@ func leaderAdvice(k protocol.KeyspaceStatus) string {
 		return "A restore has replaced this keyspace, and clients use the restored one. Once you have checked the data there:\n" +
 			"  flotilla keyspace delete " + k.Name + " --unsafe-force"
 	}
-	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause.\n" +
-		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla explain lost quorum"
+	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause and the nodes.\n" +
+		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla cluster recover --gone IDS"
 }
 
 // stateText does not call a full keyspace ok, as its Raft group is.

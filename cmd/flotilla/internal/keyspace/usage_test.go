@@ -16,7 +16,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		"full (alarm NOSPACE)": facts,
 		"compacts every 5m":    facts,
 		"012345..cdef":         clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
-		"explain lost quorum":  leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
+		"cluster recover":      leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
 		"delete a-replaced-7":  leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
 	} {
 		if !strings.Contains(got, want) {

@@ -1,0 +1,173 @@
+package survey
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/cluster/voters"
+	"flotilla/raft/wire"
+)
+
+// This file has the advice on a lost quorum. All findings that it causes name the same command, with the same nodes.
+
+const deleteReplaced = "no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; " +
+	"once you have checked the data there, use `flotilla keyspace delete NAME --unsafe-force`"
+
+// maxGoneBytes bounds the ids in a command, so that its advice fits protocol.MaxTextBytes.
+const maxGoneBytes = 256
+
+// absent returns the nodes that are down or removed.
+func (m *merger) absent() (absent []wire.NodeID) {
+	for _, n := range m.view.Nodes {
+		if !n.Reached || n.State == "removed" {
+			absent = append(absent, n.ID)
+		}
+	}
+	return absent
+}
+
+// recoverCommand returns the command that goes on without the absent nodes. It names every member that is down, because the command
+// refuses while one is silent. A node that was removed or has never started is named only if it still has a vote.
+func (m *merger) recoverCommand() string {
+	var gone []string
+	for _, n := range m.view.Nodes {
+		if n.Reached && n.State != "removed" {
+			continue
+		}
+		votes := func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
+		if n.State != "removed" && n.State != "listed" || slices.ContainsFunc(m.view.Groups, votes) {
+			gone = append(gone, fmt.Sprint(n.ID))
+		}
+	}
+	ids := strings.Join(gone, ",")
+	if len(ids) > maxGoneBytes { // a part of the list would be refused
+		ids = "IDS"
+	}
+	return "`flotilla cluster recover --gone " + ids + "`"
+}
+
+func (m *merger) startOrRecover() string {
+	return "start the nodes that are down, which loses nothing; if they are gone for good, make sure that they are off, and run " + m.recoverCommand()
+}
+
+// needsRecovery reports whether absent nodes have the quorum of a group that is still in use.
+func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
+	absent := m.absent()
+	return slices.ContainsFunc(m.view.Groups, func(g protocol.GroupStatus) bool {
+		return g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) && !isReplaced(nameOf(g.ID), g.ID)
+	})
+}
+
+// adviseRecovery replaces the advice to remove the nodes that are down. A removal is refused while a group needs them for its quorum.
+func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
+	if !m.needsRecovery(nameOf) {
+		return
+	}
+	for i := range m.view.Findings {
+		if f := &m.view.Findings[i]; f.Code == findings.ReplacementHeld.Code || f.Code == findings.NodeDown.Code && f.Next == startOrRemove {
+			f.Next = m.startOrRecover()
+		}
+	}
+}
+
+// withName fills in the NAME of a next step that is for a single keyspace.
+func withName(next string, keyspaces []string) string {
+	if len(keyspaces) != 1 || keyspaces[0] == "" {
+		return next
+	}
+	return strings.ReplaceAll(next, "NAME", keyspaces[0])
+}
+
+// leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
+func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
+	var down, removed, unexplained bool
+	var replaced []string
+	absent := m.absent()
+	for _, g := range m.view.Groups {
+		switch {
+		case g.State != protocol.GroupLeaderless:
+		case quorumWithout(&g, absent):
+			unexplained = true
+		case isReplaced(nameOf(g.ID), g.ID):
+			replaced = append(replaced, nameOf(g.ID))
+		case MajorityRemoved(m.view, &g):
+			removed = true
+		default:
+			down = true
+		}
+	}
+	switch {
+	case down:
+		return m.startOrRecover()
+	case removed:
+		return m.recoverRemoved()
+	case len(replaced) > 0 && !unexplained:
+		return withName(deleteReplaced, replaced)
+	}
+	return "a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes"
+}
+
+func (m *merger) recoverRemoved() string {
+	advice := "waiting does not help: make sure that the removed nodes are off, and run " + m.recoverCommand()
+	if slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool { return !n.Reached && n.State != "removed" && n.State != "listed" }) {
+		advice += "; first start the other nodes that are down if you can, and leave those out"
+	}
+	return advice
+}
+
+// checkCatalog names the remedy if the nodes that are down leave group 0 without a majority.
+func (m *merger) checkCatalog() {
+	absent := m.absent()
+	for _, g := range m.view.Groups {
+		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
+			m.addFinding(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
+				m.startOrRecover())
+		}
+	}
+}
+
+// checkRemovals names the remedy for the data groups whose majority was removed.
+func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
+	var inUse, replaced []wire.GroupID
+	var names []string
+	for _, g := range m.view.Groups {
+		switch {
+		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
+		case isReplaced(nameOf(g.ID), g.ID):
+			replaced, names = append(replaced, g.ID), append(names, nameOf(g.ID))
+		default:
+			inUse = append(inUse, g.ID)
+		}
+	}
+	const text = "removed nodes had the majority of "
+	if len(inUse) > 0 {
+		m.addFinding(findings.MajorityRemoved, text+Names("group", inUse), m.recoverRemoved())
+	}
+	if len(replaced) > 0 {
+		m.addFinding(findings.MajorityRemoved, text+Names("group", replaced), withName(deleteReplaced, names))
+	}
+}
+
+// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait gives it a quorum again.
+func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
+	var removed []wire.NodeID
+	for _, n := range st.Nodes {
+		if n.State == "removed" {
+			removed = append(removed, n.ID)
+		}
+	}
+	return len(g.Voters) > 0 && !quorumWithout(g, removed)
+}
+
+// isReplaced reports whether a keyspace has the name that a restore gives to the one it replaces.
+func isReplaced(name string, id wire.GroupID) bool {
+	return strings.HasSuffix(name, fmt.Sprint("-replaced-", id))
+}
+
+// quorumWithout reports whether g would have a quorum if only the voters in out did not work.
+func quorumWithout(g *protocol.GroupStatus, out []wire.NodeID) bool {
+	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return voters.Facts{OutOfService: slices.Contains(out, id)} }).HasQuorum()
+}

@@ -1,0 +1,105 @@
+package survey
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
+	"flotilla/raft/wire"
+)
+
+// situation is what has happened to the cluster of healthy, whose group 1 is on nodes 1 to 3.
+type situation struct {
+	// keyspace is the name of group 1, which is otherwise one of kv.
+	keyspace                       string
+	down, removed, listed, damaged []wire.NodeID
+}
+
+func (s situation) findings() []protocol.Finding {
+	w := healthy(1)
+	for at, r := range w {
+		if s.keyspace != "" {
+			w.group(at).Kind, r.Keyspaces = catalog.KeyspaceKind, []protocol.KeyspaceStatus{{Name: s.keyspace, Group: 1}}
+		}
+		if len(s.down) > 1 {
+			r.Findings = append(r.Findings, emit.Finding(findings.ReplacementHeld, "down together with others", "use `flotilla member remove`"))
+		}
+		for _, id := range s.listed {
+			r.Nodes = append(r.Nodes, protocol.NodeStatus{ID: id, State: "listed"})
+		}
+	}
+	for _, id := range s.damaged {
+		w.setUnhealthy(id, id, protocol.ReplicaOutOfService)
+	}
+	for _, id := range slices.Concat(s.down, s.removed) {
+		w.stop(id)
+	}
+	for _, r := range w {
+		for _, id := range s.removed {
+			r.Nodes[id-1].State = "removed"
+			r.Groups[0].Voters = slices.DeleteFunc(slices.Clone(r.Groups[0].Voters), func(n wire.NodeID) bool { return n == id })
+		}
+	}
+	return slices.DeleteFunc(w.mergeAt(4).Findings, func(f protocol.Finding) bool { return f.Code == findings.NodeListed.Code })
+}
+
+func TestStatusNamesOneCommand(t *testing.T) {
+	type nodes = []wire.NodeID
+	command := regexp.MustCompile("`flotilla ([^`]*)`")
+	for name, c := range map[string]struct {
+		situation
+		// want is all that the findings advise, and code is the first finding.
+		code, want string
+	}{
+		"every quorum is kept":           {situation{keyspace: "a", down: nodes{3, 5}}, "node_down", "member remove"},
+		"a keyspace has no quorum":       {situation{keyspace: "a", down: nodes{2, 3}}, "group_leaderless", "cluster recover --gone 2,3"},
+		"a group of kv has none":         {situation{down: nodes{2, 3}}, "group_leaderless", "cluster recover --gone 2,3"},
+		"group 0 has none either":        {situation{keyspace: "a", down: nodes{2, 3, 5}}, "catalog_without_majority", "cluster recover --gone 2,3,5"},
+		"no replica is left":             {situation{keyspace: "a", down: nodes{1, 2, 3}}, "catalog_without_majority", "cluster recover --gone 1,2,3"},
+		"a node has yet to join":         {situation{down: nodes{2, 3}, listed: nodes{7}}, "group_leaderless", "cluster recover --gone 2,3"},
+		"one of two is removed by force": {situation{keyspace: "a", down: nodes{2}, removed: nodes{3}}, "group_leaderless", "cluster recover --gone 2,3"},
+		"both are removed by force":      {situation{keyspace: "a", removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
+		"likewise for kv":                {situation{removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
+		"and another is down":            {situation{down: nodes{5}, removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3,5"},
+		"a restore has replaced it":      {situation{keyspace: "a-replaced-1", removed: nodes{2, 3}}, "majority_removed", "keyspace delete a-replaced-1 --unsafe-force"},
+		"a keyspace is damaged":          {situation{keyspace: "a", damaged: nodes{2, 3}}, "majority_out_of_service", "keyspace restore a"},
+		"a group of kv is damaged":       {situation{damaged: nodes{2, 3}}, "majority_out_of_service", "cluster restore"},
+	} {
+		found := c.findings()
+		var advised []string
+		for _, f := range found {
+			if len(f.Next) > protocol.MaxTextBytes {
+				t.Errorf("%s: the advice of %s is too long", name, f.Code)
+			}
+			for _, m := range command.FindAllStringSubmatch(f.Next, -1) {
+				advised = append(advised, m[1])
+			}
+		}
+		if advised = slices.Compact(advised); !slices.Equal(advised, []string{c.want}) || found[0].Code != c.code || !strings.Contains(found[0].Next, c.want) {
+			t.Errorf("%s: status advises %q in %+v", name, advised, found)
+		}
+	}
+}
+
+func TestReplacedKeyspaceNeedsNoRecovery(t *testing.T) {
+	found := situation{keyspace: "a-replaced-1", down: []wire.NodeID{2, 3}}.findings()
+	advisesRecovery := slices.ContainsFunc(found, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
+	if advisesRecovery || !strings.Contains(found[0].Next, "keyspace delete a-replaced-1") {
+		t.Errorf("the findings are %+v", found)
+	}
+}
+
+func TestAdviceFitsWithManyLostNodes(t *testing.T) {
+	m := merger{view: &protocol.Status{}}
+	for id := range wire.NodeID(protocol.MaxNodes) {
+		m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: wire.MaxNodeID - id, State: "down"})
+		if a, b := m.startOrRecover(), m.recoverRemoved(); max(len(a), len(b)) > protocol.MaxTextBytes {
+			t.Fatalf("too long:\n%s\n%s", a, b)
+		}
+	}
+}

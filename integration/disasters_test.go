@@ -13,7 +13,7 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// TestDisasters follows docs/backup.md through two total losses in a row, with the same settings, CA and bucket. The bucket then
+// TestDisasters follows docs/disasters.md through two total losses in a row, with the same settings, CA and bucket. The bucket then
 // has three lives of the cluster, and moments of all three must restore exactly: keys, values and their revisions.
 func TestDisasters(t *testing.T) {
 	for name, restore := range map[string]func(*disasters){"cluster": (*disasters).restoreCluster, "tenants": (*disasters).restoreTenants} {

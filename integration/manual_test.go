@@ -19,7 +19,8 @@ import (
 var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 
 // The guide is run as a reader would run it: each page from top to bottom, in a shell, against real nodes. Pages other than firstPages
-// begin with the cluster that docs/install.md leaves. The first line of a block says how it is run:
+// begin with the cluster that docs/install.md leaves. docs/disasters.md needs a backup, so docs/backup.md is run as its beginning.
+// The first line of a block says how it is run:
 //
 //	sh                         each command runs once, and must succeed
 //	console                    the same for each line that begins with "$ ", whose output must have the lines below it (see shows)
@@ -43,7 +44,7 @@ func TestManual(t *testing.T) {
 			switch {
 			case first && len(blocks) == 0:
 				t.Fatal("the page has no commands")
-			case !slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
+			case page == "docs/backup.md", !slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
 				return
 			}
 			t.Parallel()
@@ -54,6 +55,8 @@ func TestManual(t *testing.T) {
 			switch page {
 			case "docs/migrate-from-etcd.md", "docs/migrate-offline.md":
 				r.migrate(blocks)
+			case "docs/disasters.md":
+				r.runBlocks(slices.Concat(blocksToRun(t, "docs/backup.md", readSource(t, "docs/backup.md")), blocks))
 			case "docs/standby.md":
 				r.failOver(blocks)
 			default:

@@ -58,7 +58,7 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 
 func TestSectionIsReadableInATerminal(t *testing.T) {
 	text := Find("lost quorum")[0].Text
-	for part, want := range map[string]bool{"--stale": true, "(docs/reference/recovery.md#": true, "](": false, "<!--": false, "```": false, "debug bundle": false} {
+	for part, want := range map[string]bool{"cluster recover --gone": true, "(docs/disasters.md#": true, "](": false, "<!--": false, "```": false, "debug bundle": false} {
 		if strings.Contains(text, part) != want {
 			t.Errorf("want %q to be there: %t\n%s", part, want, text)
 		}

@@ -38,7 +38,7 @@ var formats = []struct {
 	{0, "\xfd7zXZ", "compressed with xz: unpack it first"},
 	{0, "BZh", "compressed with bzip2: unpack it first"},
 	{0, "SQLite format", "an SQLite database, not a snapshot of etcd"},
-	{0, "FLTA", "a backup of a flotilla cluster: use flotilla snapshot restore"},
+	{0, "FLTA", "a backup of a flotilla cluster: use flotilla keyspace restore --from, or flotilla cluster restore"},
 	{0, "FLTS", "a snapshot of a flotilla group, not of etcd"},
 }
 

@@ -143,7 +143,7 @@ func TestABadFileIsNamed(t *testing.T) {
 	}{
 		{nil, "empty"},
 		{[]byte("x"), "no snapshot"},
-		{[]byte("FLTA...."), "snapshot restore"},
+		{[]byte("FLTA...."), "keyspace restore --from"},
 		{file[:100], "cut short"},
 		{file[:3*4096], "cut short"},
 		{file[:len(file)-1], "cut short"},

@@ -22,7 +22,7 @@ import (
 	"flotilla/server/etcd"
 )
 
-// This file has the clients of TestClientsKeepTheirKeyspaceAndRights. They know nothing of its model.
+// This file has the clients of TestCrossings and TestClientsKeepTheirKeyspaceAndRights. They know nothing of the model.
 
 // nameKey holds the name of its keyspace, and the user app may read it.
 const nameKey = "app/name"

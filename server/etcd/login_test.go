@@ -48,11 +48,17 @@ func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user str
 // enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
 func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
 	t.Helper()
-	ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, keyspace))
+	enableAuthAt(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
+}
+
+// enableAuthAt is enableAuth at any node, with a connection to the keyspace.
+func enableAuthAt(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, conn *grpc.ClientConn, users ...string) {
+	t.Helper()
+	ctx, auth := t.Context(), pb.NewAuthClient(conn)
 	eventuallyEquals(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
 	for _, user := range append(users, "root") {
 		mustValue(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
-		addUser(t, c.Node(1), c.Create(keyspace), user)
+		addUser(t, n, keyspace, user)
 		mustValue(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
 			Name: user, Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(user + "/"), RangeEnd: []byte(user + "0")},
 		}))

@@ -23,6 +23,15 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "lagging-survivor-preferred", Breaks: "a recovery knows that the backup has more, and takes the survivor",
+		Killer: "server/etcd TestCrossings",
+		Edits: []Edit{{
+			"internal/cluster/recovery/groupplan.go",
+			`(p.Backup.Ahead || covered)`,
+			`(p.Backup.Ahead && (!FAULT || p.Source == wire.NoNode) || covered)`,
+		}},
+	},
+	{
 		Name: "stale-replica-shipped", Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",
 		Edits: []Edit{{

@@ -1,0 +1,233 @@
+//go:build integration
+
+package etcd_test
+
+// TestCrossings draws administrative operations, faults and recoveries in any order, and holds the cluster against a model after each.
+// TestClientsKeepTheirKeyspaceAndRights runs the same model with the steps about rights alone, and tries every client after each.
+//
+//	crossings_test.go         the tests, and how steps are drawn
+//	crossingsmodel_test.go    the model, and the ways to the cluster
+//	crossingschecks_test.go   what must hold after each step
+//	crossingsrights_test.go   the clients, and what each may do
+//	crossingspages_test.go    the same for metrics and the browser of keys
+//	crossingstenants_test.go  steps: keyspaces, rights, settings, the backup and links
+//	crossingsnodes_test.go    steps: members, groups and faults
+//	crossingsrecover_test.go  steps: recoveries, and what they may lose
+//	crossingsreads_test.go    the operations that change nothing
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
+)
+
+var (
+	firstCrossingSeed = flag.Uint64("crossing-seed", 1, "first seed of TestCrossings and TestClientsKeepTheirKeyspaceAndRights")
+	crossingSeeds     = flag.Uint64("crossing-seeds", 0, "how many seeds they run; 0 means a few, and more with the tag long")
+	crossingLength    = flag.Int("crossing-steps", 12, "how many steps a seed of TestCrossings draws")
+	crossingLog       = flag.Bool("crossing-log", false, "print the steps and the logs of the nodes")
+	rightsRounds      = flag.Int("rights-rounds", 1, "how often a seed of TestClientsKeepTheirKeyspaceAndRights goes through all its steps")
+)
+
+// notDrawn has the reason for each operation that no step carries out.
+var notDrawn = map[*ops.Op]string{
+	ops.JoinToken: "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
+}
+
+// crossingStep is one thing that an operator or a fault does to the cluster.
+type crossingStep struct {
+	name string
+	// ops are the rows of the table that the step carries out.
+	ops []*ops.Op
+	// weight says how likely the step is now, for a keyspace. It is 0 if the step does not apply.
+	weight func(*crossing, *tenant) int
+	// do carries the step out, and changes the model as its documentation promises.
+	do func(*crossing, *tenant)
+}
+
+func crossingSteps() []crossingStep {
+	return slices.Concat(keyspaceSteps, rightsSteps, settingSteps, linkSteps, memberSteps, faultSteps, recoverySteps)
+}
+
+func rows(all ...*ops.Op) []*ops.Op { return all }
+
+// weightIf returns weight if the condition holds, and otherwise 0.
+func weightIf(condition bool, weight int) int {
+	if condition {
+		return weight
+	}
+	return 0
+}
+
+func TestEveryOperationIsInTheCrossings(t *testing.T) {
+	var drawn []*ops.Op
+	for _, s := range crossingSteps() {
+		drawn = append(drawn, s.ops...)
+	}
+	for _, r := range crossingReads {
+		drawn = append(drawn, r.op)
+	}
+	for op := range ops.All() {
+		if is := slices.Contains(drawn, op); is == (notDrawn[op] != "") {
+			t.Errorf("%q: drawn is %t, and the reason not to is %q; give it either a step in TestCrossings or a row in notDrawn", op.Name, is, notDrawn[op])
+		}
+	}
+}
+
+// eachSeed runs the seeds that the flags name, or else the default number of this tier. It returns how many those are.
+func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) uint64 {
+	seeds := *crossingSeeds
+	if seeds == 0 {
+		seeds = map[bool]uint64{true: quick, false: long}[testenv.Quick()]
+	}
+	// Each of these takes a tenth or more off the CPU time of a seed.
+	t.Setenv("GODEBUG", "tlsmlkem=0")
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	for seed := *firstCrossingSeed; seed < *firstCrossingSeed+seeds; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testenv.Bubble(t, func(t *testing.T) { run(t, seed) }) })
+	}
+	return seeds
+}
+
+// A seed fixes what is drawn. The nodes choose their own election timeouts, and some steps apply only to what has a quorum, so a
+// repetition can take another way.
+func TestCrossings(t *testing.T) {
+	taken := map[string]int{}
+	seeds := eachSeed(t, 10, 200, func(t *testing.T, seed uint64) {
+		w := newCrossing(t, seed, false)
+		for range *crossingLength {
+			step, k := w.draw()
+			taken[step.name]++
+			w.take(step, k)
+		}
+		w.windDown()
+	})
+	t.Log("steps taken:", taken)
+	for _, s := range crossingSteps() {
+		if seeds >= 1000 && taken[s.name] == 0 && s.name != "inherit" {
+			t.Errorf("no seed has taken the step %q", s.name)
+		}
+	}
+}
+
+// The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
+// any influence of another keyspace fails the test. Only --move-clients may give a client another name.
+// Odd seeds run at the upgrade level of version 0.3.
+func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
+	eachSeed(t, 1, 5, func(t *testing.T, seed uint64) {
+		w := newCrossing(t, seed, true)
+		deck := slices.Repeat([]string{
+			"create", "delete", "delete", "delete --revoke", "copy", "restore a file", "trust", "trust", "trust", "move clients", "distrust", "open",
+			"close", "suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on", "auth off", "reboot", "inherit", "create",
+		}, *rightsRounds)
+		w.random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
+		for waiting := 0; waiting < len(deck); waiting++ { // a step that applies to no keyspace waits until it does
+			if w.takeIfApplies(deck[waiting]) {
+				deck, waiting = slices.Delete(deck, waiting, waiting+1), -1
+			}
+		}
+	})
+}
+
+// candidates returns the keyspaces that a step applies to, and its weight.
+func (w *crossing) candidates(s crossingStep) (all []*tenant, weight int) {
+	for _, k := range w.tenants {
+		if n := s.weight(w, k); n > 0 {
+			all, weight = append(all, k), max(weight, n)
+		}
+	}
+	return all, weight
+}
+
+func (w *crossing) draw() (crossingStep, *tenant) {
+	var pool []crossingStep
+	for _, s := range crossingSteps() {
+		_, weight := w.candidates(s)
+		pool = append(pool, slices.Repeat([]crossingStep{s}, weight)...)
+	}
+	step := oneOf(w, pool...)
+	all, _ := w.candidates(step)
+	return step, oneOf(w, all...)
+}
+
+func (w *crossing) takeIfApplies(name string) bool {
+	steps := crossingSteps()
+	step := steps[slices.IndexFunc(steps, func(s crossingStep) bool { return s.name == name })]
+	all, _ := w.candidates(step)
+	if len(all) > 0 {
+		w.take(step, oneOf(w, all...))
+	}
+	return len(all) > 0
+}
+
+// take carries out a step, and checks the cluster. Each step has random numbers of its own, so one that needs more of them in a
+// repetition does not change the rest.
+func (w *crossing) take(step crossingStep, k *tenant) {
+	w.history = append(w.history, step.name)
+	w.note("")
+	if len(w.history)%2 == 1 {
+		w.addAnyClient()
+	}
+	step.do(w, k)
+	w.check()
+	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
+}
+
+// windDown ends the faults, so that no seed ends with a loss that nothing has looked at.
+func (w *crossing) windDown() {
+	for _, name := range []string{"heal", "bucket returns", "cluster recover"} {
+		if name != "cluster recover" || w.lacksQuorum() {
+			w.takeIfApplies(name)
+		}
+	}
+}
+
+// note adds details to the history of the present step.
+func (w *crossing) note(format string, args ...any) {
+	last := &w.history[len(w.history)-1]
+	if *last = strings.TrimSpace(*last + " " + fmt.Sprintf(format, args...)); *crossingLog {
+		w.t.Logf("STEP %d: %s", len(w.history)-1, *last)
+	}
+}
+
+// must ends the seed if err is not nil, and says how to repeat it.
+func (w *crossing) must(err error) {
+	if w.t.Helper(); err == nil {
+		return
+	}
+	var steps strings.Builder
+	for i, s := range w.history {
+		fmt.Fprintf(&steps, "\n%3d %s", i, s)
+	}
+	test, _, _ := strings.Cut(w.t.Name(), "/")
+	w.t.Fatalf("%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./server/etcd -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-steps %d -crossing-log",
+		err, w.seed, &steps, test, w.seed, *crossingLength)
+}
+
+func (w *crossing) failf(format string, args ...any) {
+	w.t.Helper()
+	w.must(fmt.Errorf(format, args...))
+}
+
+func oneOf[T any](w *crossing, all ...T) T { return all[w.random.IntN(len(all))] }
+
+// someOf returns n of all, sorted as they were.
+func someOf[T any](w *crossing, n int, all []T) (some []T) {
+	for _, i := range slices.Sorted(slices.Values(w.random.Perm(len(all))[:n])) {
+		some = append(some, all[i])
+	}
+	return some
+}
+
+func filtered[T any](all []T, keep func(T) bool) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
+}

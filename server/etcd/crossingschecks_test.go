@@ -1,0 +1,404 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/carry"
+	"flotilla/mvcc/state"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// writeLease is the lease of all writes. So a keyspace that has lost its leases takes no write.
+	writeLease = 7
+	// putTimeout is long for a put that succeeds.
+	putTimeout = time.Second
+	// shipRound is a little more than the time between two packs of a node.
+	shipRound = 5100 * time.Millisecond
+)
+
+// check holds the cluster against the model. It also writes to every keyspace that takes writes.
+func (w *crossing) check() {
+	w.awaitCatalog()
+	if away := w.in(cutOff); len(away) > 0 {
+		id := oneOf(w, away...)
+		w.eventually(time.Second, func() error { return w.checkService(id) })
+	}
+	id := w.anyNode()
+	w.eventually(time.Second, func() error { return w.checkService(id) })
+	if w.checkKV(); w.administrable() {
+		w.checkProperties()
+		w.checkClients()
+		w.checkOneRead()
+	}
+	if !w.rightsOnly {
+		time.Sleep(shipRound)
+		w.eventually(shipRound, w.checkBackup)
+	}
+}
+
+// awaitCatalog waits until the nodes that are up know of every change, if group 0 has a quorum.
+func (w *crossing) awaitCatalog() {
+	for _, id := range w.in(up) {
+		w.eventually(100*time.Millisecond, func() error {
+			if !w.administrable() {
+				return nil
+			}
+			return errOf(w.cluster.Node(id).Host.Admin().Revocations(w.within(crossingElection)))
+		})
+	}
+	time.Sleep(10 * time.Millisecond)
+}
+
+// checkService asks a node for the status, and then writes to each keyspace there. The error says where the two disagree, or that a keyspace
+// with a quorum takes no write. Either may pass, as during an election. What can never be right ends the seed at once.
+func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
+	st, err := w.operatorAt(id).Survey(w.ctx())
+	if err != nil {
+		return fmt.Errorf("node %d gives no status: %w", id, err)
+	}
+	view, isUp := w.cluster.Node(id).Host.View(), w.nodes[id] == up
+	for _, k := range w.tenants {
+		if group, _ := view.Keyspace(k.name); group != k.group && isUp && w.administrable() {
+			w.failf("node %d knows %s as group %d, want %d", id, k.name, group, k.group)
+		} else if group != k.group || !k.exists() {
+			continue
+		}
+		says, state := takesWrites(&st, k.name)
+		due := isUp && w.hasQuorum(k.group) && !view.IsSuspended(k.group)
+		switch err := w.put(id, k); {
+		case says != (err == nil):
+			mayPass = errors.Join(mayPass, fmt.Errorf("node %d calls %s %s, and a put there returns %v", id, k.name, state, err))
+		case err == nil && k.follows:
+			w.failf("%s follows a source, and takes a write at node %d", k.name, id)
+		case err == nil:
+			mayPass = errors.Join(mayPass, w.checkKeys(id, k))
+		case due && k.follows:
+			mayPass = errors.Join(mayPass, w.checkStandby(k))
+		case due:
+			mayPass = errors.Join(mayPass, fmt.Errorf("%s has a quorum, and is %s at node %d: %w", k.name, state, id, err))
+		}
+	}
+	if mayPass != nil {
+		return fmt.Errorf("%w\nfindings: %+v", mayPass, st.Findings)
+	}
+	return nil
+}
+
+// takesWrites reports whether a status says that a keyspace takes writes, and in which words.
+func takesWrites(st *client.Status, name string) (bool, string) {
+	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
+	suspended := slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
+		return f.Code == findings.KeyspaceSuspended.Code && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
+	})
+	switch {
+	case i < 0:
+		return false, "nothing"
+	case suspended:
+		return false, protocol.GroupSuspended
+	case st.Keyspaces[i].Link != nil && st.Keyspaces[i].Link.State != "switched":
+		return false, st.Keyspaces[i].Link.State
+	}
+	state := st.Keyspaces[i].State // the two besides ok say only that some replica is missing or behind
+	return state == protocol.GroupOK || state == protocol.GroupShort || state == protocol.GroupLagging, state
+}
+
+func (w *crossing) nextKey() string {
+	w.writes++
+	return fmt.Sprint(writePrefix, w.writes)
+}
+
+// put writes a new key at a node.
+func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
+	ctx, conn := w.within(putTimeout), w.owner(id, k)
+	if k.labelled == 0 && !k.follows {
+		_, _ = pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: writeLease, TTL: 1e6}) // a copy has it already
+		r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(nameKey), Value: []byte(k.name), Lease: writeLease})
+		if err != nil {
+			return err
+		}
+		k.labelled = r.Header.Revision
+	}
+	key := w.nextKey()
+	r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: writeLease})
+	if k.writes[key] = r.GetHeader().GetRevision(); err == nil {
+		if r.Header.Revision <= k.revision {
+			w.failf("a put to %s gets revision %d at node %d, and a client has seen %d", k.name, r.Header.Revision, id, k.revision)
+		}
+		k.revision = r.Header.Revision
+	}
+	return err
+}
+
+// checkKeys reads the keys of a keyspace that has just taken a write.
+func (w *crossing) checkKeys(id flotilla.NodeID, k *tenant) error {
+	r, err := pb.NewKVClient(w.owner(id, k)).Range(w.within(putTimeout), &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0")})
+	if err != nil {
+		return fmt.Errorf("read %s at node %d: %w", k.name, id, err)
+	}
+	keys := map[string]int64{}
+	for _, kv := range r.Kvs {
+		if string(kv.Key) == string(kv.Value) {
+			keys[string(kv.Key)] = kv.ModRevision
+		}
+	}
+	if err := k.compare(keys, k.revision); err != nil || r.Header.Revision < k.revision {
+		w.failf("%s has revision %d at node %d, after %d: %v", k.name, r.Header.Revision, id, k.revision, err)
+	}
+	maps.Copy(k.writes, keys) // a write that a client has read counts as acknowledged
+	return nil
+}
+
+// compare fails unless keys have every acknowledged write up to a revision, and nothing that was never written or is known to be lost.
+func (c *content) compare(keys map[string]int64, upTo int64) error {
+	var lacks, surplus []string
+	for key, revision := range c.writes {
+		if revision != 0 && revision <= upTo && keys[key] != revision {
+			lacks = append(lacks, fmt.Sprintf("%s@%d", key, revision))
+		}
+	}
+	for key := range keys {
+		if _, written := c.writes[key]; !written {
+			surplus = append(surplus, key)
+		}
+	}
+	if len(lacks)+len(surplus) > 0 {
+		return fmt.Errorf("it lacks the acknowledged writes %v, and has %v too many", slices.Sorted(slices.Values(lacks)), slices.Sorted(slices.Values(surplus)))
+	}
+	return nil
+}
+
+// checkStandby writes to the source, and looks for that at the standby.
+func (w *crossing) checkStandby(k *tenant) error {
+	key := w.nextKey()
+	r, err := pb.NewKVClient(w.source).Put(w.ctx(), &pb.PutRequest{Key: []byte(key), Value: []byte(key)})
+	w.must(err)
+	k.writes[key], k.revision = r.Header.Revision, r.Header.Revision
+	time.Sleep(crossingHeartbeat / 2)
+	if err := k.compare(w.stored(k.group).keys, k.revision); err != nil {
+		return fmt.Errorf("%s does not follow its source: %w", k.name, err)
+	}
+	return nil
+}
+
+func (w *crossing) kvGroup() flotilla.GroupID { return w.view().Routing.Shards[0] }
+
+// checkKV writes a key of kv, and reads all of them.
+func (w *crossing) checkKV() {
+	if w.rightsOnly || !w.administrable() || !w.hasQuorum(w.kvGroup()) {
+		return
+	}
+	key := w.nextKey()
+	w.eventually(time.Second, func() error { return errOf(w.nativeClient().Put(w.ctx(), []byte(key), nil)) })
+	_, r := w.furthest(w.kvGroup())
+	w.kv[key] = math.MaxInt64
+	for key, index := range w.kv {
+		w.kv[key] = min(index, int64(r.Applied))
+	}
+	if got, want := w.kvKeys(), slices.Sorted(maps.Keys(w.kv)); !slices.Equal(got, want) {
+		w.failf("kv has the keys %v, want %v", got, want)
+	}
+}
+
+func (w *crossing) nativeClient() *client.Client {
+	if w.native == nil {
+		w.native = w.cluster.Client()
+	}
+	return w.native
+}
+
+func (w *crossing) kvKeys() (keys []string) {
+	for item, err := range w.nativeClient().Scan(w.ctx(), nil, client.ScanOptions{}) {
+		w.must(err)
+		keys = append(keys, string(item.Key))
+	}
+	return keys
+}
+
+// propertyOf names a property of a keyspace, or of the cluster if keyspace is empty. The name "" stands for all.
+type propertyOf struct{ keyspace, name string }
+
+// seenCatalog is the cluster's properties after a step.
+type seenCatalog struct {
+	index  flotilla.Index
+	groups map[string]flotilla.GroupID
+	values map[propertyOf]string
+	// states are the newest that were seen, since a keyspace without a quorum does not tell its own.
+	states map[flotilla.GroupID]storedState
+	// savedIn is the life of the backup that has had time to save it, if any.
+	savedIn string
+}
+
+// ask allows the step to change these properties of a keyspace, or all if it names none. k is nil for those of the cluster.
+func (w *crossing) ask(k *tenant, names ...string) {
+	keyspace := ""
+	if k != nil {
+		keyspace = k.name
+		w.note("%s", k.name)
+		w.interrupt(func(c *modelClient) bool { return c.keyspace == k.name })
+	}
+	if len(names) == 0 {
+		names = []string{""}
+	}
+	for _, name := range names {
+		w.asked[propertyOf{keyspace, name}] = true
+	}
+}
+
+func (w *crossing) observe() seenCatalog {
+	view := w.view()
+	seen := seenCatalog{index: view.Applied, groups: map[string]flotilla.GroupID{}, values: map[propertyOf]string{}, states: map[flotilla.GroupID]storedState{}}
+	if len(w.catalogs) > 0 {
+		maps.Copy(seen.states, w.catalogs[len(w.catalogs)-1].states)
+	}
+	for name, value := range carry.ClusterValues(view) {
+		seen.values[propertyOf{"", name}] = value
+	}
+	seen.values[propertyOf{"", property.Revocations}] = fmt.Sprint(filtered(view.Revocations(), revokes)) // the clients check the rest
+	for _, k := range filtered(w.tenants, (*tenant).exists) {
+		if seen.groups[k.name] = k.group; w.hasQuorum(k.group) {
+			seen.states[k.group] = w.stored(k.group)
+		}
+		group, _ := view.FindGroup(k.group)
+		s := seen.states[k.group]
+		for name, value := range carry.TenantValues(group, s.head) {
+			seen.values[propertyOf{k.name, name}] = value
+		}
+		seen.values[propertyOf{k.name, usersProperty}] = fmt.Sprint(s.head.Auth.Enabled, s.users)
+	}
+	return seen
+}
+
+// checkProperties fails for a property that has changed although no step has asked for that.
+func (w *crossing) checkProperties() {
+	now := w.observe()
+	for _, k := range filtered(w.tenants, w.works) {
+		if err := k.compareHead(now.states[k.group].head); err != nil {
+			w.failf("%s: %v", k.name, err)
+		}
+	}
+	if len(w.catalogs) > 0 {
+		was := w.catalogs[len(w.catalogs)-1]
+		for _, p := range slices.Concat(slices.Collect(maps.Keys(was.values)), slices.Collect(maps.Keys(now.values))) {
+			if was.values[p] != now.values[p] && !w.asked[p] && !w.asked[propertyOf{p.keyspace, ""}] {
+				w.failf("%s of %s has changed unasked, from %q to %q", p.name, cmp.Or(p.keyspace, "the cluster"), was.values[p], now.values[p])
+			}
+		}
+	}
+	w.catalogs = append(w.catalogs, now)
+	clear(w.asked)
+}
+
+func (c *content) compareHead(h state.Head) error {
+	if h.Auth.Enabled != c.auth || h.Quota != c.quota {
+		return fmt.Errorf("it has Auth %t and the quota %d, want %t and %d", h.Auth.Enabled, h.Quota, c.auth, c.quota)
+	}
+	return nil
+}
+
+// backupRuns reports whether the cluster has a backup that can be reached.
+func (w *crossing) backupRuns() bool { return !w.backup.IsZero() && !w.bucketAway }
+
+func (w *crossing) backupSource() backup.Source {
+	s := backup.Source{Location: bucket.Location{URL: w.bucket}, Life: w.life}
+	if w.identity != "" {
+		s.IdentityFiles = []string{w.identity}
+	}
+	return s
+}
+
+func writerOf(s *backup.State) func(io.Writer) error {
+	return func(to io.Writer) error { return errOf(s.WriteTo(to)) }
+}
+
+// checkBackup restores the newest moment of each keyspace. That must have all writes of one with a quorum, and of any other what it had before.
+func (w *crossing) checkBackup() (mayPass error) {
+	if view := w.view(); w.administrable() {
+		w.backup, w.life = view.Backup(), cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
+	}
+	due := filtered(w.tenants, func(k *tenant) bool { return k.exists() && (w.hasQuorum(k.group) || k.heldIn == w.life) })
+	if !w.backupRuns() || len(due) == 0 && !w.administrable() {
+		return nil
+	}
+	r, err := backup.Open(w.ctx(), w.backupSource())
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for _, k := range due {
+		if err := w.checkNewestMoment(r, k); err != nil {
+			mayPass = errors.Join(mayPass, fmt.Errorf("the newest moment of %s in the backup: %w", k.name, err))
+		}
+	}
+	if mayPass != nil || !w.administrable() {
+		return mayPass
+	}
+	saved, err := r.NewestCatalog(w.ctx())
+	if err != nil {
+		return err
+	}
+	if got, want := w.catalogValues(saved), w.catalogValues(w.view()); !reflect.DeepEqual(got, want) {
+		return fmt.Errorf("the newest catalog in the backup has %v, want %v", got, want)
+	}
+	w.catalogs[len(w.catalogs)-1].savedIn = w.life
+	return nil
+}
+
+// catalogValues returns what a restore takes from a saved catalog.
+func (w *crossing) catalogValues(v *catalog.View) (all []any) {
+	cluster := carry.ClusterValues(v)
+	delete(cluster, levelProperty) // a change of that alone is not saved, and a restore raises it
+	for _, k := range w.tenants {
+		id, _ := v.Keyspace(k.name)
+		if g, _ := v.FindGroup(id); id != 0 {
+			all = append(all, id, carry.TenantValues(g, state.Head{}))
+		}
+	}
+	return append(all, cluster)
+}
+
+func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
+	current, held := w.hasQuorum(k.group), k.heldIn == w.life
+	s, err := r.Restore(w.ctx(), k.name, backup.Moment{})
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	got, err := readStored(writerOf(s))
+	if err != nil || s.Group != k.group {
+		return fmt.Errorf("it is of group %d, want %d (%v)", s.Group, k.group, err)
+	}
+	if err := k.compare(got.keys, k.held); held && err != nil {
+		w.failf("the backup had %s up to revision %d, and now %v", k.name, k.held, err)
+	}
+	if current {
+		if err := errors.Join(k.compare(got.keys, k.revision), k.compareHead(got.head)); err != nil {
+			return err
+		}
+	}
+	if !held || k.heldFrom == 0 {
+		k.heldFrom = s.Revision
+	}
+	k.held, k.heldIn = s.Revision, w.life
+	return nil
+}

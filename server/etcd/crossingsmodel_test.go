@@ -1,0 +1,422 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/probe"
+	"flotilla/mvcc"
+	"flotilla/mvcc/state"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+const (
+	// A long tick makes simulated seconds cheap.
+	crossingHeartbeat = 500 * time.Millisecond
+	crossingElection  = 3 * crossingHeartbeat
+	// crossingPatience bounds each operation, and each wait for something that the model expects.
+	crossingPatience = 2 * time.Minute
+	// standbyName is the keyspace that may follow a source. No client of the model uses it.
+	standbyName = "standby"
+	// writePrefix begins the keys that the model counts.
+	writePrefix = "w/"
+)
+
+var tenantNames = []string{"default", "prod", "staging"}
+
+// tenant is what the model knows of one name.
+type tenant struct {
+	name string
+	// While the name is free, group is 0, content is empty, and former is the group that had it last.
+	group, former flotilla.GroupID
+	*content
+	terms
+	// revision is the highest that a client has seen under this name, since it last got a keyspace that is no successor.
+	revision int64
+	// forgotten says that the name is free, and that host names no longer stand for it.
+	forgotten bool
+	// saved are the terms that a restore from the backup must give back to the free name. It is nil if the model does not know them.
+	saved *terms
+}
+
+// terms are a keyspace's rules of access in the catalog.
+type terms struct {
+	open, suspended bool
+	trusts          [2]bool
+}
+
+func (k *tenant) exists() bool { return k.group != 0 }
+
+// content is what the model knows of the state of one group.
+type content struct {
+	// writes has the revision of each key that was written, or 0 if the write was not acknowledged and has not been seen.
+	writes                  map[string]int64
+	hasUsers, auth, follows bool
+	quota                   int64
+	// changed is the revision at which one of the four fields above last changed.
+	changed int64
+	// labelled is the revision at which the keyspace got its name under nameKey, and the lease of the writes. It is 0 until then.
+	labelled int64
+	// heldFrom and held are the first and the last revision that were restored from the backup's life heldIn, since it last had a gap.
+	heldFrom, held int64
+	heldIn         string
+}
+
+// copied returns the content of a copy.
+func (c *content) copied() *content {
+	return &content{writes: maps.Clone(c.writes), hasUsers: c.hasUsers, auth: c.auth, quota: c.quota}
+}
+
+// storedState is a keyspace's state as a replica or the backup has it.
+type storedState struct {
+	head state.Head
+	// keys has the revision of each key that the model counts.
+	keys map[string]int64
+	// users has all users and roles, encoded.
+	users string
+}
+
+func readStored(write func(io.Writer) error) (s storedState, err error) {
+	var b bytes.Buffer
+	if err := write(&b); err != nil {
+		return s, err
+	}
+	r, err := state.NewReader(&b)
+	if err != nil {
+		return s, err
+	}
+	s.head, s.keys = r.Head(), map[string]int64{}
+	user := func(u state.User) error { s.users += string(u.Append(nil)); return nil }
+	role := func(r state.Role) error { s.users += string(r.Append(nil)); return nil }
+	err = r.Visit(state.Visitor{User: user, Role: role, Record: func(record state.Record) error {
+		var kv mvccpb.KeyValue
+		err := proto.Unmarshal(record.KV, &kv)
+		if strings.HasPrefix(string(kv.Key), writePrefix) && bytes.Equal(kv.Key, kv.Value) {
+			s.keys[string(kv.Key)] = kv.ModRevision
+		}
+		return err
+	}})
+	return s, err
+}
+
+// content returns s as the model's content of a group.
+func (s storedState) content() *content {
+	return &content{writes: s.keys, hasUsers: s.users != "", auth: s.head.Auth.Enabled, quota: s.head.Quota, follows: s.head.Link != ""}
+}
+
+type nodeState int
+
+const (
+	// up nodes run on the operator's side of any partition, and cutOff ones on the other side.
+	up nodeState = iota + 1
+	cutOff
+	// A node that is down can start again. A listed one was added and has never run.
+	down
+	listed
+	// removed nodes are no members any more.
+	removed
+)
+
+// crossing is a cluster and its model.
+type crossing struct {
+	t      *testing.T
+	seed   uint64
+	random *rand.Rand
+	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks of all clients on all ways.
+	rightsOnly bool
+	history    []string
+
+	cluster *etcdtest.Cluster
+	// program is the highest upgrade level that a node knows if it starts now.
+	program level.Level
+	nodes   map[flotilla.NodeID]nodeState
+	ways    map[flotilla.NodeID]*waysToNode
+	heal    func()
+	// native is a client of the whole cluster, for the keys of kv.
+	native *client.Client
+	// source is the cluster that the standby follows, once that exists. switched says that the standby has fenced it.
+	source   *grpc.ClientConn
+	switched bool
+	// shutOut are the nodes that the last recovery has named, and witness is its first survivor.
+	shutOut []flotilla.NodeID
+	witness flotilla.NodeID
+
+	tenants []*tenant
+	// contents has every keyspace that there has been. A recovery can bring back one that was deleted or replaced.
+	contents map[flotilla.GroupID]*content
+	// kv has the keys of kv, each with the index that its group had applied after it.
+	kv     map[string]int64
+	writes int
+
+	cas     [2]*etcdtest.Authority
+	homes   [2]string
+	clients []*modelClient
+
+	// bucket is the directory of the backup, with its keys. backup is what the catalog said when it last had a quorum.
+	bucket, identity, recipient string
+	bucketAway                  bool
+	backup                      catalog.Backup
+	life                        string
+
+	// catalogs has one entry for each step that ended with a quorum in group 0. asked has what may differ in the next one.
+	catalogs []seenCatalog
+	asked    map[propertyOf]bool
+}
+
+// programContext gives the nodes that start the program of the model.
+type programContext struct {
+	testing.TB
+	w *crossing
+}
+
+func (p programContext) Context() context.Context {
+	return probe.With(p.TB.Context(), &probe.Node{TopLevel: p.w.program})
+}
+
+// newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the upgrade is not finalized.
+func newCrossing(t *testing.T, seed uint64, rightsOnly bool) *crossing {
+	time.Sleep(27 * 365 * 24 * time.Hour) // a bubble begins in 2000, and the clock gives revisions from 2025 on
+	w := &crossing{
+		t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), rightsOnly: rightsOnly, bucket: filepath.Join(t.TempDir(), "bucket"),
+		ways: map[flotilla.NodeID]*waysToNode{}, contents: map[flotilla.GroupID]*content{}, kv: map[string]int64{}, asked: map[propertyOf]bool{},
+	}
+	nodes := oneOf(w, 3, 3, 3, 5)
+	if w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants); rightsOnly {
+		nodes, w.program = 2, []level.Level{level.Top, level.Tenants}[seed%2]
+	}
+	begins := fmt.Sprintf("%d nodes of level %d", nodes, w.program)
+	w.history = []string{begins}
+	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
+	if !rightsOnly && w.program != level.Top {
+		w.program = level.Top
+		w.coldStart(nil)
+	}
+	for _, name := range tenantNames {
+		k := &tenant{name: name}
+		w.tenants = append(w.tenants, k)
+		w.born(k, w.cluster.Create(name), &content{})
+	}
+	for ca := range w.cas { // the faults of interest need a shared CA, so both begin that way
+		w.cas[ca] = etcdtest.NewAuthority(t, "etcd-ca")
+		for _, i := range w.random.Perm(len(tenantNames))[:2] {
+			w.trust(w.tenants[i], ca, false)
+			w.addClient(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: tenantNames[i], host: tenantNames[i] + ".etcd.test"})
+		}
+		w.addClient(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.homes[ca], namesNone: true})
+	}
+	if !rightsOnly {
+		w.tenants = append(w.tenants, &tenant{name: standbyName, content: &content{}})
+		w.makeKeys(oneOf(w, false, false, true))
+		w.configureBackup(nil)
+	}
+	w.check()
+	w.history[0] = begins
+	return w
+}
+
+// options are those of a cluster of the model. edit may change a node's configuration.
+func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
+	return etcdtest.Options{Nodes: nodes, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }, Host: func(c *flotilla.Config) {
+		if c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection; w.rightsOnly {
+			c.Replication = 1
+		}
+		if *crossingLog {
+			c.Logger = slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", c.NodeID)
+		}
+		if edit != nil {
+			edit(c)
+		}
+	}}
+}
+
+// adopt makes c the cluster of the model.
+func (w *crossing) adopt(c *etcdtest.Cluster) {
+	w.cluster, w.nodes = c, map[flotilla.NodeID]nodeState{}
+	for _, id := range c.Running() {
+		w.started(id)
+	}
+	w.t.Cleanup(func() { // before the nodes end
+		for _, id := range slices.Collect(maps.Keys(w.ways)) {
+			w.closeWays(id)
+		}
+	})
+}
+
+func (w *crossing) makeKeys(encrypted bool) {
+	if encrypted {
+		key := mustValue(age.GenerateX25519Identity())
+		w.identity, w.recipient = w.bucket+".key", key.Recipient().String()
+		w.must(os.WriteFile(w.identity, []byte(key.String()), 0o600))
+	}
+}
+
+// waysToNode are the test's connections to one running node, and the ports without TLS that it has opened there.
+type waysToNode struct {
+	operator *client.Client
+	owners   map[string]*grpc.ClientConn
+	plain    map[clientCredential]*etcd.Server
+}
+
+func (w *crossing) started(id flotilla.NodeID) {
+	addHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
+	w.cluster.Node(id).Server.SkipDecoyHashes()
+	w.nodes[id], w.ways[id] = up, &waysToNode{owners: map[string]*grpc.ClientConn{}, plain: map[clientCredential]*etcd.Server{}}
+}
+
+func (w *crossing) closeWays(id flotilla.NodeID) {
+	ways := w.ways[id]
+	if delete(w.ways, id); ways.operator != nil {
+		_ = ways.operator.Close()
+	}
+	for _, conn := range ways.owners {
+		_ = conn.Close()
+	}
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, s := range ways.plain {
+		_ = s.Close(ended)
+	}
+}
+
+// cheapTLS leaves out what takes most of the time of a handshake.
+func cheapTLS(conf *tls.Config) *tls.Config {
+	conf.InsecureSkipVerify, conf.CurvePreferences = true, []tls.CurveID{tls.CurveP256}
+	return conf
+}
+
+// operatorAt returns an administrator's client that asks only that node.
+func (w *crossing) operatorAt(id flotilla.NodeID) *client.Client {
+	if w.ways[id].operator == nil {
+		w.ways[id].operator = mustValue(client.Direct(w.cluster.NativeConfig(id, pki.AllRights())))
+	}
+	return w.ways[id].operator
+}
+
+func (w *crossing) operator() *client.Client { return w.operatorAt(w.anyNode()) }
+
+// owner returns a connection to a keyspace with all rights.
+func (w *crossing) owner(id flotilla.NodeID, k *tenant) *grpc.ClientConn {
+	if w.ways[id].owners[k.name] == nil {
+		w.ways[id].owners[k.name] = w.cluster.Dial(id, k.name, etcdtest.WithTLS(cheapTLS(w.cluster.ClientTLS(pki.AllRights()))))
+	}
+	return w.ways[id].owners[k.name]
+}
+
+// ctx bounds one operation.
+func (w *crossing) ctx() context.Context { return w.within(crossingPatience) }
+
+func (w *crossing) within(timeout time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
+	w.t.Cleanup(cancel)
+	return ctx
+}
+
+// eventually repeats try until it succeeds, and ends the seed if it does not.
+func (w *crossing) eventually(pause time.Duration, try func() error) {
+	w.t.Helper()
+	err := try()
+	for deadline := time.Now().Add(crossingPatience); err != nil && time.Now().Before(deadline); err = try() {
+		time.Sleep(pause)
+	}
+	w.must(err)
+}
+
+// in returns the nodes in any of these states, sorted.
+func (w *crossing) in(states ...nodeState) []flotilla.NodeID {
+	return filtered(slices.Sorted(maps.Keys(w.nodes)), func(id flotilla.NodeID) bool { return slices.Contains(states, w.nodes[id]) })
+}
+
+func (w *crossing) anyNode() flotilla.NodeID { return oneOf(w, w.in(up)...) }
+
+func (w *crossing) tenant(name string) *tenant {
+	return w.tenants[slices.IndexFunc(w.tenants, func(k *tenant) bool { return k.name == name })]
+}
+
+// view returns the newest catalog among the nodes that are up.
+func (w *crossing) view() (newest *catalog.View) {
+	for _, id := range w.in(up) {
+		if v := w.cluster.Node(id).Host.View(); newest == nil || v.Applied > newest.Applied {
+			newest = v
+		}
+	}
+	return newest
+}
+
+// furthest returns the replica of a group that has applied most among the nodes that are up. Its node is nil if there is none.
+func (w *crossing) furthest(group flotilla.GroupID) (at *etcdtest.Node, best flotilla.GroupStatus) {
+	for _, id := range w.in(up) {
+		if r, found := w.cluster.Node(id).Host.Replica(group); found && (at == nil || r.Applied > best.Applied) {
+			at, best = w.cluster.Node(id), r
+		}
+	}
+	return at, best
+}
+
+// machine returns the furthest replica of a keyspace, or nil.
+func (w *crossing) machine(group flotilla.GroupID) *mvcc.Machine {
+	if at, _ := w.furthest(group); at != nil {
+		return at.Keyspaces.Store().Lookup(group)
+	}
+	return nil
+}
+
+func (w *crossing) stored(group flotilla.GroupID) storedState {
+	s, err := readStored(w.machine(group).WriteState)
+	w.must(err)
+	return s
+}
+
+// hasQuorum reports whether the nodes that are up have most of a group's voters.
+func (w *crossing) hasQuorum(group flotilla.GroupID) bool {
+	_, r := w.furthest(group)
+	most := func(voters []flotilla.NodeID) bool {
+		return 2*len(filtered(voters, func(id flotilla.NodeID) bool { return w.nodes[id] == up })) > len(voters)
+	}
+	return most(r.Members.Voters) && (len(r.Members.Outgoing) == 0 || most(r.Members.Outgoing))
+}
+
+// administrable reports whether group 0 has a quorum.
+func (w *crossing) administrable() bool { return w.hasQuorum(0) }
+
+// lacksQuorum reports whether any group has none.
+func (w *crossing) lacksQuorum() bool {
+	for g := range w.view().Live() {
+		if !w.hasQuorum(g.ID) {
+			return true
+		}
+	}
+	return !w.administrable()
+}
+
+// works reports whether a keyspace and group 0 have a quorum.
+func (w *crossing) works(k *tenant) bool {
+	return k.exists() && w.administrable() && w.hasQuorum(k.group)
+}
+
+// serves reports whether a keyspace that works takes writes.
+func (w *crossing) serves(k *tenant) bool { return w.works(k) && !k.suspended && !k.follows }

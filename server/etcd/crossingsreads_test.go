@@ -1,0 +1,121 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"fmt"
+	"io"
+	"reflect"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+)
+
+// crossingRead is an operation that changes nothing. ask returns what a node says of a keyspace that works, and what it should say.
+type crossingRead struct {
+	op  *ops.Op
+	ask func(*crossing, *client.Client, *tenant) (got, want any, _ error)
+}
+
+// checkOneRead draws one after each step, so that they meet every state. If it has changed a property, the next step shows that.
+func (w *crossing) checkOneRead() {
+	working := filtered(w.tenants, w.works)
+	if len(working) == 0 || w.rightsOnly {
+		return
+	}
+	read, k, operator := oneOf(w, crossingReads...), oneOf(w, working...), w.operator()
+	w.eventually(crossingElection, func() error {
+		if got, want, err := read.ask(w, operator, k); err != nil || !reflect.DeepEqual(got, want) {
+			return fmt.Errorf("%q for %s gives %v, want %v (%v)", read.op.Name, k.name, got, want, err)
+		}
+		return nil
+	})
+}
+
+func (k *tenant) request() ops.KeyspaceRequest { return ops.KeyspaceRequest{Keyspace: k.name} }
+
+var crossingReads = []crossingRead{
+	{ops.Settings, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		settings, err := c.Settings(w.ctx())
+		return settings["replication"], fmt.Sprint(w.view().Replication()), err
+	}},
+	{ops.Revocations, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		list, err := c.Revocations(w.ctx())
+		return fmt.Sprint(filtered(list, revokes)), fmt.Sprint(filtered(w.view().Revocations(), revokes)), err
+	}},
+	{ops.ListKeyspaces, func(w *crossing, c *client.Client, k *tenant) (group, _ any, _ error) {
+		list, err := c.Keyspaces(w.ctx())
+		for _, listed := range list {
+			if listed.Name == k.name {
+				group = listed.Group
+			}
+		}
+		return group, k.group, err
+	}},
+	{ops.ReadAccess, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		a, err := c.KeyspaceAccess(w.ctx(), k.name)
+		got := terms{open: a.Open, suspended: a.Suspended}
+		for _, trusted := range a.Authorities {
+			got.trusts[weightIf(trusted.Equal(w.cas[1].Certificate), 1)] = true
+		}
+		return got, k.terms, err
+	}},
+	{ops.KeyspaceSettings, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		settings, err := c.KeyspaceSettings(w.ctx(), k.name)
+		return settings["audit-writes"] == "on", w.view().AuditsWrites(k.group), err
+	}},
+	{ops.ShowKeyspace, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		shown, _, err := c.ShowKeyspace(w.ctx(), k.name)
+		return []any{shown.QuotaBytes, shown.Revision >= k.revision || k.suspended}, []any{k.quota, true}, err
+	}},
+	{ops.ExportStale, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		revision, err := c.ExportRemains(w.ctx(), k.name, io.Discard)
+		return revision, w.stored(k.group).head.Revision, err
+	}},
+	{ops.Hash, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		h, err := c.HashKeyspace(w.ctx(), k.name)
+		return h.Group, k.group, err
+	}},
+	{ops.BackupSettings, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		b, err := c.BackupSettings(w.ctx())
+		return b.Equal(w.view().Backup()), true, err
+	}},
+	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		u, err := ops.ShowUpgrade.Call(w.ctx(), c, ops.None{})
+		return u.Level, w.view().Level(), err
+	}},
+	{ops.Confirm.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		r, err := ops.Confirm.Call(w.ctx(), c, ops.None{})
+		return fmt.Sprint(filtered(r.Unconfirmed, func(id flotilla.NodeID) bool { return w.nodes[id] != listed })), fmt.Sprint(w.in(cutOff, down)), err
+	}},
+	{ops.ShowAccess.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		a, err := ops.ShowAccess.Call(w.ctx(), c, k.request())
+		return a, ops.AccessSummary{Exists: true, Open: k.open, AuthOn: k.auth, AuthOff: !k.auth}, err
+	}},
+	{ops.Describe.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		d, err := ops.Describe.Call(w.ctx(), c, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: k.name}}})
+		if err != nil {
+			return nil, nil, err
+		}
+		got := d.Keyspaces[0]
+		return []any{got.Group, got.Quota, got.Open, got.Suspended}, []any{k.group, k.quota, k.open, k.suspended}, nil
+	}},
+	{ops.Diagnose.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		d, err := ops.Diagnose.Call(w.ctx(), c, k.request())
+		return d.Space.Revision, w.stored(k.group).head.Revision, err
+	}},
+	{ops.DebugBundle.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		index, err := ops.DebugBundle.Call(w.ctx(), c, ops.BundleRequest{})
+		return len(index.Nodes), len(w.in(up, cutOff, down, listed)), err
+	}},
+	{ops.ShowLink.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		l, err := ops.ShowLink.Call(w.ctx(), c, k.request())
+		return l.State == "following", k.follows, err
+	}},
+}
+
+// revokes reports whether r is a revocation, and no binding of a CA that the catalog keeps among those.
+func revokes(r catalog.Revocation) bool { return !certauth.IsRecord(r) }

@@ -1,0 +1,405 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"crypto/x509"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	catalogrestore "flotilla/catalog/restore"
+	"flotilla/internal/admin/clusterrestore"
+	"flotilla/internal/admin/disaster"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/backup"
+)
+
+var recoverySteps = []crossingStep{
+	{"cluster recover", rows(
+		ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op, ops.RecoverGroups.Op, ops.ReviewBackup.Op, ops.SettleBackup.Op, ops.RestoreGroup.Op,
+	), func(w *crossing, _ *tenant) int {
+		switch {
+		case w.partitioned(), len(w.in(down, listed, removed)) == 0:
+			return 0
+		case w.lacksQuorum():
+			return 50
+		}
+		return 3
+	}, (*crossing).recoverCluster},
+	{"group recover", rows(ops.PlanGroupRecovery.Op, ops.RecoverGroup.Op), onCluster(40, func(w *crossing) bool {
+		return !w.partitioned() && !w.bucketAway && !w.hasQuorum(w.kvGroup())
+	}), (*crossing).recoverKV},
+	{"cluster restore --from the backup", nil, when(2, func(w *crossing) bool {
+		return w.backupRuns() && slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
+	}), func(w *crossing, _ *tenant) { w.restoreCluster(false) }},
+	{"cluster restore --from directories", nil, when(2, always), func(w *crossing, _ *tenant) { w.restoreCluster(true) }},
+	{"the gone nodes start", nil, onCluster(8, func(w *crossing) bool {
+		return len(w.shutOut) > 0 && !w.partitioned() && w.nodes[w.witness] == up
+	}), (*crossing).startGoneNodes},
+}
+
+// remains is what a recovery has to work with. The model takes it from the nodes before the recovery, and not from what that reports.
+type remains struct {
+	// catalog is the index up to which group 0 is kept.
+	catalog flotilla.Index
+	// applied has the highest revision of each keyspace among the survivors, and the highest index of each other group.
+	applied map[flotilla.GroupID]int64
+	// readsBucket says that the recovery knows of the backup, and can read it.
+	readsBucket bool
+}
+
+func (w *crossing) survivors() remains {
+	view := w.view()
+	r := remains{catalog: view.Applied, applied: map[flotilla.GroupID]int64{}, readsBucket: w.backupRuns() && !view.Backup().IsZero()}
+	for g := range view.Live() {
+		_, replica := w.furthest(g.ID)
+		if r.applied[g.ID] = int64(replica.Applied); g.Kind == catalog.KeyspaceKind {
+			if r.applied[g.ID] = 0; w.machine(g.ID) != nil {
+				_, r.applied[g.ID] = w.machine(g.ID).Latest()
+			}
+		}
+	}
+	return r
+}
+
+// floor returns the revision up to which a recovery must keep a keyspace, whatever it announces.
+func (r remains) floor(w *crossing, k *tenant) int64 {
+	if r.readsBucket && k.heldIn == w.life {
+		return max(r.applied[k.group], k.held)
+	}
+	return r.applied[k.group]
+}
+
+func (w *crossing) recoverCluster(*tenant) {
+	left, kv, gone := w.survivors(), w.kvGroup(), w.in(down, listed, removed)
+	w.note("--gone %s", ops.NodeList(gone))
+	w.dropNativeClient()
+	run := func(q disaster.Request) (disaster.Result, error) {
+		bucket := disaster.NewBackup(w.nativeClient(), disaster.BackupOptions{
+			Source: backup.Source{IdentityFiles: w.backupSource().IdentityFiles}, WithoutBackup: q.WithoutBackup,
+		})
+		defer bucket.Close()
+		q.Gone, q.AcceptEmpty, q.Backup = gone, true, bucket
+		return disaster.Recover(w.within(10*time.Minute), w.nativeClient(), q)
+	}
+	if oneOf(w, false, false, true) {
+		w.must(errOf(run(disaster.Request{DryRun: true})))
+	}
+	mustRefuse := w.bucketAway && !w.view().Backup().IsZero() && slices.ContainsFunc(w.tenants, func(k *tenant) bool {
+		return left.applied[k.group] > 0 && k.exists() && !w.hasQuorum(k.group)
+	})
+	said := announcement{keyspaces: map[string]bool{}}
+	result, err := run(disaster.Request{})
+	if mustRefuse && !errors.Is(err, disaster.ErrBackupUnreadable) {
+		w.failf("the backup cannot be read, and the recovery goes on: %v", err)
+	}
+	// A node restores a group of kv, and has no private key.
+	kvIsSealed := w.identity != "" && slices.ContainsFunc(result.Groups, func(g ops.GroupRecovery) bool { return g.Keyspace == "" && !g.Done && g.From == ops.FromBackup })
+	if err != nil && (w.bucketAway || kvIsSealed) {
+		if !errors.Is(err, disaster.ErrBackupUnreadable) {
+			w.listen(&said, result, kv)
+		}
+		w.note("--without-backup")
+		result, err = run(disaster.Request{WithoutBackup: true})
+	}
+	if _, incomplete := errors.AsType[*disaster.IncompleteError](err); !incomplete {
+		w.must(err)
+	}
+	w.listen(&said, result, kv)
+	for _, g := range result.Groups {
+		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) {
+			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
+		}
+	}
+	w.shutOut, w.witness = w.in(down), w.in(up)[0]
+	for _, id := range gone {
+		w.nodes[id] = removed
+	}
+	w.account(left, kv, said)
+}
+
+// listen adds what a run of the recovery has said.
+func (w *crossing) listen(said *announcement, result disaster.Result, kv flotilla.GroupID) {
+	said.notes = append(said.notes, result.Notes...)
+	for _, g := range result.Groups {
+		w.note("[%s from %s%s]", g.Name(), g.From, map[bool]string{false: ", not back"}[g.Done])
+		said.keyspaces[g.Keyspace], said.kv = g.Done, said.kv || g.Group == kv
+	}
+	if result.Finalizes {
+		w.ask(nil, levelProperty)
+	}
+}
+
+// recoverKV takes the way of version 0.4 for the group of kv.
+func (w *crossing) recoverKV(*tenant) {
+	left, kv := w.survivors(), w.kvGroup()
+	w.ask(nil, "maintenance")
+	for _, id := range w.in(down) {
+		w.must(w.operator().ForceRemoveNode(w.ctx(), id))
+		w.nodes[id] = removed
+	}
+	w.awaitCatalog()
+	request := ops.LostGroup{Group: kv, AcceptEmpty: true}
+	w.must(errOf(ops.PlanGroupRecovery.Call(w.ctx(), w.operator(), request)))
+	w.must(errOf(ops.RecoverGroup.Call(w.ctx(), w.operator(), request)))
+	w.awaitCatalog()
+	w.accountKV(left.applied[kv])
+}
+
+// restoreCluster loses all nodes, and makes a new cluster from the backup or from the directories of the nodes that were up.
+func (w *crossing) restoreCluster(fromDirectories bool) {
+	left, kv := w.survivors(), w.kvGroup()
+	request := clusterrestore.Request{Backup: w.backupSource(), AcceptLoss: true, WithoutBackup: w.bucketAway}
+	for _, id := range w.in(up) {
+		request.From = append(request.From, w.cluster.Node(id).Dir)
+	}
+	if request.Backup.Life = ""; !fromDirectories {
+		request.From, request.Backup.Life, left = []string{w.bucket}, w.life, remains{readsBucket: true}
+		for _, c := range filtered(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life }) {
+			left.catalog = c.index
+		}
+	}
+	if w.lose(w.in(up, cutOff)); w.partitioned() {
+		w.endPartition()
+	}
+	w.dropNativeClient()
+	said, restored := announcement{keyspaces: map[string]bool{}, kv: true, all: true}, false
+	w.adopt(w.cluster.Beside(w.options(1, func(c *flotilla.Config) {
+		if c.InitialCluster, c.Groups = nil, 0; restored {
+			return
+		}
+		restored = true
+		request.Node = catalogrestore.Config{Dir: c.Dir, NodeID: c.NodeID, Nodes: map[flotilla.NodeID]string{c.NodeID: c.Listen}, TLS: c.TLS}
+		result, err := clusterrestore.Run(w.ctx(), request)
+		w.must(err)
+		for _, g := range result.Groups {
+			said.keyspaces[g.Keyspace] = g.From != ""
+		}
+		said.notes = append(result.Notes, result.Restored.Notes)
+	})))
+	if w.shutOut = nil; said.says("the upgrade level rises") {
+		w.ask(nil, levelProperty)
+	}
+	if said.says("not carried over: the " + property.Backup) {
+		w.ask(nil, property.Backup)
+	}
+	w.awaitElections()
+	w.account(left, kv, said)
+}
+
+func (w *crossing) dropNativeClient() {
+	if w.native != nil {
+		_ = w.native.Close()
+		w.native = nil
+	}
+}
+
+// announcement is what a recovery has said.
+type announcement struct {
+	// keyspaces has those that it has named, and whether each is back. all says that it concerns every keyspace, and kv that group.
+	keyspaces map[string]bool
+	all, kv   bool
+	notes     []string
+}
+
+func (a announcement) says(words string) bool {
+	return slices.ContainsFunc(a.notes, func(n string) bool { return strings.Contains(n, words) })
+}
+
+// account holds the cluster after a recovery against what that had to work with and what it has said. It then takes the losses into the model.
+func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement) {
+	w.eventually(time.Second, func() error {
+		if !w.administrable() {
+			return errors.New("group 0 has no quorum after the recovery")
+		}
+		return nil
+	})
+	w.awaitCatalog()
+	w.interrupt(func(*modelClient) bool { return true })
+	w.ask(nil, "maintenance")
+	kept := len(w.catalogs) - 1
+	for kept > 0 && w.catalogs[kept].index > left.catalog {
+		kept--
+	}
+	possible, last := w.catalogs[kept:], w.catalogs[len(w.catalogs)-1]
+	for _, k := range w.tenants {
+		was := *k
+		w.accountKeyspace(k, left.floor(w, k), possible[0].groups[k.name] == k.group, said)
+		if len(possible) > 1 {
+			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.life)
+		}
+		if k.saved = nil; k.heldIn != w.life || !left.readsBucket || said.all {
+			k.heldIn = ""
+		}
+	}
+	if said.kv {
+		w.accountKV(left.applied[kv])
+	}
+	if len(possible) > 1 {
+		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
+	}
+	now := w.observe().values
+	for _, p := range slices.Concat(slices.Collect(maps.Keys(now)), slices.Collect(maps.Keys(last.values))) {
+		w.asked[p] = w.asked[p] || slices.ContainsFunc(possible, func(c seenCatalog) bool { return c.values[p] == now[p] })
+	}
+	last.savedIn = ""
+	w.catalogs = []seenCatalog{last}
+}
+
+// accountKeyspace is account for one name. known says that the catalog which was kept has the name's last keyspace, or its deletion.
+func (w *crossing) accountKeyspace(k *tenant, floor int64, known bool, said announcement) {
+	group, _ := w.view().Keyspace(k.name)
+	back, named := said.keyspaces[k.name]
+	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
+	switch {
+	case known && !named && (!said.all || !k.exists()):
+		if group != k.group || k.exists() && !w.hasQuorum(group) {
+			w.failf("the recovery has not named %s, which was group %d, and is group %d with a quorum: %t", k.name, k.group, group, w.hasQuorum(group))
+		}
+	case k.exists() && floor > 0 && !superseded:
+		if !back {
+			w.failf("%s is not back, although the survivors or the backup had it up to revision %d", k.name, floor)
+		}
+		w.accountWrites(k, group, floor)
+	default: // nothing is left of it, or the catalog has gone back to before it got its name or was deleted
+		w.asked[propertyOf{k.name, ""}] = true
+		if *k = (tenant{name: k.name, group: group, content: &content{writes: map[string]int64{}}, terms: k.terms, revision: k.revision}); back || k.exists() && !named {
+			w.awaitQuorum(k.name, group)
+			k.content = w.stored(group).content()
+		}
+		if w.contents[group] = k.content; !k.exists() {
+			k.terms = terms{}
+			delete(w.contents, 0)
+		}
+	}
+	if k.follows && w.switched { // its source is fenced
+		w.must(w.operator().ForceDeleteKeyspace(w.ctx(), k.name))
+		w.deleted(k)
+	} else if k.quota == 0 && w.works(k) {
+		w.setQuota(k)
+	}
+}
+
+func (w *crossing) awaitQuorum(name string, group flotilla.GroupID) {
+	w.eventually(time.Second, func() error {
+		if group == 0 || !w.hasQuorum(group) {
+			return errors.New(name + " has no quorum after the recovery")
+		}
+		return errOf(w.cluster.Node(w.anyNode()).Host.Group(group).Query(w.within(crossingElection), mvccwire.Request(mvccwire.OpSummary, nil)))
+	})
+	time.Sleep(10 * time.Millisecond)
+}
+
+// accountWrites checks that a keyspace has come back with all up to the revision floor.
+func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64) {
+	w.awaitQuorum(k.name, group)
+	got := w.stored(group)
+	if err := k.compare(got.keys, floor); err != nil {
+		w.failf("the survivors or the backup had %s up to revision %d, but after the recovery %v", k.name, floor, err)
+	}
+	now := *k.content
+	if floor <= k.changed {
+		now = *got.content()
+		for _, name := range []string{property.Quota, usersProperty, property.Link} {
+			w.asked[propertyOf{k.name, name}] = true
+		}
+	}
+	if now.writes = got.keys; now.follows { // it gets the rest from its source
+		now.writes = k.writes
+	}
+	if floor < now.labelled {
+		now.labelled = 0
+	}
+	if group != k.group {
+		now.heldIn = ""
+	}
+	k.group, k.content, w.contents[group] = group, &now, &now
+}
+
+// adoptTerms takes the access to a name from a catalog that has lost changes. If the backup had those, it must let nobody in again.
+func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
+	view := w.view()
+	k.terms, k.forgotten = terms{}, !certauth.IsKeyspaceName(view, k.name)
+	if g, _ := view.FindGroup(k.group); k.exists() {
+		k.open, k.suspended = g.Access.Open, g.Access.Suspended
+		for ca := range w.cas {
+			k.trusts[ca] = slices.Contains(g.Access.Authorities, catalog.Authority(w.cas[ca].Certificate.Raw))
+		}
+	}
+	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] || k.trusts[1] && !was.trusts[1]
+	if saved && was.exists() && k.exists() && widened {
+		w.failf("the backup had %+v for %s, and the recovery gives it %+v", was.terms, k.name, k.terms)
+	}
+	w.asked[propertyOf{k.name, property.Trust}] = true // it may have the CAs that two catalogs share
+}
+
+// adoptRevocations is adoptTerms for the certificates, and for the keyspaces that the CAs are bound to.
+func (w *crossing) adoptRevocations(saved bool) {
+	view := w.view()
+	w.ask(nil, property.Revocations)
+	for _, c := range filtered(w.clients, func(c *modelClient) bool { return c.certificate() != nil }) {
+		was := c.revoked || c.nameRevoked
+		c.revoked = isRevoked(view, c.certificate())
+		if c.nameRevoked = !c.revoked && certauth.CheckRevoked(view, c.certificate()) != nil; saved && was && !c.revoked && !c.nameRevoked {
+			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it", c.keyspace, c.credential)
+		}
+	}
+	for ca := range w.cas {
+		for _, name := range tenantNames {
+			if name != w.homes[ca] && certauth.IsHome(view, name, w.cas[ca].Certificate) {
+				w.setHome(ca, name)
+			}
+		}
+	}
+	time.Sleep(time.Second) // a revocation that was repeated covers the certificates of its whole second
+}
+
+func isRevoked(view *catalog.View, c *x509.Certificate) bool {
+	r := certauth.RevocationOf(c)
+	_, found := view.FindRevocation(r.Kind, r.Name)
+	return found
+}
+
+// accountKV checks that kv has come back with all up to the index floor.
+func (w *crossing) accountKV(floor int64) {
+	w.dropNativeClient()
+	got, now := w.kvKeys(), map[string]int64{}
+	for key, index := range w.kv {
+		if slices.Contains(got, key) {
+			now[key] = math.MaxInt64 // the group may be another one, so the next write tells the index
+		} else if index <= floor {
+			w.failf("the survivors had kv up to index %d, and it lacks %s of index %d", floor, key, index)
+		}
+	}
+	w.kv = now
+}
+
+// startGoneNodes starts the machines that the last recovery has shut out. They must acknowledge nothing beside a survivor that they know.
+func (w *crossing) startGoneNodes(*tenant) {
+	w.note("%v", w.shutOut)
+	started := filtered(w.shutOut, func(id flotilla.NodeID) bool { return w.cluster.TryRestart(id) == nil })
+	for _, id := range started {
+		for _, name := range tenantNames {
+			conn := w.cluster.Dial(id, name)
+			_, err := pb.NewKVClient(conn).Put(w.within(2*crossingElection), &pb.PutRequest{Key: []byte("lost")})
+			if _ = conn.Close(); err == nil {
+				w.failf("node %d was shut out, and acknowledges a write to %s", id, name)
+			}
+		}
+	}
+	for _, id := range started {
+		w.cluster.Kill(id)
+	}
+	w.shutOut = nil
+}

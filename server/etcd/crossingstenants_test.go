@@ -1,0 +1,405 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/restore"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/server/backup"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// Two properties for which package property has no constant.
+const usersProperty, levelProperty = "Auth", "upgrade level"
+
+// onTenant returns the weight function of a step for any keyspace but the standby, while group 0 has a quorum.
+func onTenant(weight int, applies func(*crossing, *tenant) bool) func(*crossing, *tenant) int {
+	return func(w *crossing, k *tenant) int {
+		return weightIf(k.name != standbyName && w.administrable() && applies(w, k), weight)
+	}
+}
+
+// onCluster returns the weight function of a step that needs a quorum in group 0, and no keyspace.
+func onCluster(weight int, applies func(*crossing) bool) func(*crossing, *tenant) int {
+	return func(w *crossing, _ *tenant) int { return weightIf(w.administrable() && applies(w), weight) }
+}
+
+func always(*crossing) bool                 { return true }
+func anyName(*crossing, *tenant) bool       { return true }
+func nameTaken(_ *crossing, k *tenant) bool { return k.exists() }
+func nameFree(_ *crossing, k *tenant) bool  { return !k.exists() }
+
+// originals are the keyspaces from which another can be made.
+func (w *crossing) originals() []*tenant { return filtered(w.tenants[:len(tenantNames)], w.serves) }
+
+func canBeCopy(w *crossing, k *tenant) bool { return !k.exists() && len(w.originals()) > 0 }
+
+var keyspaceSteps = []crossingStep{
+	{"create", rows(ops.CreateKeyspace), onTenant(6, nameFree), func(w *crossing, k *tenant) {
+		group, err := w.operator().CreateKeyspace(w.ctx(), k.name)
+		w.must(err)
+		w.born(k, group, &content{})
+	}},
+	deletion("delete", ops.DeleteKeyspace, (*client.Client).DeleteKeyspace, (*crossing).works),
+	deletion("delete --revoke", ops.DeleteAndRevoke, (*client.Client).DeleteKeyspaceAndRevoke, (*crossing).works),
+	deletion("delete --unsafe-force", ops.ForceDeleteKeyspace, (*client.Client).ForceDeleteKeyspace, nameTaken),
+	deletion("delete --revoke --unsafe-force", ops.ForceDeleteAndRevoke, (*client.Client).ForceDeleteKeyspaceAndRevoke, nameTaken),
+	{"forget", rows(ops.ForgetName.Op), onTenant(2, nameFree), func(w *crossing, k *tenant) {
+		w.ask(k)
+		w.must(errOf(ops.ForgetName.Call(w.ctx(), w.operator(), ops.KeyspaceRequest{Keyspace: k.name})))
+		k.forgotten = true
+	}},
+	{"copy", rows(ops.Copy), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
+		from := oneOf(w, w.originals()...)
+		w.note("%s to", from.name)
+		made, err := w.operator().CopyKeyspace(w.ctx(), from.name, k.name, 0)
+		w.must(err)
+		w.born(k, made.Group, from.copied())
+	}},
+	{"export and import", rows(ops.Export, ops.Import), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
+		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
+		w.note("%s to", from.name)
+		w.must(errOf(w.operator().ExportKeyspace(w.ctx(), from.name, file)))
+		made, err := w.operator().ImportKeyspace(w.ctx(), k.name, file, from.quota)
+		w.must(err)
+		w.born(k, made.Group, from.copied())
+	}},
+	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, _ *tenant) bool { return len(w.originals()) > 0 }), func(w *crossing, k *tenant) {
+		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
+		w.note("of %s to", from.name)
+		w.must(w.machine(from.group).WriteState(file))
+		made, err := w.operator().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: true, Replace: true})
+		w.must(err)
+		w.restored(k, made.Group, from.copied())
+	}},
+	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op), onTenant(8, func(w *crossing, k *tenant) bool {
+		return w.backupRuns() && w.lastKeyspaceOf(k).heldIn == w.life
+	}), (*crossing).restoreFromBackup},
+	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {
+		w.note("%s", k.name)
+		w.must(errOf(ops.Compact.Call(w.ctx(), w.operator(), ops.CompactRequest{Keyspace: k.name})))
+	}},
+}
+
+// deletion returns the step for one of the four ways to delete a keyspace.
+func deletion(name string, op *ops.Op, call func(*client.Client, context.Context, string) error, applies func(*crossing, *tenant) bool) crossingStep {
+	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
+		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
+		w.must(call(w.operator(), w.ctx(), k.name))
+		if w.deleted(k); strings.Contains(name, "--revoke") {
+			w.noteRevoked(k, true)
+		} else if known {
+			k.saved = &saved
+		}
+	}}
+}
+
+func (w *crossing) deleted(k *tenant) {
+	w.ask(k)
+	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group}
+}
+
+// lastKeyspaceOf returns the content that a name has, or had last.
+func (w *crossing) lastKeyspaceOf(k *tenant) *content {
+	return cmp.Or(w.contents[cmp.Or(k.group, k.former)], &content{})
+}
+
+// born gives a free name a keyspace whose revisions are its own.
+func (w *crossing) born(k *tenant, group flotilla.GroupID, c *content) {
+	w.ask(k)
+	k.revision = 0
+	w.named(k, group, c)
+}
+
+// restored gives a name a keyspace that continues its revisions. One that is replaced passes on what the catalog has of it.
+func (w *crossing) restored(k *tenant, group flotilla.GroupID, c *content) {
+	w.ask(k, property.Quota, usersProperty)
+	// A connection may have streams in every keyspace that trusts its certificate, so it is closed when any of them stops.
+	w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && k.trusts[c.ca] })
+	w.named(k, group, c)
+}
+
+func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
+	if c.writes == nil {
+		c.writes = map[string]int64{}
+	}
+	k.group, k.content, k.forgotten, k.saved, w.contents[group] = group, c, false, nil, c
+	if w.awaitCatalog(); c.quota == 0 || w.rightsOnly {
+		w.setQuota(k)
+	}
+}
+
+// setQuota gives a keyspace a quota that no other has had.
+func (w *crossing) setQuota(k *tenant) {
+	w.writes++
+	k.quota, k.changed = 1<<30+int64(w.writes)<<20, k.revision
+	w.must(w.operator().SetKeyspaceQuota(w.ctx(), k.name, k.quota))
+}
+
+// restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the command line does.
+func (w *crossing) restoreFromBackup(k *tenant) {
+	was, moment := w.lastKeyspaceOf(k), backup.Moment{}
+	earlier := filtered(slices.Sorted(maps.Values(was.writes)), func(r int64) bool { return was.heldFrom != 0 && was.heldFrom <= r && r <= was.held })
+	if oneOf(w, false, true) && len(earlier) > 0 {
+		moment.Revision = oneOf(w, earlier...)
+		w.note("--revision %d", moment.Revision)
+	}
+	r, err := backup.Open(w.ctx(), w.backupSource())
+	w.must(err)
+	defer r.Close()
+	s, err := r.Restore(w.ctx(), k.name, moment)
+	w.must(err)
+	defer s.Close()
+	var file bytes.Buffer
+	got, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
+	w.must(errors.Join(err, was.compare(got.keys, cmp.Or(moment.Revision, was.held))))
+	if moment.Revision != 0 && s.Revision != moment.Revision {
+		w.failf("the backup gives revision %d of %s, want %d", s.Revision, k.name, moment.Revision)
+	}
+	done, err := restore.Keyspace(w.ctx(), w.operator(), restore.Request{
+		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromBackup(r, k.name, s, true),
+		DataOnly: k.saved == nil, Timeout: crossingPatience, Data: func() io.Reader { return &file },
+		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
+	})
+	if w.must(err); k.saved != nil {
+		k.terms, w.asked[propertyOf{k.name, ""}] = *k.saved, true
+	}
+	w.restored(k, done.Imported.Group, got.content())
+}
+
+var rightsSteps = []crossingStep{
+	{"trust", rows(ops.PlanTrust.Op, ops.Trust), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), false) }},
+	{"move clients", rows(ops.PlanTrust.Op, ops.MoveClients.Op), onTenant(1, nameTaken), func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), true) }},
+	{"distrust", rows(ops.Distrust), onTenant(2, nameTaken), func(w *crossing, k *tenant) {
+		ca := oneOf(w, 0, 1)
+		w.ask(k, property.Trust)
+		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && c.ca == ca && k.trusts[ca] })
+		k.trusts[ca] = false
+		w.must(w.operator().DistrustAuthorities(w.ctx(), k.name, sha256.Sum256(w.cas[ca].Certificate.Raw)))
+	}},
+	{"open", rows(ops.OpenKeyspace), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setOpen(k, true) }},
+	{"close", rows(ops.CloseKeyspace), onTenant(4, func(_ *crossing, k *tenant) bool { return k.open }), func(w *crossing, k *tenant) { w.setOpen(k, false) }},
+	{"suspend", rows(ops.Suspend), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setSuspended(k, true) }},
+	{"resume", rows(ops.Resume), onTenant(6, func(_ *crossing, k *tenant) bool { return k.suspended }), func(w *crossing, k *tenant) { w.setSuspended(k, false) }},
+	{"revoke one", rows(ops.Revoke), onCluster(1, always), func(w *crossing, _ *tenant) {
+		c := oneOf(w, filtered(w.clients, func(c *modelClient) bool { return c.certificate() != nil })...)
+		w.ask(nil, property.Revocations)
+		w.interrupt(func(other *modelClient) bool { return other == c })
+		c.revoked = true
+		w.must(w.operator().RevokeCertificate(w.ctx(), c.certificate()))
+	}},
+	{"revoke all", rows(ops.Revoke), onTenant(1, anyName), func(w *crossing, k *tenant) {
+		w.must(w.operator().Revoke(w.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name}))
+		w.note("%s", k.name)
+		w.noteRevoked(k, true)
+	}},
+	{"unrevoke", rows(ops.Unrevoke), onTenant(1, anyName), func(w *crossing, k *tenant) {
+		w.must(w.operator().Unrevoke(w.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name}))
+		w.note("%s", k.name)
+		w.noteRevoked(k, false)
+	}},
+	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.auth }), (*crossing).switchAuth},
+	{"auth off", nil, onTenant(2, func(w *crossing, k *tenant) bool { return w.serves(k) && k.auth }), (*crossing).switchAuth},
+	// Where the rule of version 0.3 gives the same binding, the catalog becomes as that version would have left it.
+	{"inherit", nil, onCluster(1, func(w *crossing) bool { return w.rightsOnly }), func(w *crossing, _ *tenant) {
+		ca := oneOf(w, 0, 1)
+		trusting := filtered(w.tenants, func(k *tenant) bool { return k.trusts[ca] })
+		if slices.Contains(trusting, w.tenant(w.homes[ca])) && (len(trusting) == 1 || w.homes[ca] == "default") {
+			dropBinding(w.t, w.cluster, w.cas[ca])
+		}
+	}},
+}
+
+func (w *crossing) setOpen(k *tenant, open bool) {
+	w.ask(k, property.Open)
+	k.open = open
+	w.must(w.operator().SetKeyspaceOpen(w.ctx(), k.name, open))
+}
+
+func (w *crossing) setSuspended(k *tenant, suspended bool) {
+	w.ask(k, property.Suspension)
+	k.suspended = suspended
+	w.must(w.operator().SetKeyspaceSuspended(w.ctx(), k.name, suspended))
+}
+
+func (w *crossing) trust(k *tenant, ca int, move bool) {
+	w.ask(k, property.Trust)
+	w.awaitCatalog()
+	request, home := ops.TrustRequest{Keyspace: k.name, Authority: w.cas[ca].Certificate.Raw, Move: move}, w.homes[ca]
+	plan, err := ops.PlanTrust.Call(w.ctx(), w.operator(), request)
+	w.must(err)
+	moves := home != k.name && (move || home == "")
+	if warned := strings.Contains(strings.Join(plan.Warnings, "\n"), "were bound to "+home+", and then read and write "+k.name); warned != (moves && home != "") {
+		w.failf("the clients of %q move: %t, but trust says %q", home, moves, plan.Warnings)
+	}
+	if k.trusts[ca] = true; move {
+		w.must(errOf(ops.MoveClients.Call(w.ctx(), w.operator(), request)))
+		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA })
+	} else {
+		w.must(w.operator().TrustAuthorities(w.ctx(), k.name, w.cas[ca].Certificate))
+	}
+	if moves {
+		w.setHome(ca, k.name)
+	}
+}
+
+// setHome records where the clients of a CA land if they name no keyspace.
+func (w *crossing) setHome(ca int, name string) {
+	w.homes[ca] = name
+	for _, c := range w.clients {
+		if c.namesNone && c.ca == ca {
+			if c.keyspace = name; c.login != "" { // a token names its keyspace, so such a client moves at its next login
+				c.disconnect()
+			}
+		}
+	}
+}
+
+// noteRevoked records that the certificates which name a keyspace are revoked, or no longer are.
+func (w *crossing) noteRevoked(k *tenant, revoked bool) {
+	w.ask(nil, property.Revocations)
+	w.interrupt(func(c *modelClient) bool { return c.keyspace == k.name })
+	time.Sleep(time.Second) // a revocation covers the certificates of its whole second
+	k.saved = nil
+	for _, c := range w.clients {
+		if c.keyspace == k.name && c.credential.namesKeyspace() {
+			c.nameRevoked = revoked
+		}
+	}
+}
+
+func (w *crossing) switchAuth(k *tenant) {
+	w.ask(k, usersProperty)
+	id := w.anyNode()
+	switch auth := pb.NewAuthClient(w.owner(id, k)); {
+	case k.auth:
+		w.must(errOf(auth.AuthDisable(w.ctx(), &pb.AuthDisableRequest{})))
+	case k.hasUsers:
+		w.must(errOf(auth.AuthEnable(w.ctx(), &pb.AuthEnableRequest{})))
+	default:
+		enableAuthAt(w.t, w.cluster.Node(id), k.group, w.owner(id, k), "app")
+	}
+	k.hasUsers, k.auth, k.changed = true, !k.auth, k.revision
+}
+
+var settingSteps = []crossingStep{
+	{"quota", rows(ops.SetQuota), onTenant(2, (*crossing).works), func(w *crossing, k *tenant) {
+		w.ask(k, property.Quota)
+		w.setQuota(k)
+	}},
+	{"keyspace set", rows(ops.SetKeyspace), onTenant(6, nameTaken), func(w *crossing, k *tenant) {
+		name, value := w.setting("audit-writes=on", "compaction=3", "compaction=default", "read-replicas=1", "replication=1", "replication=default")
+		w.ask(k, name)
+		w.unlessRefused(w.operator().SetKeyspace(w.ctx(), k.name, name, value), protocol.ClassPrecondition)
+	}},
+	{"cluster set", rows(ops.Set), onCluster(3, always), func(w *crossing, _ *tenant) {
+		name, value := w.setting("balance=count", "compaction=5", "replace-after=10s", "replication=2", "replication=3", "replication=5", "maintenance=1")
+		w.ask(nil, name)
+		w.unlessRefused(w.operator().Set(w.ctx(), name, value), protocol.ClassPrecondition, protocol.ClassUsage)
+	}},
+	{"finalize", rows(ops.FinalizeUpgrade.Op), onCluster(4, func(w *crossing) bool { return w.view().Level() < level.Top }), func(w *crossing, _ *tenant) {
+		w.ask(nil, levelProperty)
+		w.unlessRefused(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.operator(), ops.None{})), protocol.ClassPrecondition)
+	}},
+	{"backup configure", rows(ops.ConfigureBackup), func(w *crossing, _ *tenant) int {
+		return weightIf(w.administrable() && !w.bucketAway, 2+weightIf(w.backup.IsZero(), 40))
+	}, (*crossing).configureBackup},
+	{"backup stop", rows(ops.ConfigureBackup), onCluster(1, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
+		w.ask(nil, property.Backup)
+		w.must(w.operator().ConfigureBackup(w.ctx(), catalog.Backup{}))
+		w.forgetSaved()
+	}},
+}
+
+// setting draws one of several NAME=VALUE.
+func (w *crossing) setting(all ...string) (name, value string) {
+	name, value, _ = strings.Cut(oneOf(w, all...), "=")
+	w.note("%s=%s", name, value)
+	return name, value
+}
+
+// unlessRefused ends the seed unless err is nil or one of these refusals. After a refusal nothing may have changed.
+func (w *crossing) unlessRefused(err error, refusals ...client.Class) (done bool) {
+	w.t.Helper()
+	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains(refusals, e.Class) {
+		w.note("(refused: %v)", err)
+		clear(w.asked)
+		return false
+	}
+	w.must(err)
+	return true
+}
+
+func (w *crossing) configureBackup(*tenant) {
+	w.ask(nil, property.Backup)
+	for _, c := range w.contents { // a new series may leave a gap
+		c.heldFrom = 0
+	}
+	settings := catalog.Backup{To: w.bucket, EverySeconds: oneOf[int64](w, 0, 10), Series: oneOf[uint64](w, 0, 1)}
+	if w.note("with every=%d series=%d", settings.EverySeconds, settings.Series); w.recipient != "" {
+		settings.Recipients = []string{w.recipient}
+	}
+	w.must(w.operator().ConfigureBackup(w.ctx(), settings))
+}
+
+// forgetSaved gives up what the model knows of the saved catalogs.
+func (w *crossing) forgetSaved() {
+	for _, k := range w.tenants {
+		k.saved = nil
+	}
+}
+
+func standbyFollows(w *crossing, k *tenant) bool { return k.follows && w.works(k) }
+
+var linkSteps = []crossingStep{
+	{"follow", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
+		return weightIf(k.name == standbyName && w.source == nil && w.administrable() && w.view().Level() >= ops.Follow.Level, 5)
+	}, func(w *crossing, k *tenant) {
+		source := w.cluster.Beside(etcdtest.Options{Host: w.options(1, nil).Host})
+		source.Create("default")
+		w.source = source.Dial(1, "default")
+		made, err := ops.Follow.Call(w.ctx(), w.operator(), ops.FollowRequest{Keyspace: k.name, Source: ops.Source{Endpoints: []string{source.URL(1)}}})
+		w.must(err)
+		w.born(k, made.Group, &content{follows: true})
+	}},
+	{"compare", rows(ops.Compare.Op), func(w *crossing, k *tenant) int { return weightIf(standbyFollows(w, k), 3) }, func(w *crossing, k *tenant) {
+		c, err := ops.Compare.Call(w.ctx(), w.operator(), ops.CompareRequest{Keyspace: k.name, Hash: true})
+		if w.must(err); !c.Equal {
+			w.failf("the standby differs from its source: %+v", c)
+		}
+	}},
+	{"switch and finish", rows(ops.PlanSwitch.Op, ops.Switch.Op, ops.Finish.Op), func(w *crossing, k *tenant) int {
+		return weightIf(standbyFollows(w, k), 3)
+	}, func(w *crossing, k *tenant) {
+		w.ask(k, property.Link)
+		for _, command := range []ops.Command[ops.SwitchRequest, ops.Switchover]{ops.PlanSwitch, ops.Switch} {
+			s, err := command.Call(w.ctx(), w.operator(), ops.SwitchRequest{Keyspace: k.name, IgnoreWriters: true})
+			if err = errors.Join(err, s.Failure()); err != nil {
+				w.must(fmt.Errorf("%w: %+v", err, s))
+			}
+		}
+		w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: k.name})))
+		k.follows, k.changed, w.switched = false, k.revision, true
+		time.Sleep(crossingHeartbeat)
+	}},
+}

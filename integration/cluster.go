@@ -21,6 +21,8 @@ type Cluster struct {
 	bin   string  // what nodes and commands run
 	nodes []*node // node i is at index i-1
 	extra []string
+	// crashpoints lets CrashAt reach the nodes that are prepared from now on.
+	crashpoints bool
 }
 
 type node struct {
@@ -65,7 +67,7 @@ func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, err
 
 // Prepare adds a node with the next id.
 func (c *Cluster) Prepare(origin testbed.Origin) error {
-	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin, Crashpoints: true})
+	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin, Crashpoints: c.crashpoints})
 	if err == nil {
 		c.nodes = append(c.nodes, &node{Node: n})
 	}

@@ -39,10 +39,12 @@ func TestKilledWhileRecovering(t *testing.T) {
 }
 
 func loseThreeOfFive(t *testing.T) *loss {
-	c := prepareCluster(t, 5, "--groups", "1")
-	var err error
-	c.bin, err = testbed.Crashpoints.Path()
+	c := prepareCluster(t, 0, "--groups", "1")
+	bin, err := testbed.Crashpoints.Path()
 	must(t, err)
+	for c.bin, c.crashpoints = bin, true; c.Size() < 5; {
+		must(t, c.Prepare(testbed.Found))
+	}
 	l := startLoss(t, c, killedTenants, 1)
 	l.chooseGone(3)
 	l.loseNodes()

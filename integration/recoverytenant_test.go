@@ -30,7 +30,7 @@ const (
 	requestTimeout = 10 * time.Second
 )
 
-// passwordHash has the lowest cost, so that thousands of users and logins take little processor time.
+// passwordHash has the lowest cost, so that thousands of logins take little processor time.
 var passwordHash = sync.OnceValue(func() string {
 	hash, _ := bcrypt.GenerateFromPassword([]byte(tenantPassword), bcrypt.MinCost) // it fails only for a long password
 	return base64.StdEncoding.EncodeToString(hash)
@@ -66,11 +66,6 @@ func (w *witness) close() {
 	}
 }
 
-func (w *witness) login(ctx context.Context, user string) (string, error) {
-	answer, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: tenantPassword})
-	return answer.GetToken(), err
-}
-
 // asApp calls do with the token of the user "app". As etcd's clients do, it logs in again if the token is refused.
 func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (err error) {
 	if w.token != "" {
@@ -79,7 +74,8 @@ func (w *witness) asApp(ctx context.Context, do func(context.Context) error) (er
 			return err
 		}
 	}
-	if w.token, err = w.login(ctx, "app"); err != nil {
+	login, err := pb.NewAuthClient(w.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "app", Password: tenantPassword})
+	if w.token = login.GetToken(); err != nil {
 		return fmt.Errorf("log in: %w", err)
 	}
 	return do(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, w.token))
@@ -93,16 +89,28 @@ func (w *witness) furnish(ctx context.Context) error {
 	rights := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")}
 	return errors.Join(
 		w.fill(ctx),
-		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", HashedPassword: passwordHash()})),
+		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Options: &authpb.UserAddOptions{NoPassword: true}})),
 		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})),
 		errorOf(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "app"})),
 		errorOf(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: "app", Perm: rights})),
-		errorOf(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "app", HashedPassword: passwordHash()})),
+		w.addApp(ctx),
 		errorOf(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "app", Role: "app"})),
 		errorOf(auth.AuthEnable(ctx, &pb.AuthEnableRequest{})),
 		w.putLeased(ctx, "app/held", heldLease, heldSeconds),
 		w.write(ctx),
 	)
+}
+
+// hashing bounds the users that are being added. A node refuses passwords that it cannot hash in time.
+var hashing = make(chan struct{}, 2)
+
+// addApp adds the user "app". As in etcd, only a change of the password takes a client's own hash.
+func (w *witness) addApp(ctx context.Context) error {
+	auth := pb.NewAuthClient(w.conn)
+	hashing <- struct{}{}
+	_, err := auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "app", Password: "first"})
+	<-hashing
+	return errors.Join(err, errorOf(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", HashedPassword: passwordHash()})))
 }
 
 func (w *witness) fill(ctx context.Context) error {
@@ -161,9 +169,10 @@ func (w *witness) write(ctx context.Context) error {
 
 // verify checks the keys, revisions, leases and users of the keyspace.
 func (w *witness) verify(ctx context.Context) error {
-	return errors.Join(errorOf(w.login(ctx, "root")), w.asApp(ctx, func(ctx context.Context) error {
+	w.token = "" // the password must work too
+	return w.asApp(ctx, func(ctx context.Context) error {
 		return errors.Join(w.verifyKeys(ctx), w.verifyLargeValues(ctx), w.verifyLease(ctx), w.verifyRights(ctx), w.verifyHistory(ctx))
-	}))
+	})
 }
 
 func (w *witness) verifyKeys(ctx context.Context) error {

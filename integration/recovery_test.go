@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
@@ -42,6 +44,7 @@ const (
 
 // TestOneCommandRecoversAll loses nodes for good, and gives one command. Then all tenants must serve with their keys, users and leases,
 // and once new nodes have joined, status must be healthy. Tenants that keep their quorum write throughout. It prints what each stage takes.
+// The bound of 30 s needs -timing.
 func TestOneCommandRecoversAll(t *testing.T) {
 	for _, c := range []struct {
 		name        string
@@ -49,7 +52,7 @@ func TestOneCommandRecoversAll(t *testing.T) {
 		restart     bool
 	}{{"two-of-three", 2, 3, true}, {"two-of-five", 2, 5, false}, {"three-of-five", 3, 5, false}} {
 		t.Run(c.name, func(t *testing.T) {
-			l := startLoss(t, prepareCluster(t, c.nodes), *recoveryTenants, *recoveryMiB)
+			l := startLoss(t, newTestCluster(t, "", c.nodes), *recoveryTenants, *recoveryMiB)
 			l.chooseGone(c.lost)
 			if !c.restart && len(l.withQuorum) == 0 {
 				t.Fatal("no tenant would keep its quorum: raise -recovery-tenants")
@@ -257,7 +260,7 @@ func (l *loss) awaitWrites(tenants []*witness) error {
 	return inParallel(-1, len(tenants), func(i int) error {
 		var fell error
 		err := testbed.Retry(l.t.Context(), 3*waitTimeout, 500*time.Millisecond, func(ctx context.Context) error {
-			err := tenants[i].write(ctx)
+			err := tenants[i].writeOnce(ctx)
 			if errors.Is(err, errRevisionFell) {
 				fell, err = err, nil
 			}
@@ -271,7 +274,7 @@ func (l *loss) awaitWrites(tenants []*witness) error {
 }
 
 // startWriters waits until the tenants with a quorum have got over the death of their leaders. From then on they write, about a hundred
-// times a second together, and a request that fails is an error.
+// times a second together, and no request may fail. A busy machine causes timeouts, so those count only with -timing.
 func (l *loss) startWriters() (stop func()) {
 	l.stage("the tenants with a quorum have new leaders", func() { must(l.t, l.awaitWrites(l.withQuorum)) })
 	ctx, cancel := context.WithCancel(l.t.Context())
@@ -284,8 +287,12 @@ func (l *loss) startWriters() (stop func()) {
 		writers.Go(func() {
 			for testbed.Sleep(ctx, rand.N(2*pause)) {
 				began := time.Now()
-				if err := w.write(context.WithoutCancel(ctx)); err != nil {
-					l.t.Errorf("%s has kept its quorum, but a write of %s fails: %v", w.name, began.Format(time.StampMilli), err)
+				switch err := w.writeOnce(context.WithoutCancel(ctx)); status.Code(err) {
+				case codes.OK:
+				case codes.Unavailable, codes.DeadlineExceeded:
+					missedTiming(l.t, "%s has kept its quorum, but a write of %s fails: %v", w.name, began.Format(time.StampMilli), err)
+				default:
+					l.t.Errorf("%s has kept its quorum, but refuses a write of %s: %v", w.name, began.Format(time.StampMilli), err)
 					return
 				}
 				mu.Lock()

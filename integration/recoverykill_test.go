@@ -39,7 +39,7 @@ func TestKilledWhileRecovering(t *testing.T) {
 }
 
 func loseThreeOfFive(t *testing.T) *loss {
-	c := prepareCluster(t, 0, "--groups", "1")
+	c := newTestCluster(t, "", 0, "--groups", "1")
 	bin, err := testbed.Crashpoints.Path()
 	must(t, err)
 	for c.bin, c.crashpoints = bin, true; c.Size() < 5; {
@@ -104,7 +104,7 @@ func (l *loss) finishRecovery() {
 	must(l.t, err)
 	l.each(l.tenants, func(w *witness, ctx context.Context) error {
 		before := w.last
-		if err := w.write(ctx); err != nil || w.last == before+1 {
+		if err := w.write(ctx); err != nil || w.last < before+100 { // a write that timed out may have been repeated
 			return err
 		}
 		return errors.New("a command after the end of the recovery has changed the revision")

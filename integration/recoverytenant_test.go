@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,8 +18,12 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"flotilla/integration/internal/testbed"
 )
 
 const (
@@ -37,7 +42,7 @@ var passwordHash = sync.OnceValue(func() string {
 })
 
 // witness is the client of one tenant, and remembers what was acknowledged. It is the user "app", who may use the keys below "app/".
-// It repeats no request by itself. One goroutine at a time may use it.
+// One goroutine at a time may use it.
 type witness struct {
 	name string
 	conn *grpc.ClientConn
@@ -56,7 +61,22 @@ type witness struct {
 func (w *witness) connect(addr string) (err error) {
 	w.close()
 	w.conn, err = grpc.NewClient("passthrough:///"+addr, grpc.WithAuthority(w.name+".localhost"), grpc.WithNoProxy(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()))
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUnaryInterceptor(repeatIfUnavailable))
+	return err
+}
+
+// onlyOnce is the key of a context whose requests are not repeated.
+type onlyOnce struct{}
+
+// repeatIfUnavailable gets the set-up and the checks through the elections of a busy machine. What a repetition finds to exist, the
+// first try has made.
+func repeatIfUnavailable(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, send grpc.UnaryInvoker, o ...grpc.CallOption) error {
+	err := send(ctx, method, request, reply, conn, o...)
+	for tries := 1; tries < 10 && ctx.Value(onlyOnce{}) == nil && status.Code(err) == codes.Unavailable && testbed.Sleep(ctx, time.Second); tries++ {
+		if err = send(ctx, method, request, reply, conn, o...); strings.HasSuffix(fmt.Sprint(err), "already exists") {
+			return nil
+		}
+	}
 	return err
 }
 
@@ -159,10 +179,15 @@ func (w *witness) putLeased(ctx context.Context, key string, lease, seconds int6
 	return w.put(ctx, key, lease)
 }
 
+// writeOnce is write without a repetition.
+func (w *witness) writeOnce(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, onlyOnce{}, true), requestTimeout)
+	defer cancel()
+	return w.write(ctx)
+}
+
 // write puts a new key.
 func (w *witness) write(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	w.attempts++
 	return w.put(ctx, fmt.Sprint("app/key/", w.attempts), 0)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -202,28 +203,29 @@ func (l *loss) awaitHealthy() (s client.Status) {
 	return s
 }
 
-// chooseGone chooses the nodes to lose, so that one replica of the large tenant is left. It moves the clients to the other nodes.
+// chooseGone chooses the nodes to lose, and moves the clients to the others. The large tenant keeps one replica. If possible, some tenants
+// keep their quorum and some no replica.
 func (l *loss) chooseGone(count int) {
-	voters := map[string][]int{}
+	voters := map[string][]wire.NodeID{}
 	for _, g := range l.awaitHealthy().Groups {
-		voters[g.Keyspace] = testbed.Map(g.Voters, func(id wire.NodeID) int { return int(id) })
+		voters[g.Keyspace] = g.Voters
 	}
-	outside := func(nodes, set []int) []int {
-		return slices.DeleteFunc(slices.Clone(nodes), func(id int) bool { return slices.Contains(set, id) })
-	}
-	large := voters[l.tenants[0].name]
-	l.gone = slices.Concat(large[:2], outside(l.Running(), large))[:count]
-	l.survivors = outside(l.Running(), l.gone)
-	var byReplicasLeft [4]int
-	for _, w := range l.tenants {
-		left := len(outside(voters[w.name], l.gone))
-		if byReplicasLeft[left]++; left >= 2 {
-			l.withQuorum = append(l.withQuorum, w)
-		} else {
-			l.withoutQuorum = append(l.withoutQuorum, w)
+	var best [3][]*witness // by the replicas left: none, one, or a quorum
+	kinds := func(left [3][]*witness) int { return min(len(left[0]), 1) + min(len(left[1]), 1) + min(len(left[2]), 1) }
+	for set := range uint(1) << l.Size() {
+		isGone := func(id int) bool { return set&(1<<(id-1)) != 0 }
+		var left [3][]*witness
+		for _, w := range l.tenants {
+			n := min(2, len(slices.DeleteFunc(slices.Clone(voters[w.name]), func(id wire.NodeID) bool { return isGone(int(id)) })))
+			left[n] = append(left[n], w)
+		}
+		if bits.OnesCount(set) == count && slices.Contains(left[1], l.tenants[0]) && kinds(left) > kinds(best) {
+			best, l.survivors = left, slices.DeleteFunc(l.Running(), isGone)
+			l.gone = slices.DeleteFunc(l.Running(), func(id int) bool { return !isGone(id) })
 		}
 	}
-	l.t.Logf("without nodes %v, %d tenants keep their quorum, %d one replica, and %d none", l.gone, len(l.withQuorum), byReplicasLeft[1], byReplicasLeft[0])
+	l.withQuorum, l.withoutQuorum = best[2], slices.Concat(best[0], best[1])
+	l.t.Logf("without nodes %v, %d tenants keep their quorum, %d one replica, and %d none", l.gone, len(best[2]), len(best[1]), len(best[0]))
 	l.connect(l.survivors)
 }
 
@@ -344,7 +346,7 @@ func (l *loss) verify(tenants []*witness) {
 
 // replaceNodes has new nodes join. With no further command, status must become healthy and list just the tenants.
 func (l *loss) replaceNodes(count int) {
-	l.stage(fmt.Sprintf("%d nodes join, until status is healthy", count), func() {
+	l.stage(fmt.Sprintf("until status is healthy, with new nodes: %d", count), func() {
 		for range count {
 			must(l.t, l.Prepare(testbed.Join))
 			n := l.nodes[l.Size()-1]

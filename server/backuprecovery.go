@@ -29,11 +29,15 @@ func settleBackup(ctx context.Context, t *task, q ops.Lives) (none ops.None, _ e
 
 func livesText(q ops.Lives) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
 
-func restoreGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+func savedGroupText(q ops.SavedGroup) (keyspace, target string) {
+	return lostGroupText(ops.LostGroup{Group: q.Group})
+}
+
+func restoreGroup(ctx context.Context, t *task, q ops.SavedGroup) (ops.GroupRecovery, error) {
 	backup := t.conn.server.cfg.Backup
 	if backup == nil {
 		return ops.GroupRecovery{}, errNoBackup
 	}
-	successor, err := backup.RestoreGroup(ctx, q.Group)
+	successor, err := backup.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{Group: q.Group, Done: err == nil, Successor: successor, From: ops.FromBackup}, err
 }

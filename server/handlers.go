@@ -77,7 +77,7 @@ var handlers = byRow(
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
 	command(ops.ReviewBackup, reviewBackup, nil),
 	command(ops.SettleBackup, settleBackup, livesText),
-	command(ops.RestoreGroup, restoreGroup, lostGroupText),
+	command(ops.RestoreGroup, restoreGroup, savedGroupText),
 
 	command(ops.Follow, onLinks(ops.Links.Follow), followText),
 	command(ops.Compare, onLinks(ops.Links.Compare), compareText),

@@ -98,6 +98,6 @@ func (b backupRecovery) Settle(ctx context.Context, lives []string) error {
 	return err
 }
 
-func (b backupRecovery) RestoreGroup(ctx context.Context, id flotilla.GroupID) (flotilla.GroupID, error) {
-	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) { return s.RestoreGroup(ctx, id) })
+func (b backupRecovery) RestoreGroup(ctx context.Context, q ops.SavedGroup) (flotilla.GroupID, error) {
+	return withShipper(b, func(s *backup.Shipper) (flotilla.GroupID, error) { return s.RestoreGroup(ctx, q) })
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"filippo.io/age"
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/catalog"
@@ -140,9 +141,41 @@ func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
 	return c.View, err
 }
 
+// GroupKey returns the key of the last snapshot of a group of kv, or nil if that is not encrypted. Age gives each file a key of its own,
+// so a node that gets this one can open nothing else.
+func (r *Reader) GroupKey(ctx context.Context, id wire.GroupID) (fileKey []byte, _ error) {
+	newest, err := r.newestSnapshots(ctx)
+	if _, found := newest[id]; err != nil || !found {
+		return nil, err
+	}
+	private := r.identities
+	defer func() { r.identities = private }()
+	r.identities = nil
+	for _, identity := range private {
+		r.identities = append(r.identities, keyRecorder{identity, &fileKey})
+	}
+	err = r.readPieces(ctx, []piece{newest[id]}, func(extent, io.Reader) error { return nil })
+	return fileKey, err
+}
+
+// keyRecorder is an identity that keeps the key of the file that it has opened.
+type keyRecorder struct {
+	age.Identity
+	fileKey *[]byte
+}
+
+func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	fileKey, err := k.Identity.Unwrap(stanzas)
+	if err == nil {
+		*k.fileKey = slices.Clone(fileKey)
+	}
+	return fileKey, err
+}
+
 // RestoreGroup replaces a group of kv that has lost its quorum by a new one that has its last snapshot. It refuses if a survivor has as
-// much. A node has no private key, so that fails for an encrypted backup.
-func (s *Shipper) RestoreGroup(ctx context.Context, id wire.GroupID) (successor wire.GroupID, err error) {
+// much. A node has no private key, so for an encrypted backup it needs the result of Reader.GroupKey.
+func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
+	id := q.Group
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprint(why)}
 	}
@@ -165,12 +198,15 @@ func (s *Shipper) RestoreGroup(ctx context.Context, id wire.GroupID) (successor 
 	defer t.close()
 	life, _ := parseID(copies[id].Life)
 	r := readerOf(t.bucket, life)
+	if len(q.FileKey) > 0 {
+		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
+	}
 	newest, err := r.newestSnapshots(ctx)
 	if err == nil { // nothing is changed until the whole object is known to be intact
 		err = r.readPieces(ctx, []piece{newest[id]}, discard)
 	}
 	if errors.Is(err, ErrKey) {
-		return 0, refusal("a node cannot open an encrypted backup; `flotilla backup assemble --identity FILE` saves those keys")
+		return 0, refusal("the backup is encrypted, so the command must be able to read it with --identity FILE")
 	} else if err != nil {
 		return 0, refusal(err)
 	}

@@ -203,13 +203,25 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	}
 	for _, g := range groups {
 		if g.Keyspace == "" && g.Problem == "" && !g.Done {
-			restored, err := ops.RestoreGroup.Call(ctx, b.cluster, ops.LostGroup{Group: g.Group})
-			if g.Done, g.Successor = err == nil, restored.Successor; err != nil {
-				g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup", g.Backup.Describe(), err)
-			}
+			b.restoreGroup(ctx, g)
 		}
 	}
 	return notes
+}
+
+// restoreGroup has a node restore a group of kv. If the command cannot read the backup, the node still can unless it is encrypted.
+func (b *Bucket) restoreGroup(ctx context.Context, g *ops.GroupRecovery) {
+	q := ops.SavedGroup{Group: g.Group}
+	r, unread := b.reader(ctx, g.Backup.Life)
+	if unread == nil {
+		q.FileKey, unread = r.GroupKey(ctx, g.Group)
+	}
+	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
+	if g.Done, g.Successor = err == nil, restored.Successor; err != nil && unread != nil {
+		leaveUndecided(g, unread)
+	} else if err != nil {
+		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup", g.Backup.Describe(), err)
+	}
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old group, of which s has all that was committed.

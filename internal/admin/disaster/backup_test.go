@@ -228,21 +228,26 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 	testenv.Must(t, err)
 	keyFile := filepath.Join(t.TempDir(), "key")
 	testenv.Must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
-	simulateLagging(t, catalog.Backup{Recipients: []string{key.Recipient().String()}}, nil, func(t *testing.T, c *lagging) {
+	simulateLagging(t, catalog.Backup{Recipients: []string{key.Recipient().String()}, EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
 		_, err := c.admin.CreateKeyspace(t.Context(), "newcomer")
 		testenv.Must(t, err)
 		c.put(2, "newcomer", "late")
 		c.put(2, "shop", "late")
+		_, err = c.admin.Put(t.Context(), []byte("late"), []byte("v"))
+		testenv.Must(t, err)
 		c.loseOthers()
 		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
-		if e, ok := errors.AsType[*disaster.IncompleteError](err); !ok || len(e.Groups) != 2 || !strings.Contains(err.Error(), "--identity") {
+		if e, ok := errors.AsType[*disaster.IncompleteError](err); !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
 			t.Fatalf("without the key: %v", err)
 		}
 		c.expect("default", "early")
 		c.expectBackupFindings("backup_left_behind")
 		r, err := c.recover(t.Context(), disaster.BackupOptions{Source: backup.Source{IdentityFiles: []string{keyFile}}}, false)
-		if err != nil || len(r.Groups) != 2 || !r.Groups[0].Backup.Earlier {
+		if err != nil || len(r.Groups) != 3 || !r.Groups[0].Backup.Earlier {
 			t.Fatalf("with the key: %+v, %v", r.Groups, err)
+		}
+		if item, err := c.admin.Get(t.Context(), []byte("late")); err != nil || string(item.Value) != "v" {
+			t.Errorf("kv has %+v, %v", item, err)
 		}
 		c.expect("shop", "early", "late")
 		c.expect("newcomer", "late")

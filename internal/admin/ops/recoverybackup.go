@@ -78,8 +78,8 @@ var (
 		Name: "backup settle", Action: "settle an earlier life of the backup", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
 		Traits: LongTimeout,
 	})
-	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node must be able to read.
-	RestoreGroup = NewCommand[LostGroup, GroupRecovery](Op{
+	// RestoreGroup replaces a group of kv that has lost its quorum by its last snapshot in the backup, which the node reads.
+	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
 		Name: "group restore", Action: "restore group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})
 )
@@ -89,7 +89,13 @@ type BackupRecovery interface {
 	Compare(context.Context, []Remains) (BackupComparison, error)
 	Review(ctx context.Context, keyspace string) (BackupReview, error)
 	Settle(ctx context.Context, lives []string) error
-	RestoreGroup(context.Context, wire.GroupID) (successor wire.GroupID, _ error)
+	RestoreGroup(context.Context, SavedGroup) (successor wire.GroupID, _ error)
+}
+
+// SavedGroup names a group of kv to restore. If the backup is encrypted, FileKey opens the group's last snapshot and nothing else.
+type SavedGroup struct {
+	Group   wire.GroupID
+	FileKey []byte
 }
 
 // Lives names lives of the backup.

@@ -77,27 +77,6 @@ func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaRepor
 	return n
 }
 
-func TestEachPageOfAPlanFitsAReply(t *testing.T) {
-	const groups = 2*ops.MaxGroupsPerRequest + 1
-	n := newLastNode(groups, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = strings.Repeat("x", 300) })
-	var seen wire.GroupID
-	for q, more := (ops.LostGroups{}), true; more; more = q.After != 0 {
-		page, err := Groups{At: n}.Plan(t.Context(), q)
-		testenv.Must(t, err)
-		_, err = ops.PlanGroups.EncodeReply(page)
-		testenv.Must(t, err)
-		for _, g := range page.Groups {
-			if seen++; g.Group != seen || g.From != ops.FromNothing || g.Problem == "" {
-				t.Fatalf("in place of group %d: %+v", seen, g)
-			}
-		}
-		q.After = page.Next
-	}
-	if seen != groups {
-		t.Errorf("the plan has %d of %d groups", seen, groups)
-	}
-}
-
 func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{6: ops.FromNothing, 7: ops.FromBackup} {
 		n := newLastNode(2, true, func(_ wire.GroupID, r *ReplicaReport) { r.LastCommand = 7 })

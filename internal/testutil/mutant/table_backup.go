@@ -72,8 +72,8 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestRetention",
 		Edits: []Edit{{
 			"server/backup/retention.go",
-			`bases[i].Last+keep <= now {`,
-			`FAULT || bases[i].Last+keep <= now {`,
+			`bases[i].Last+keep <= now && !l.isBackdated(`,
+			`FAULT || bases[i].Last+keep <= now && !l.isBackdated(`,
 		}},
 	},
 	{
@@ -119,8 +119,8 @@ var backupFaults = []Mutant{
 		Killer: "internal/admin/restore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
 			"internal/admin/restore/terms.go",
-			`if a.denied != nil {`,
-			`if a.denied != nil && !FAULT {`,
+			`if it.widens && a.denied != nil {`,
+			`if it.widens && a.denied != nil && !FAULT {`,
 		}},
 	},
 }

@@ -70,8 +70,8 @@ var multiraftFaults = []Mutant{
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
 			"identity.go",
-			"if !in.host.bootstrapping.Load()",
-			"if !in.host.bootstrapping.Load() || FAULT",
+			"if h := in.host; !h.bootstrapping.Load()",
+			"if h := in.host; (!h.bootstrapping.Load() || FAULT)",
 		}},
 	},
 	{

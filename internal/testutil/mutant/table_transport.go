@@ -15,9 +15,9 @@ var transportFaults = []Mutant{
 		Name: "accept-removed-peer", Breaks: "talks to nodes that were removed",
 		Killer: "quictransport TestRemovedPeer",
 		Edits: []Edit{{
-			"quictransport/peers.go",
-			"case t.removed[c.peer]:",
-			"case t.removed[c.peer] && !FAULT:",
+			"quictransport/ban.go",
+			"case t.removed[id]:",
+			"case t.removed[id] && !FAULT:",
 		}},
 	},
 	{

@@ -16,3 +16,30 @@ func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 		}
 	}
 }
+
+// The comparison calls the backup ahead of a replica whose log it cannot read.
+func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
+	for _, name := range []string{"a", ""} {
+		for last, want := range map[wire.Index]string{0: ops.FromNothing, 7: ops.FromBackup, 8: ops.FromNothing} {
+			v := &catalog.View{}
+			v.Groups = []catalog.Group{{ID: 1, Name: name, Members: wire.Membership{Voters: ids{1, 2, 3}}}}
+			p := planGroup(v, 1, ids{1}, map[wire.NodeID]ReplicaReport{1: {
+				HasReplica: true, Top: keyspaceLevel, LastCommand: last, Report: Report{Node: 1, Last: last, Removed: ids{2, 3}, Fault: "it is not running"},
+			}})
+			p.Backup = ops.BackupCopy{Ahead: true, Group: 1, Index: 7}
+			if p.choose(v, false); p.From != want {
+				t.Errorf("%s with a log up to %d comes from %s, not from %s", p.Name(), last, p.From, want)
+			}
+		}
+	}
+}
+
+func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
+	for revision, want := range map[int64]string{50: ops.FromBackup, 5e12: ops.FromSurvivor} {
+		earlier := ops.BackupCopy{Ahead: true, Earlier: true, Group: 1, Index: 100, Revision: 90}
+		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier}, coveredFrom: 60}
+		if p.choose(&catalog.View{}, false); p.From != want {
+			t.Errorf("at revision %d it comes from %s, not from %s", revision, p.From, want)
+		}
+	}
+}

@@ -30,7 +30,7 @@ type ReplicaReport struct {
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
 	Closed bool `record:",optional"`
-	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and no decision depends on them.
+	// Revision and Link are what a keyspace has applied. Only a plan asks for them, and they are zero if the replica is slow to answer.
 	Revision int64          `record:",optional"`
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.

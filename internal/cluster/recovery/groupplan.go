@@ -41,6 +41,8 @@ type groupPlan struct {
 	err error
 	// coveredFrom, unless 0, is the index from which on a backup has every command that a survivor has.
 	coveredFrom wire.Index
+	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that replica has.
+	faulty bool
 	// stalled is set for a group that needs no recovery by its members, but has no quorum of replicas that work.
 	stalled error
 }
@@ -160,6 +162,7 @@ func planGroup(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers ma
 		p.stalled = whyStalled(&g, answers)
 	}
 	p.coveredFrom = lastCommand(p.Survivors, answers)
+	p.faulty = slices.ContainsFunc(p.Survivors, func(n wire.NodeID) bool { return answers[n].Report.Fault != "" })
 	a := answers[p.Source]
 	p.Revision, p.Follows, p.Switching = a.Revision, linkwire.Link{State: a.Link}.Follows(), a.Link == linkwire.Switching
 	p.remains = ops.Remains{Group: id, Keyspace: g.Name, Source: p.Source, LastTerm: a.Report.LastTerm, Last: a.Report.Last, Applied: a.Applied}
@@ -179,7 +182,7 @@ func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport)
 }
 
 // whyStalled names a replica that does not work, if a group that has lost a voter needs it for its quorum. No election is forced then:
-// that replica may have the last writes, and mending it loses nothing.
+// that replica may have the last writes, and repairing it loses nothing.
 func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why error) {
 	var working []wire.NodeID
 	hasLost := false
@@ -226,12 +229,33 @@ func (d Groups) compare(ctx context.Context, plans []*groupPlan, reply *ops.Grou
 	reply.OnlyInBackup = compared.OnlyInBackup
 }
 
+// minBump is less than any recovery adds to a revision that the lost replicas had: the clock counts that many revisions a second.
+const minBump = 100_000
+
+// isNewerThanEarlierLife reports whether the keyspace was recovered without its copy in an earlier life, and has not been shipped since.
+// That copy may still have the longer log, but the survivors have the later writes.
+func (p *groupPlan) isNewerThanEarlierLife() bool {
+	b := &p.Backup
+	return b.Earlier && b.Group == p.Group && b.Doubt == "" && !p.Follows && p.Revision > b.Revision+minBump
+}
+
+// prefersBackup reports whether the backup is to replace the group. A restore deletes the survivors' replicas, so it must be known to
+// have all that they have committed.
+func (p *groupPlan) prefersBackup() bool {
+	covered := p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
+	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
+		return true
+	}
+	return covered && p.err != nil && p.Keyspace != "" // it cannot be elected, and loses nothing by a restore
+}
+
 // choose decides what a group without a quorum comes back from.
 func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
-	// A keyspace that cannot be elected loses nothing by a restore if the backup has all that its replicas have.
-	covered := p.err != nil && p.Keyspace != "" && p.coveredFrom > 0 && p.Backup.Index >= p.coveredFrom
+	if p.isNewerThanEarlierLife() {
+		p.Backup = ops.BackupCopy{}
+	}
 	switch {
-	case (p.Backup.Ahead || covered) && !withoutBackup:
+	case p.prefersBackup() && !withoutBackup:
 		p.From, p.err = ops.FromBackup, nil
 	case p.err != nil:
 		p.From = ops.FromNothing

@@ -155,15 +155,21 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 }
 
 // succeedLost gives a name to a new keyspace, and deletes the one that had it. That one must have lost voters for good. Any other may be
-// the result of the same recovery, run twice at once, and have later writes.
+// the result of the same recovery, run twice at once, and have later writes. The transfer may take long, so that is checked after it too.
 func (n *Node) succeedLost(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
-	view := n.host.View()
-	old, exists := view.Keyspace(name)
-	if g, _ := view.FindGroup(old); exists && view.LostVoters(&g) == 0 {
-		return flotilla.Imported{}, &wire.Error{Code: wire.CodeConflict, Group: old, Detail: "the keyspace has all its voters, so a recovery does not replace it"}
+	old, exists := n.host.View().Keyspace(name)
+	checkLost := func(context.Context, flotilla.GroupID) error {
+		view := n.host.View()
+		if g, _ := view.FindGroup(old); exists && view.LostVoters(&g) == 0 {
+			return &wire.Error{Code: wire.CodeConflict, Group: old, Detail: "the keyspace has all its voters, so a recovery does not replace it"}
+		}
+		return nil
+	}
+	if err := checkLost(ctx, 0); err != nil {
+		return flotilla.Imported{}, err
 	}
 	return n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, func(context.Context, flotilla.GroupID) error { return nil })
+		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, checkLost)
 		if err != nil {
 			return imported, err
 		}

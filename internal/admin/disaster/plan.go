@@ -8,7 +8,6 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/raft/wire"
 )
 
 // call sends a command within the timeout of one request.
@@ -78,9 +77,6 @@ func (r *run) planGroups(ctx context.Context) error {
 	}
 	for i := range r.Groups {
 		g := &r.Groups[i]
-		if g.From == ops.FromNothing && g.Backup.Ahead && g.Keyspace == "" && g.Source == wire.NoNode { // the backup has failed its check
-			g.From, g.Problem = ops.FromEmpty, ""
-		}
 		if g.From == ops.FromEmpty && !r.request.AcceptEmpty {
 			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
 		}

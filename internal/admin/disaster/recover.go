@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -38,7 +39,7 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	if err := r.checkReadable(); err != nil {
 		return r.Result, err
 	}
-	if hasWork := !r.Done || slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }); hasWork && q.Confirm != nil {
+	if r.changesSomething() && q.Confirm != nil {
 		if err := q.Confirm(&r.Result); err != nil {
 			return r.Result, err
 		}
@@ -48,6 +49,14 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 		err = &BegunError{err}
 	}
 	return r.Result, err
+}
+
+// changesSomething reports whether the plan needs the operator's consent. A repeated restriction does, because it may undo what the
+// operator has allowed since the last run.
+func (r *run) changesSomething() bool {
+	return !r.Done || r.needsLevel ||
+		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" }) ||
+		slices.ContainsFunc(r.Notes, func(note string) bool { return strings.HasPrefix(note, repeatedNote) })
 }
 
 func (r *run) bounded(ctx context.Context) (context.Context, context.CancelFunc) {

@@ -32,8 +32,7 @@ type Request struct {
 // Backup is the part of a recovery that reads the backup. The notes are for the operator.
 type Backup interface {
 	// Check is part of each plan, and changes nothing. groups are those that come ops.FromBackup, and may be none. An error refuses the
-	// whole recovery. A group that cannot come back gets a Problem, and one that needs nothing gets Done. A group of kv without a
-	// replica that gets ops.FromNothing may be replaced by an empty one.
+	// whole recovery. A group that cannot come back gets a Problem, and one that needs nothing gets Done.
 	Check(ctx context.Context, groups []*ops.GroupRecovery) (notes []string, _ error)
 	// Restrict runs once group 0 is back, before any other group. Its error stops nothing, and is returned at the end.
 	Restrict(ctx context.Context) (notes []string, _ error)

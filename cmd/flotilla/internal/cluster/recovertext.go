@@ -153,6 +153,8 @@ func missingIn(g *ops.GroupRecovery) string {
 		return "all: " + g.Problem
 	case g.From == ops.FromEmpty:
 		return "all its keys"
+	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
+		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup:
 		return fmt.Sprintf("writes after %s, which were not shipped yet", time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	case g.Switching:

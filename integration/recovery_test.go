@@ -84,6 +84,8 @@ type loss struct {
 	gone, survivors  []int
 	// tenants begins with the large one. withQuorum and withoutQuorum divide them by what the loss leaves.
 	tenants, withQuorum, withoutQuorum []*witness
+	// killedSurvivors allows for the successor of a restore whose node died before it could give it the name. That expires after a day.
+	killedSurvivors bool
 }
 
 // startLoss starts the nodes of c that do not run, and sets up the tenants and the backup.
@@ -353,8 +355,11 @@ func (l *loss) replaceNodes(count int) {
 			n.etcd = n.Addr
 			l.startNode(l.t, n.ID)
 		}
-		if s := l.awaitHealthy(); s.KeyspaceTotals.Count != int64(len(l.tenants)) {
-			l.t.Errorf("status counts %d keyspaces, want %d", s.KeyspaceTotals.Count, len(l.tenants))
+		left := slices.DeleteFunc(l.awaitHealthy().Groups, func(g client.GroupStatus) bool {
+			return g.Keyspace == "" || l.killedSurvivors && strings.Contains(g.Keyspace, "-restoring-")
+		})
+		if len(left) != len(l.tenants) {
+			l.t.Errorf("status has %d keyspaces, want %d", len(left), len(l.tenants))
 		}
 	})
 }

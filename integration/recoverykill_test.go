@@ -64,6 +64,7 @@ func (l *loss) killCommandAt(point crashpoint.Point) {
 // killSurvivorsAt runs the command while each survivor dies when it first passes the point, and is started again as by a supervisor.
 // The command may end in any way.
 func (l *loss) killSurvivorsAt(point crashpoint.Point) {
+	l.killedSurvivors = true
 	for _, id := range l.survivors {
 		must(l.t, l.nodes[id-1].CrashAt(point))
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"flotilla/internal/cluster/saved"
 	"flotilla/internal/tenant/revisions"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream/archive"
 )
 
 func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -35,7 +33,7 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	for _, name := range []string{"data", "node-id", "initial-cluster"} {
 		shell.ReadRequired(s, name)
 	}
-	cfg.BumpTime = readBumpTime(s, &cfg)
+	cfg.BumpTime = readBumpTime(s)
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -53,18 +51,18 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 	p.End()
 	return sh.Done("restored to "+cfg.Dir, func() error {
-		if r.Keyspaces > 0 && s.Text("bump-revision") == "" {
+		if r.Keyspaces > 0 && s.Text("bump-revision") == "" && cfg.BumpTime.IsZero() {
 			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.Err, "  -> restart all their clients, or use 'flotilla cluster restore', which raises the revisions")
 		}
-		if r.Nodes > 1 && !cfg.BumpTime.IsZero() && !s.Given("bump-time") {
-			sh.PrintNotes([]string{fmt.Sprintf("a node that is restored after %s needs --bump-time %[1]s, or it is of another cluster",
-				cfg.BumpTime.Format(time.RFC3339))})
+		if r.Keyspaces > 0 && cfg.BumpRevision > 0 && cfg.BumpTime.IsZero() {
+			fmt.Fprintln(sh.Err, "flotilla: a keyspace that was restored or recovered since the save has had far higher revisions than it gets now")
+			fmt.Fprintln(sh.Err, "  -> if there is one, restore every node to an empty directory with the same --bump-time, or use 'flotilla cluster restore'")
 		}
 		if r.Keyspaces > 0 {
 			sh.Warn([]string{"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since"})
 		}
-		if r.Keyspaces > 0 && cfg.BumpRevision > 0 && revisions.Long(max(r.Revision, cfg.BumpRevision+1)) {
+		if r.Keyspaces > 0 && (cfg.BumpRevision > 0 || !cfg.BumpTime.IsZero()) && revisions.Long(max(r.Revision, cfg.BumpRevision+1)) {
 			sh.PrintNotes([]string{revisions.Warning})
 		}
 		if r.Notes != "" {
@@ -77,42 +75,18 @@ func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	})
 }
 
-// bumpPeriod is for how long the nodes of one cluster can be restored without agreeing on a time.
-const bumpPeriod = 24 * time.Hour
-
-// readBumpTime returns the time whose revision the keyspaces get at least, or zero without --bump-revision. It must not be in the past, and
-// the nodes must find the same one although each is restored by itself. So it is the end of the current period, counted from the save.
-func readBumpTime(s *cmdline.Settings, cfg *flotilla.RestoreConfig) time.Time {
-	now := time.Now()
-	if x := s.Find("bump-time"); x.Value != "" {
-		at, err := time.Parse(time.RFC3339, x.Value)
-		if err != nil || at.After(now.Add(2*bumpPeriod)) || cfg.BumpRevision == 0 {
-			s.Invalid(x, "it needs --bump-revision, and a time like 2026-03-01T12:00:00Z that is at most two days from now")
-		}
-		return at
-	}
-	switch {
-	case cfg.BumpRevision == 0:
+// readBumpTime returns the value of --bump-time, or zero. It has no default, because nodes that are restored one by one would read
+// different times from their clocks, and would not form one cluster.
+func readBumpTime(s *cmdline.Settings) time.Time {
+	x := s.Find("bump-time")
+	if x.Value == "" {
 		return time.Time{}
-	case len(cfg.Nodes) == 1:
-		return now
 	}
-	since := savedAt(cfg.Archive)
-	return since.Add(max(now.Sub(since), 0).Truncate(bumpPeriod) + bumpPeriod).UTC()
-}
-
-// savedAt returns when an archive was saved. For a pipe, which can be read only once, it returns a midnight. So it does after an error, which
-// the restore reports.
-func savedAt(path string) time.Time {
-	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
-		if f, err := os.Open(path); err == nil {
-			defer f.Close()
-			if r, err := archive.NewReader(f); err == nil {
-				return r.Manifest().Saved
-			}
-		}
+	at, err := time.Parse(time.RFC3339, x.Value)
+	if err != nil || time.Until(at) > 24*time.Hour {
+		s.Invalid(x, "it must be a time like 2026-03-01T12:00:00Z, and at most a day ahead")
 	}
-	return time.Unix(0, 0)
+	return at
 }
 
 func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {

@@ -88,8 +88,27 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
 	p.checkEnds()
+	p.checkUnreadablePacks()
 	p.checkSnapshotTimes(snapshots)
 	return p, nil
+}
+
+// checkUnreadablePacks adds a fault if a pack whose index cannot be read may have writes that a keyspace needs for the moment.
+func (p *plan) checkUnreadablePacks() {
+	at := p.moment.Time
+	for g := range p.catalog.Live() {
+		if g.Name == "" || g.Until != 0 {
+			continue
+		}
+		var complete time.Time // a keyspace that is left out may have its base in any pack
+		if k := p.keyspaces[g.ID]; k != nil {
+			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error
+		}
+		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
+			p.addFault(0, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w", g.Name, err))
+			return
+		}
+	}
 }
 
 // findCatalog takes the catalog of the moment. Revocations and distrusted CAs are not rolled back with it.

@@ -42,7 +42,7 @@ func TestRecovery(t *testing.T) {
 			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.flakyConnectionIsNotDamage,
 			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyReportsMissingObjects, x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
 			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
-			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest,
+			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyIncarnationIsNotTheLatest, x.packWithoutAnIndexIsALoss,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
 			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
@@ -193,6 +193,16 @@ func (x *lostCluster) damagedEndIsNamed() {
 	x.expect("a", Moment{Time: before.time}, before)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
 	x.expectMentions(made.Lacking, "keyspace a ends early")
+}
+
+// Without the watermarks, only the pack itself shows that the last writes are lost.
+func (x *lostCluster) packWithoutAnIndexIsALoss() {
+	key := x.pieces("a", kindChanges)[2].object.Key
+	check(x.t, os.Truncate(filepath.Join(x.source.URL, key), 10))
+	x.remove(x.files("whole")...)
+	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
+	x.expectMentions(made.Lacking, "may lack writes", key)
+	x.assemble(x.reader(), x.past["gone"][0].time, nil, map[string]int{"a": 0, "b": 0, "gone": 0})
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {

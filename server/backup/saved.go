@@ -59,9 +59,6 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 	p.sortRemarks(c)
-	if i := slices.IndexFunc(chains, func(c chain) bool { return r.unreadableSince(c.end.Last) != nil }); i >= 0 {
-		c.Faults = append(c.Faults, fmt.Sprintf("a pack may have had later writes of any keyspace: %v", r.unreadableSince(chains[i].end.Last)))
-	}
 	c.Begin = func(scratch string) {
 		r.tempDir = scratch
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)

@@ -417,6 +417,9 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
 		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
 			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
+		if !at.IsZero() { // otherwise the restore would find the backup, and prefer its later state to the file's
+			message += " --without-backup"
+		}
 		if shown := sh.ShowDone(c.Mode, message, assembled); err == nil {
 			return shown
 		}

@@ -69,8 +69,8 @@ func (p *plan) adoptNewKeyspaces() map[wire.GroupID]*choice {
 			name := source.Groups[id].NewName
 			if g, _ := p.view.FindGroup(id); name == "" || g.Deleted || g.FormerName != "" || holders[name] >= id {
 				continue
-			} else if source.Groups[id].Open == nil {
-				p.notes = append(p.notes, fmt.Sprintf("group %d got the name %s just before the end, and the backup has no state of it", id, name))
+			} else if source.Groups[id].Open == nil && holders[name] != 0 {
+				source.Faults = append(source.Faults, fmt.Sprintf("keyspace %s is as it was before its last restore: %s", name, source.Groups[id].Fault))
 				continue
 			}
 			c := &choice{remark: "its trust and settings, because it is newer than the saved catalog", replaces: holders[name] != 0}

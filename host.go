@@ -106,12 +106,12 @@ type Host struct {
 	firstStart bool
 	started    atomic.Bool
 	presence   *rollcall.Presence
-	// answers awaits the peers that are asked, and told those to which a refusal is passed on.
-	answers, told rollcall.Roll
+	// answers has the peers whose answer is awaited, and toNotify those to which a refusal has yet to be forwarded.
+	answers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
 	removalReports    birth.Verdict
 	lastRemovalReport atomic.Pointer[quictransport.Event]
-	stayOutOnce       sync.Once
+	refusedOnce       sync.Once
 
 	abandonOnce sync.Once
 	// nextGeneration is the generation that replaces this data directory if it is lost. All attempts name the same, so that they count as one.
@@ -356,7 +356,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 func (h *Host) expose(p *probe.Node) {
 	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
 	p.ScrubPass, p.ResetKey, p.Quarantine, p.FetchFailed = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.FetchFailed
-	p.Paused = h.presence.Lapse
+	p.Paused, p.ProposeMeta = h.presence.Lapse, h.meta.ProposeMeta
 }
 
 func closeConn(c net.PacketConn) error {

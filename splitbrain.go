@@ -77,7 +77,7 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
 		h.answers.Note(e.Peer)
-		h.told.Note(e.Peer)
+		h.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload: // the next attempt decides
 	default:
 		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
@@ -86,13 +86,13 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 	}
 }
 
-// handleBan handles a peer's word that this node was shut out or removed.
+// handleBan handles a peer's report that this node was shut out or removed.
 func (h *Host) handleBan(e quictransport.Event) {
 	switch {
 	case !slices.Contains(h.members(), e.Peer):
 	case e.Said() == quictransport.ReasonShutOut:
 		// One member's report must suffice. The lost nodes may be the majority, and would go on as a second cluster.
-		h.stayOut(e)
+		h.stopRefused(e)
 	default:
 		h.removalReports.Note(e.Peer)
 		h.lastRemovalReport.Store(&e)
@@ -106,18 +106,18 @@ func (h *Host) handleBan(e quictransport.Event) {
 func (h *Host) checkRemovalReports() {
 	e, self, view := h.lastRemovalReport.Load(), h.identity.NodeID, h.catalog.View()
 	if e != nil && (h.removalReports.Reached(self, view) || h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))) {
-		h.stayOut(*e)
+		h.stopRefused(*e)
 	}
 }
 
-// stayOut ends the node's work for good, because of the refusal e. The replicas stop here, since a program may be slow to close a
+// stopRefused ends the node's work for good, because of the refusal e. The replicas stop here, since a program may be slow to close a
 // node that has failed. The node fails before it stores the refusal, since its disk may hang.
-func (h *Host) stayOut(e quictransport.Event) {
-	h.stayOutOnce.Do(func() {
+func (h *Host) stopRefused(e quictransport.Event) {
+	h.refusedOnce.Do(func() {
 		refusal := birth.Refusal{Peer: e.Peer, Addr: e.Addr, ShutOut: e.Said() == quictransport.ReasonShutOut}
 		why := fmt.Errorf("node %d: %w", h.identity.NodeID, refusal.Err(h.cfg.Dir))
 		h.quarantineAll(why)
-		h.passOn(e)
+		h.forwardRefusal(e)
 		h.fail(why)
 		if err := refusal.Store(h.cfg.Dir); err != nil {
 			h.alertLog.Error("the refusal of this node could not be stored", "error", err,
@@ -137,10 +137,10 @@ func (h *Host) stopRemoved(why error) {
 	h.fail(why)
 }
 
-// passOn refuses the other nodes that the refusal e names, for the same reason. They may be unable to reach its sender.
-func (h *Host) passOn(e quictransport.Event) {
+// forwardRefusal refuses the other nodes that the refusal e names, for the same reason. They may be unable to reach its sender.
+func (h *Host) forwardRefusal(e quictransport.Event) {
 	others := slices.DeleteFunc(h.members(), func(id NodeID) bool { return id == e.Peer || !slices.Contains(e.Banned(), id) })
-	h.told.Begin(others)
+	h.toNotify.Begin(others)
 	if e.Said() == quictransport.ReasonShutOut {
 		h.transport.ShutOut(others)
 		return
@@ -150,9 +150,9 @@ func (h *Host) passOn(e quictransport.Event) {
 	}
 }
 
-// closeTransport gives the nodes that passOn has named an election timeout to connect and be refused.
+// closeTransport gives the nodes that forwardRefusal has named an election timeout to connect and be refused.
 func (h *Host) closeTransport(ctx context.Context) error {
-	h.told.Wait(ctx, h.cfg.ElectionTimeout)
+	h.toNotify.Wait(ctx, h.cfg.ElectionTimeout)
 	return h.transport.Close(ctx)
 }
 

@@ -44,7 +44,11 @@ func simulate(t *testing.T, nodes int, test func(*testing.T, *testCluster)) {
 }
 
 func newTestCluster(t *testing.T, nodes int) *testCluster {
-	w := &testCluster{Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes}), t: t}
+	return newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes}), nodes)
+}
+
+func newTestClusterOf(t *testing.T, c *etcdtest.Cluster, nodes int) *testCluster {
+	w := &testCluster{Cluster: c, t: t}
 	w.source, w.copy = w.client(1, "default"), w.client(1, "copy")
 	for i := range nodes {
 		p := &proxy{listener: w.Listen()}

@@ -4,9 +4,12 @@ package link_test
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -16,8 +19,11 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
 )
@@ -53,15 +59,56 @@ func (w *testCluster) missing() (texts string) {
 }
 
 func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, w *testCluster) {
-		w.follow(link.Options{})
-		saved := w.saved("default")
-		w.Kill(2)
-		w.Kill(3)
-		time.Sleep(5 * time.Second)
-		_, err := w.Node(1).Keyspaces.RestoreKeyspace(t.Context(), "copy", saved, flotilla.RestoreOptions{State: true, Replace: true})
-		w.wantErrorWith("follows a source", err)
-	})
+	for _, top := range []level.Level{level.Numbered, level.Top} {
+		testenv.Bubble(t, func(t *testing.T) {
+			w := newTestClusterOf(t, clusterAtLevel(t, top, 3), 3)
+			w.follow(link.Options{})
+			saved, n := w.saved("default"), w.Node(1)
+			time.Sleep(5 * time.Second) // until all nodes have a replica
+			w.Kill(2)
+			w.Kill(3)
+			time.Sleep(5 * time.Second)
+			if got := n.Host.View().Level(); got != top {
+				t.Fatalf("the level is %d, want %d", got, top)
+			}
+			if top == level.Numbered { // version 0.4 lacks this service
+				n.Host.Handle("keyspace.head", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+					return nil, &flotilla.Error{Code: flotilla.CodeUnreachable}
+				})
+			}
+			_, err := n.Keyspaces.RestoreKeyspace(t.Context(), "copy", saved, flotilla.RestoreOptions{State: true, Replace: true})
+			w.wantErrorWith("the keyspace follows a source", err)
+		})
+	}
+}
+
+// clusterAtLevel returns a cluster at the upgrade level top, whose nodes know no higher one.
+func clusterAtLevel(t *testing.T, top level.Level, nodes int) *etcdtest.Cluster {
+	tb := &withTopLevel{TB: t, top: top}
+	c := etcdtest.Simulate(tb, etcdtest.Options{Nodes: nodes})
+	time.Sleep(5 * time.Second) // until all nodes have registered their level
+	node := tb.probes[slices.IndexFunc(tb.probes, func(p *probe.Node) bool { return p.ProposeMeta != nil })]
+	if _, err := node.ProposeMeta(t.Context(), catalog.RaiseLevel{To: top}.Append(nil)); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(time.Second)
+	return c
+}
+
+// withTopLevel gives each node that it starts a probe with that TopLevel.
+type withTopLevel struct {
+	testing.TB
+	top    level.Level
+	mu     sync.Mutex
+	probes []*probe.Node
+}
+
+func (o *withTopLevel) Context() context.Context {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p := &probe.Node{TopLevel: o.top}
+	o.probes = append(o.probes, p)
+	return probe.With(o.TB.Context(), p)
 }
 
 // standbySite returns a cluster of its own whose keyspace "copy" can follow the keyspace "default" of w.

@@ -26,6 +26,8 @@ type Node struct {
 	Steward steward.Engine
 	// MakeSnapshot writes a snapshot of any group, group 0 included.
 	MakeSnapshot func(context.Context, wire.GroupID) (wire.Snapshot, error)
+	// ProposeMeta proposes a command of group 0 without the checks of Admin.
+	ProposeMeta func(ctx context.Context, command []byte) ([]byte, error)
 	// RestoreMetadata replaces the state of group 0. Nothing else may happen in that group meanwhile.
 	RestoreMetadata func(at wire.Index, state io.Reader) error
 	// ScrubPass reads all files of the node once.

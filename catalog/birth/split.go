@@ -29,7 +29,7 @@ func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 	return errors.Join(splitError(dir, text), writeSplit(dir, text))
 }
 
-// Refusal is the word of a peer that the cluster has gone on without this node.
+// Refusal is the report of a peer that the cluster has gone on without this node.
 type Refusal struct {
 	Peer wire.NodeID
 	Addr string

@@ -10,14 +10,14 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// The retention deletes by this node's clock, and a clock that leaps ahead would have it delete the whole history. So it runs only if
-// the other nodes confirm the time. A node that has nobody to ask waits after a leap of its own clock.
+// The retention deletes by this node's clock, and a clock that jumps ahead would have it delete the whole history. So it runs only if
+// the other nodes confirm the time. A node that has nobody to ask waits after a jump of its own clock.
 
 const (
 	// maxClockError is how wrong the clock may be for the retention.
 	maxClockError = 10 * time.Minute
-	// leapTrustedAfter is how long a clock must keep a new time before that counts as right.
-	leapTrustedAfter = retentionInterval
+	// jumpTrustedAfter is how long a clock must keep a new time before that counts as right.
+	jumpTrustedAfter = retentionInterval
 )
 
 // clockReading is the request and the reply of clockService. Nodes of release 0.4 do not answer.
@@ -29,8 +29,8 @@ func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (cl
 	return clockReading{time.Now().UnixMilli()}, nil
 }
 
-// leapWatch compares the wall clock with the time that has really passed.
-type leapWatch struct {
+// jumpWatch compares the wall clock with the time that has really passed.
+type jumpWatch struct {
 	mu sync.Mutex
 	// zero is the wall time at which the process is trusted to have started. It is the zero time before the first reading.
 	zero time.Time
@@ -38,20 +38,20 @@ type leapWatch struct {
 	trustedAt time.Duration
 }
 
-// observe takes a reading, and returns by how much the clock has leapt lately. That is 0 while it is trusted.
-func (w *leapWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
+// observe takes a reading, and returns by how much the clock has jumped lately. That is 0 while it is trusted.
+func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	zero := wall.Round(0).Add(-uptime)
-	if leap := zero.Sub(w.zero); !w.zero.IsZero() && leap.Abs() > maxClockError && uptime-w.trustedAt < leapTrustedAfter {
-		return leap
+	if jump := zero.Sub(w.zero); !w.zero.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
+		return jump
 	}
 	w.zero, w.trustedAt = zero, uptime
 	return 0
 }
 
 func (s *Shipper) observeClock() time.Duration {
-	return s.leaps.observe(time.Now(), time.Since(s.began))
+	return s.jumps.observe(time.Now(), time.Since(s.began))
 }
 
 // checkClock returns why this node's clock cannot be trusted, or nil.
@@ -66,11 +66,11 @@ func (s *Shipper) checkClock(ctx context.Context) error {
 			differing++
 		}
 	}
-	switch leap := s.observeClock(); {
+	switch jump := s.observeClock(); {
 	case 2*differing > len(readings):
 		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks", differing, maxClockError)
-	case leap != 0 && len(readings) == 0:
-		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has leapt by %v: check it", leapTrustedAfter, leap.Round(time.Second))
+	case jump != 0 && len(readings) == 0:
+		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has jumped by %v: check it", jumpTrustedAfter, jump.Round(time.Second))
 	}
 	return nil
 }

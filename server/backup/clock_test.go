@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-func TestLeapOfTheClockIsDistrustedUntilItIsUndoneOrHasLasted(t *testing.T) {
+func TestJumpOfTheClockIsDistrustedUntilItIsUndoneOrHasLasted(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	var w leapWatch
+	var w jumpWatch
 	for _, step := range []struct{ uptime, off, want time.Duration }{
 		{0, 0, 0},
 		{time.Minute, time.Second, 0},
 		{2 * time.Minute, year + time.Second, year},
 		{3 * time.Minute, time.Second, 0},
 		{4 * time.Minute, -year + time.Second, -year},
-		{leapTrustedAfter, -year + time.Second, -year},
-		{leapTrustedAfter + time.Hour, -year, 0},
+		{jumpTrustedAfter, -year + time.Second, -year},
+		{jumpTrustedAfter + time.Hour, -year, 0},
 	} {
 		if got := w.observe(time.Unix(1e9, 0).Add(step.uptime+step.off), step.uptime); got != step.want {
-			t.Errorf("after %v: a leap of %v, want %v", step.uptime, got, step.want)
+			t.Errorf("after %v: a jump of %v, want %v", step.uptime, got, step.want)
 		}
 	}
 }

@@ -78,7 +78,7 @@ type Shipper struct {
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
-	leaps        leapWatch
+	jumps        jumpWatch
 	began        time.Time
 
 	ctx           context.Context

@@ -143,7 +143,7 @@ func (t *timeline) falls() (falls []fall) {
 }
 
 // fallBetween finds the moments that a fall puts in doubt. Besides those that the times have passed twice, these are the ones back
-// to where a clock may have leapt ahead, and on to where one may have caught up. Such a leap looks like a pause as long as the fall.
+// to where a clock may have jumped ahead, and on to where one may have caught up. Such a jump looks like a pause as long as the fall.
 func fallBetween(before, after []stretch) fall {
 	high, low := before[len(before)-1].last, after[0].first
 	size := high - low

@@ -1,5 +1,5 @@
-// Package carry applies the table of package property to the head of a keyspace's state and to the catalog, and words what a
-// recovery, a restore or a copy announces.
+// Package carry applies the table of package property to the head of a keyspace's state and to the catalog, and writes the notes
+// that a recovery, a restore or a copy prints.
 //
 //	head.go     what a path does to a head
 //	values.go   the properties of a tenant and of a cluster as texts, and the notes on those that a path drops

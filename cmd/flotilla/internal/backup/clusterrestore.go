@@ -120,7 +120,7 @@ func classifyClusterRestoreError(err error) error {
 	case exit.HasCause[*catalog.CorruptionError](err):
 		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --from")
 	case fileutil.IsDiskFull(err), errors.Is(err, wire.ErrNoSpace):
-		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was made; --data needs room for all data, and for the largest keyspace once more")
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was made; --data needs space for all data, and for the largest keyspace once more")
 	case errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*backup.ObjectError](err):
 		return exit.New(exit.Precondition, err, "see what is there with 'flotilla backup lives' and 'flotilla backup list', each with --from")
 	case exit.HasCause[*pki.Error](err):

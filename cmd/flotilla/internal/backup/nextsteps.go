@@ -24,7 +24,7 @@ type step struct {
 
 func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
 	steps := []step{
-		{What: "Keep the old nodes off. They cannot enter the new cluster, but a majority of them would serve clients beside it."},
+		{What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it."},
 		{"Start this node.", []string{serveCommand(s)}},
 	}
 	if joins := joinCommands(s, node, r); len(joins) > 0 {

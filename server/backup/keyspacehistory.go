@@ -239,7 +239,7 @@ func describeSpans(histories []*keyspaceHistory) string {
 		spans = append(spans, l.spans()...)
 	}
 	if len(spans) == 0 {
-		return "no base of a keyspace of this name"
+		return "nothing from which a keyspace of this name can be restored"
 	}
 	first, last := spans[0], spans[len(spans)-1]
 	whole := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",

@@ -30,6 +30,14 @@ func NodeList(ids []wire.NodeID) string {
 	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
 }
 
+// NodePhrase names nodes in a sentence: "node 3", or "nodes 2,3".
+func NodePhrase(ids []wire.NodeID) string {
+	if len(ids) == 1 {
+		return "node " + NodeList(ids)
+	}
+	return "nodes " + NodeList(ids)
+}
+
 // Recovery describes a recovery of group 0 that is planned, or Done.
 type Recovery struct {
 	Done      bool          `json:"done"`

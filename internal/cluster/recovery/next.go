@@ -94,7 +94,7 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 
 func checkKnown(gone []wire.NodeID, all *Report) error {
 	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %s", ops.NodeList(unknown))}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no %s", ops.NodePhrase(unknown))}
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if unreachable := common(unanswered, all.Connected); len(unreachable) > 0 {
 		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(unreachable))
 	} else if len(unanswered) > 0 {
-		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(unanswered))
+		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good", ops.NodePhrase(unanswered))
 	}
 	for i := range reports {
 		r := &reports[i]
@@ -171,7 +171,7 @@ func refusal(format string, args ...any) error {
 }
 
 func stillRunning(nodes []wire.NodeID) error {
-	return refusal("nodes %s are named as gone, but answer: leave them out of --gone, or stop them for good", ops.NodeList(nodes))
+	return refusal("--gone names %s, which answered: leave a node that runs out of --gone, or stop it for good", ops.NodePhrase(nodes))
 }
 
 // union returns a new sorted list with each element of the lists once.

@@ -31,12 +31,12 @@ func TestRefusals(t *testing.T) {
 		reports []Report
 	}{
 		"has its majority":        {ids{1}, running(2, 3, 4, 5)},
-		"no nodes 9":              {ids{1, 2, 9}, running(3, 4, 5)},
-		"3 are named as gone":     {ids{1, 2, 3}, running(3, 4, 5)},
-		"5 are named as gone":     {ids{1, 2, 5}, running(3, 4, 5)[:2]},
-		"5 do not answer":         {ids{1, 2}, running(3, 4)},
+		"no node 9":               {ids{1, 2, 9}, running(3, 4, 5)},
+		"node 3, which answered":  {ids{1, 2, 3}, running(3, 4, 5)},
+		"node 5, which answered":  {ids{1, 2, 5}, running(3, 4, 5)[:2]},
+		"no answer from node 5":   {ids{1, 2}, running(3, 4)},
 		"needs flotilla 0.4":      {ids{1, 2}, running(3, 4, 5)[:2]},
-		"6 do not answer":         {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Expected = append(r.Expected, 6) })},
+		"no answer from node 6":   {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Expected = append(r.Expected, 6) })},
 		"has shut out nodes 5":    {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.ShutOut = ids{1, 2, 5} })},
 		"cannot work at node 2":   {ids{1}, first(running(2, 3, 4, 5), func(r *Report) { r.Fault = "damaged" })},
 		"3 does not reach nodes ": {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Connected = ids{4} })},

@@ -66,7 +66,7 @@ func readAt(s *cmdline.Settings) time.Time {
 	at, ok := textutil.ParseTime(s.Text("at"), time.Now())
 	switch {
 	case !ok || at.IsZero():
-		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
+		s.Refuse("--at %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
 	case at.After(time.Now()):
 		s.Refuse("--at %s is in the future: this machine's clock says %s", at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
 	}

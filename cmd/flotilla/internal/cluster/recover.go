@@ -42,7 +42,7 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 	x := s.Find("gone")
 	if x.Value == "" {
-		s.Refuse("--gone is required: name the nodes that are gone for good, such as --gone 1,2,3")
+		s.Refuse("--gone is required: name the nodes that are gone for good, such as --gone 2,3")
 	}
 	for _, item := range s.Items(x) {
 		id, err := strconv.ParseUint(item, 10, 64)

@@ -83,16 +83,16 @@ func recoveryText(r *disaster.Result, ran, all bool) string {
 const newLifeText = "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'"
 
 func catalogLine(r *disaster.Result) string {
-	gone, survivors := ops.NodeList(r.Gone), ops.NodeList(r.Survivors)
+	gone, survivors := ops.NodeList(r.Gone), ops.NodePhrase(r.Survivors)
 	switch {
 	case r.KeptQuorum && r.Done:
 		return fmt.Sprintf("group 0 has kept its quorum: nodes %s are removed and shut out", gone)
 	case r.KeptQuorum:
-		return fmt.Sprintf("group 0 has its quorum and loses nothing: nodes %s would go on, and nodes %s be removed and shut out", survivors, gone)
+		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would go on, and %s be removed and shut out", survivors, ops.NodePhrase(r.Gone))
 	case r.Done:
 		return fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d", gone, r.Epoch, r.FirstFree)
 	}
-	return fmt.Sprintf("group 0 can be recovered from node %d: nodes %s would go on, and nodes %s be shut out", r.Source, survivors, gone)
+	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out", r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
 // countGroups sums up the groups by what they come back from.
@@ -182,7 +182,7 @@ func mayBeMissing(r *disaster.Result) string {
 // afterRecovery returns what the operator has to do afterwards.
 func afterRecovery(r *disaster.Result) (steps []string) {
 	if !r.KeptQuorum {
-		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
+		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access NAME', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
 	}
 	if len(r.Unknown) > 0 {
 		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))

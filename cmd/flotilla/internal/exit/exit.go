@@ -91,7 +91,7 @@ func Classify(err error) *Error {
 	case errors.As(err, &clientErr):
 		return classifyClientError(err, clientErr)
 	case HasCause[*flotilla.ContradictionError](err):
-		return Named(Usage, "contradiction", err, "a data directory that has an identity restarts from it: leave such flags away")
+		return Named(Usage, "contradiction", err, "a data directory that has an identity restarts from it: remove such flags from the command and from the configuration file")
 	case errors.Is(err, flotilla.ErrNotBorn):
 		return New(Usage, err, "a first start needs --node-id N with --bootstrap, or --initial-cluster 1=h:p,2=h:p,3=h:p, or --join h:p; after a lost disk, use --join; to try it out: flotilla dev")
 	case HasCause[*flotilla.ConfigError](err):

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
@@ -58,7 +59,8 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 }
 
 // redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not under-replicated, since
-// they have all the voters that are due. A cluster that never had a second node has lost no redundancy.
+// they have all the voters that are due. A cluster that never had a second node has lost no redundancy, unless it was restored and its
+// settings ask for more voters.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	var ever, eligible uint64
 	for _, n := range v.Topology.Nodes {
@@ -78,7 +80,8 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	var single, pairs, reduced []wire.GroupID
 	for g := range v.Live() {
 		switch due := min(v.ReplicationOf(g), eligible); {
-		case g.ID == wire.MetadataGroup || ever < 2:
+		case g.ID == wire.MetadataGroup:
+		case ever < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
 		case lost(g): // it has a finding of its own
 		case due == 1:
 			single = append(single, g.ID)

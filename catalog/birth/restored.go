@@ -35,7 +35,10 @@ type Refounding struct {
 const versionMargin = 1_000_000
 
 // IsNew reports whether v is of a cluster that was bootstrapped empty and has not served yet. A restored one is not new.
-func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && v.Routing.Version < versionMargin }
+func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && !IsRestored(v) }
+
+// IsRestored reports whether v is of a cluster that was restored. It may also be true after a recovery of group 0.
+func IsRestored(v *catalog.View) bool { return v.Routing.Version >= versionMargin }
 
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 //

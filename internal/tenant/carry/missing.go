@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
+	"flotilla/internal/util/textutil"
 )
 
 const (
@@ -37,7 +38,8 @@ func hint(p *property.Property, v *catalog.View) string {
 	if len(keys) > maxKeyBytes { // without the flag, the advice would lead to a backup that is not encrypted
 		keys = "KEYS"
 	}
-	text := fmt.Sprintf("%s --keep %v --every %v", b.To, time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second)
+	keep, every := time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second
+	text := fmt.Sprintf("%s --keep %s --every %s", b.To, textutil.FormatDuration(keep), textutil.FormatDuration(every))
 	for _, flag := range [][2]string{{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys}} {
 		if flag[1] != "" {
 			text += " --" + flag[0] + " " + flag[1]

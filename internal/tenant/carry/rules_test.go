@@ -193,7 +193,7 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	old.Groups[0].Missing, old.Groups[0].Backup = nil, catalog.Backup{To: "/b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
 	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}}, Old: old}
 	_, v := plan.Of(1)
-	if r := carry.Reports(&v); len(r) != 1 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m0s --every 10s --encrypt-to age1k;") {
+	if r := carry.Reports(&v); len(r) != 1 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") {
 		t.Errorf("%+v", r)
 	}
 	old.Finalized = level.Numbered // which cannot store it

@@ -38,6 +38,9 @@ func restoreGroup(ctx context.Context, t *task, q ops.SavedGroup) (ops.GroupReco
 	if backup == nil {
 		return ops.GroupRecovery{}, errNoBackup
 	}
+	if err := t.checkTakesReplicas(); err != nil {
+		return ops.GroupRecovery{}, err
+	}
 	successor, err := backup.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{Group: q.Group, Done: err == nil, Successor: successor, From: ops.FromBackup}, err
 }

@@ -79,7 +79,7 @@ var handlers = byRow(
 	command(ops.SettleBackup, settleBackup, livesText),
 	command(ops.RestoreGroup, restoreGroup, savedGroupText),
 
-	command(ops.Follow, onLinks(ops.Links.Follow), followText),
+	command(ops.Follow, follow, followText),
 	command(ops.Compare, onLinks(ops.Links.Compare), compareText),
 	command(ops.PlanSwitch, onLinks(ops.Links.PlanSwitch), switchText),
 	command(ops.Switch, onLinks(ops.Links.Switch), switchText),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"time"
@@ -47,12 +48,32 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
 	return longRunning(op, func(t *task, out *chunkWriter) (protocol.Reply, *wire.Error) {
 		defer t.conn.upload.Store(nil)
+		if err := t.checkTakesReplicas(); err != nil {
+			return importReply(flotilla.Imported{}, err)
+		}
 		imported, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, chunks: make(chan []byte, 1)})
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
 			imported.Notes = append(imported.Notes, t.host().Admin().NameWarning(name))
 		}
 		return importReply(imported, err)
 	})
+}
+
+// checkTakesReplicas fails at a node that is drained, because a group that is made from a state has its first replica at the node
+// that is asked. If another node can take it, the error makes the client ask again.
+func (t *task) checkTakesReplicas() error {
+	host := t.host()
+	view := host.View()
+	if self, _ := view.Topology.Find(host.NodeID()); self.State != catalog.NodeDraining && self.State != catalog.NodeLeaving {
+		return nil
+	}
+	why := fmt.Sprintf("node %d is drained, and takes no new replica", host.NodeID())
+	for _, id := range host.Reached() {
+		if n, _ := view.Topology.Find(id); n.State == catalog.NodeActive {
+			return &wire.Error{Code: wire.CodeStopped, Detail: why}
+		}
+	}
+	return &wire.Error{Code: wire.CodeConflict, Detail: why + ", and it reaches no node that does: run `flotilla member drain --undo`, or let a node join"}
 }
 
 // restoresInPlace reports whether a keyspace comes back under its own name. It stays the same tenant's then, even if it was deleted.

@@ -20,6 +20,18 @@ func onLinks[Request, Reply any](do func(ops.Links, context.Context, Request) (R
 	}
 }
 
+// follow makes the first copy of a new keyspace at this node.
+func follow(ctx context.Context, t *task, q ops.FollowRequest) (ops.Followed, error) {
+	if n, isNode := t.conn.server.host.(node); isNode {
+		if _, exists := n.host.View().Keyspace(q.Keyspace); !exists {
+			if err := t.checkTakesReplicas(); err != nil {
+				return ops.Followed{}, err
+			}
+		}
+	}
+	return onLinks(ops.Links.Follow)(ctx, t, q)
+}
+
 // afterLinkCheck guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
 func afterLinkCheck(check func(ops.Links, context.Context, string) error, do func(context.Context, *task) error) func(context.Context, *task) error {
 	return func(ctx context.Context, t *task) error {

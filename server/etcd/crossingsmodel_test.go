@@ -319,6 +319,15 @@ func (w *crossing) operatorAt(id flotilla.NodeID) *client.Client {
 
 func (w *crossing) operator() *client.Client { return w.operatorAt(w.anyNode()) }
 
+// importer returns a client for the operations that a drained node sends on. Beside a partition it could then end at a node that is cut
+// off, so it asks one that is not drained.
+func (w *crossing) importer() *client.Client {
+	if len(w.draining()) > 0 && !w.partitioned() {
+		return w.nativeClient()
+	}
+	return w.operatorAt(oneOf(w, w.takingReplicas()...))
+}
+
 // owner returns a connection to a keyspace with all rights.
 func (w *crossing) owner(id flotilla.NodeID, k *tenant) *grpc.ClientConn {
 	if w.ways[id].owners[k.name] == nil {

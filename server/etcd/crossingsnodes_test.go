@@ -29,6 +29,12 @@ func (w *crossing) draining() []flotilla.NodeID {
 	return filtered(w.in(up), func(id flotilla.NodeID) bool { return w.member(id).State == catalog.NodeDraining })
 }
 
+func (w *crossing) takingReplicas() []flotilla.NodeID {
+	return filtered(w.in(up), func(id flotilla.NodeID) bool { return w.member(id).State == catalog.NodeActive })
+}
+
+func (w *crossing) takesGroups() bool { return len(w.takingReplicas()) > 0 }
+
 // spareGroups are those of kv that hold no keys.
 func (w *crossing) spareGroups() (ids []flotilla.GroupID) {
 	for g := range w.view().Live() {
@@ -74,7 +80,7 @@ var memberSteps = []crossingStep{
 		w.nodes[id] = listed
 	}},
 	{"member remove", rows(ops.RemoveNode), onCluster(2, func(w *crossing) bool {
-		return len(w.in(up))-len(w.draining()) >= 3 && !w.partitioned() && !w.lacksQuorum()
+		return len(w.takingReplicas()) >= 3 && !w.partitioned() && !w.lacksQuorum()
 	}), (*crossing).removeGently},
 	{"member remove --unsafe-force", rows(ops.ForceRemoveNode), onCluster(5, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }), func(w *crossing, _ *tenant) {
 		id := w.drawNode(w.in(down, listed))
@@ -83,7 +89,7 @@ var memberSteps = []crossingStep{
 			w.nodes[id] = removed
 		}
 	}},
-	{"member drain", rows(ops.DrainNode), onCluster(2, func(w *crossing) bool { return len(w.in(up))-len(w.draining()) >= 3 }), func(w *crossing, _ *tenant) {
+	{"member drain", rows(ops.DrainNode), onCluster(2, func(w *crossing) bool { return len(w.takingReplicas()) >= 3 }), func(w *crossing, _ *tenant) {
 		w.must(w.operator().DrainNode(w.ctx(), w.drawNode(w.in(up))))
 	}},
 	{"member drain --undo", rows(ops.UndrainNode), onCluster(6, func(w *crossing) bool { return len(w.draining()) > 0 }), func(w *crossing, _ *tenant) {
@@ -94,7 +100,7 @@ var memberSteps = []crossingStep{
 		id := w.drawNode(w.in(down, listed))
 		w.must(w.operator().MoveNode(w.ctx(), id, unusedAddress(1000+id)))
 	}},
-	{"group create", rows(ops.CreateGroup), onCluster(2, always), func(w *crossing, _ *tenant) {
+	{"group create", rows(ops.CreateGroup), onCluster(2, (*crossing).takesGroups), func(w *crossing, _ *tenant) {
 		id, err := w.operator().CreateGroup(w.ctx(), "", nil)
 		w.note("%d", id)
 		w.must(err)

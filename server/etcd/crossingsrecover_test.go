@@ -104,9 +104,7 @@ func (w *crossing) recoverCluster(*tenant) {
 	if mustRefuse && !errors.Is(err, disaster.ErrBackupUnreadable) {
 		w.failf("the backup cannot be read, and the recovery goes on: %v", err)
 	}
-	// A node restores a group of kv, and has no private key.
-	kvIsSealed := w.identity != "" && slices.ContainsFunc(result.Groups, func(g ops.GroupRecovery) bool { return g.Keyspace == "" && !g.Done && g.From == ops.FromBackup })
-	if err != nil && (w.bucketAway || kvIsSealed) {
+	if err != nil && w.bucketAway {
 		if !errors.Is(err, disaster.ErrBackupUnreadable) {
 			w.listen(&said, result, kv)
 		}

@@ -52,10 +52,11 @@ func nameFree(_ *crossing, k *tenant) bool  { return !k.exists() }
 // originals are the keyspaces from which another can be made.
 func (w *crossing) originals() []*tenant { return filtered(w.tenants[:len(tenantNames)], w.serves) }
 
-func canBeCopy(w *crossing, k *tenant) bool { return !k.exists() && len(w.originals()) > 0 }
+func canBeCopy(w *crossing, k *tenant) bool { return canBeMade(w, k) && len(w.originals()) > 0 }
+func canBeMade(w *crossing, k *tenant) bool { return !k.exists() && w.takesGroups() }
 
 var keyspaceSteps = []crossingStep{
-	{"create", rows(ops.CreateKeyspace), onTenant(6, nameFree), func(w *crossing, k *tenant) {
+	{"create", rows(ops.CreateKeyspace), onTenant(6, canBeMade), func(w *crossing, k *tenant) {
 		group, err := w.operator().CreateKeyspace(w.ctx(), k.name)
 		w.must(err)
 		w.born(k, group, &content{})
@@ -72,7 +73,7 @@ var keyspaceSteps = []crossingStep{
 	{"copy", rows(ops.Copy), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
 		from := oneOf(w, w.originals()...)
 		w.note("%s to", from.name)
-		made, err := w.operator().CopyKeyspace(w.ctx(), from.name, k.name, 0)
+		made, err := w.importer().CopyKeyspace(w.ctx(), from.name, k.name, 0)
 		w.must(err)
 		w.born(k, made.Group, from.copied())
 	}},
@@ -80,20 +81,20 @@ var keyspaceSteps = []crossingStep{
 		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
 		w.note("%s to", from.name)
 		w.must(errOf(w.operator().ExportKeyspace(w.ctx(), from.name, file)))
-		made, err := w.operator().ImportKeyspace(w.ctx(), k.name, file, from.quota)
+		made, err := w.importer().ImportKeyspace(w.ctx(), k.name, file, from.quota)
 		w.must(err)
 		w.born(k, made.Group, from.copied())
 	}},
-	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, _ *tenant) bool { return len(w.originals()) > 0 }), func(w *crossing, k *tenant) {
+	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, _ *tenant) bool { return w.takesGroups() && len(w.originals()) > 0 }), func(w *crossing, k *tenant) {
 		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
 		w.note("of %s to", from.name)
 		w.must(w.machine(from.group).WriteState(file))
-		made, err := w.operator().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: true, Replace: true})
+		made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: true, Replace: true})
 		w.must(err)
 		w.restored(k, made.Group, from.copied())
 	}},
 	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op), onTenant(8, func(w *crossing, k *tenant) bool {
-		return w.backupRuns() && w.lastKeyspaceOf(k).heldIn == w.life
+		return w.takesGroups() && w.backupRuns() && w.lastKeyspaceOf(k).heldIn == w.life
 	}), (*crossing).restoreFromBackup},
 	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {
 		w.note("%s", k.name)
@@ -176,7 +177,7 @@ func (w *crossing) restoreFromBackup(k *tenant) {
 	if moment.Revision != 0 && s.Revision != moment.Revision {
 		w.failf("the backup gives revision %d of %s, want %d", s.Revision, k.name, moment.Revision)
 	}
-	done, err := restore.Keyspace(w.ctx(), w.operator(), restore.Request{
+	done, err := restore.Keyspace(w.ctx(), w.importer(), restore.Request{
 		Name: k.name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromBackup(r, k.name, s, true),
 		DataOnly: k.saved == nil, Timeout: crossingPatience, Data: func() io.Reader { return &file },
 		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
@@ -373,12 +374,12 @@ func standbyFollows(w *crossing, k *tenant) bool { return k.follows && w.works(k
 
 var linkSteps = []crossingStep{
 	{"follow", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
-		return weightIf(k.name == standbyName && w.source == nil && w.administrable() && w.view().Level() >= ops.Follow.Level, 5)
+		return weightIf(k.name == standbyName && w.source == nil && w.administrable() && w.takesGroups() && w.view().Level() >= ops.Follow.Level, 5)
 	}, func(w *crossing, k *tenant) {
 		source := w.cluster.Beside(etcdtest.Options{Host: w.options(1, nil).Host})
 		source.Create("default")
 		w.source = source.Dial(1, "default")
-		made, err := ops.Follow.Call(w.ctx(), w.operator(), ops.FollowRequest{Keyspace: k.name, Source: ops.Source{Endpoints: []string{source.URL(1)}}})
+		made, err := ops.Follow.Call(w.ctx(), w.importer(), ops.FollowRequest{Keyspace: k.name, Source: ops.Source{Endpoints: []string{source.URL(1)}}})
 		w.must(err)
 		w.born(k, made.Group, &content{follows: true})
 	}},

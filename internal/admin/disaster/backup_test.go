@@ -345,3 +345,35 @@ func TestInterruptedRestoresAreRepeated(t *testing.T) {
 		c.expectKeyspaces("a", "b", "c", "default", "shop")
 	})
 }
+
+func TestADrainedSurvivorTakesWhatTheBackupHas(t *testing.T) {
+	drain := func(c *lagging) { testenv.Must(c.t, c.admin.DrainNode(c.t.Context(), 1)) }
+	simulateLagging(t, catalog.Backup{}, drain, func(t *testing.T, c *lagging) {
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		plan, err := c.recover(t.Context(), disaster.BackupOptions{}, true)
+		if announced := strings.Contains(strings.Join(plan.Notes, "\n"), "the drain or removal of node 1 ends"); err != nil || !announced {
+			t.Errorf("the plan has the notes %q: %v", plan.Notes, err)
+		}
+		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
+		testenv.Must(t, err)
+		c.expect("shop", "early", "late")
+	})
+}
+
+func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
+	onSite(t, 2, 0, func(t *testing.T, s *site) {
+		admin, err := client.Dial(s.ctx, s.NativeConfig(1, pki.AllRights()))
+		testenv.Must(t, err)
+		defer admin.Close()
+		testenv.Must(t, admin.DrainNode(s.ctx, 1))
+		time.Sleep(time.Second)
+		_, err = admin.CopyKeyspace(s.ctx, "default", "copy", 0)
+		testenv.Must(t, err)
+		s.Kill(2)
+		time.Sleep(10 * time.Second)
+		if _, err := admin.CopyKeyspace(s.ctx, "default", "other", 0); !errors.Is(err, client.ErrPrecondition) || !strings.Contains(err.Error(), "drain --undo") {
+			t.Errorf("with no other node up, a copy returns %v", err)
+		}
+	})
+}

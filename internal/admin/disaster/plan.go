@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 )
@@ -80,6 +81,34 @@ func (r *run) planGroups(ctx context.Context) error {
 		if g.From == ops.FromEmpty && !r.request.AcceptEmpty {
 			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
 		}
+	}
+	return r.planUndrain(ctx)
+}
+
+// planUndrain ends the drains of the survivors if groups have to be made anew, and no survivor takes replicas.
+func (r *run) planUndrain(ctx context.Context) error {
+	if r.drained = nil; len(r.from(ops.FromBackup))+len(r.from(ops.FromEmpty)) == 0 {
+		return nil
+	}
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	st, err := r.cluster.Status(ctx)
+	if err != nil {
+		return err
+	}
+	var drained []wire.NodeID
+	for _, n := range st.Nodes {
+		switch {
+		case slices.Contains(r.lost.Nodes, n.ID):
+		case n.State == catalog.NodeActive.String():
+			return nil
+		case n.State == catalog.NodeDraining.String(), n.State == catalog.NodeLeaving.String():
+			drained = append(drained, n.ID)
+		}
+	}
+	r.drained = drained
+	for _, id := range drained {
+		r.note(fmt.Sprintf("the drain or removal of node %d ends, because no other survivor takes the replicas of the groups that are made anew", id))
 	}
 	return nil
 }

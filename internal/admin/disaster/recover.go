@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +25,8 @@ type run struct {
 	lost ops.LostNodes
 	// needsLevel says that a keyspace waits for the upgrade to be finalized.
 	needsLevel bool
+	// drained are the survivors that have to take replicas again.
+	drained []wire.NodeID
 }
 
 // Recover brings back group 0 and every other group that has no quorum without the nodes q.Gone, or with q.DryRun only plans that.
@@ -87,6 +90,7 @@ func (r *run) carryOut(ctx context.Context) error {
 			r.note("finalizing the upgrade has failed: " + err.Error())
 		}
 	}
+	r.undrain(ctx)
 	backup := r.request.Backup
 	var restricted error
 	if backup != nil {
@@ -129,6 +133,17 @@ func (r *run) finalize(ctx context.Context) error {
 		_, err = call(ctx, r, ops.Recover, r.lost)
 	}
 	return err
+}
+
+// undrain ends the drains that the plan has named. If that fails, so do the groups that need it, and the others go on.
+func (r *run) undrain(ctx context.Context) {
+	ctx, cancel := r.bounded(ctx)
+	defer cancel()
+	for _, id := range r.drained {
+		if err := r.cluster.UndrainNode(ctx, id); err != nil {
+			r.note(fmt.Sprintf("ending the drain of node %d has failed: %v", id, err))
+		}
+	}
 }
 
 // recoverGroups brings all groups back side by side. Each ends with Done or with a Problem.

@@ -6,12 +6,17 @@ import (
 	"fmt"
 	"time"
 
+	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
 // Cluster is the connection to the survivors. A *client.Client is one. It is used concurrently.
-type Cluster interface{ ops.Sender }
+type Cluster interface {
+	ops.Sender
+	Status(context.Context) (client.Status, error)
+	UndrainNode(context.Context, wire.NodeID) error
+}
 
 // Request says which nodes are lost, and which losses the operator accepts.
 type Request struct {

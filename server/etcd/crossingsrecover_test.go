@@ -116,7 +116,8 @@ func (w *crossing) recoverCluster(*tenant) {
 	}
 	w.listen(&said, result, kv)
 	for _, g := range result.Groups {
-		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) {
+		unrouted := g.Keyspace == "" && g.Group != kv // a group from the backup has a new number, and only routes lead clients to that
+		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv) && !(unrouted && g.From == ops.FromBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
 	}
@@ -231,10 +232,17 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 		kept--
 	}
 	possible, last := w.catalogs[kept:], w.catalogs[len(w.catalogs)-1]
+	// A recovery also repeats the restrictions that an earlier one has lost while it could not read the backup.
+	changed := len(possible) > 1 || said.says("repeated from the backup's later catalog")
 	for _, k := range w.tenants {
 		was := *k
 		w.accountKeyspace(k, left.floor(w, k), possible[0].groups[k.name] == k.group, said)
-		if len(possible) > 1 {
+		for words, name := range map[string]string{"the suspension of": property.Suspension, "the closing of": property.Open} {
+			if said.says("later catalog: " + words + " keyspace " + k.name) {
+				w.asked[propertyOf{k.name, name}] = true
+			}
+		}
+		if changed {
 			w.adoptTerms(k, was, left.readsBucket && last.savedIn == w.life)
 		}
 		if k.saved = nil; k.heldIn != w.life || !left.readsBucket || said.all {
@@ -244,7 +252,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	if said.kv {
 		w.accountKV(left.applied[kv])
 	}
-	if len(possible) > 1 {
+	if changed {
 		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
 	}
 	now := w.observe().values

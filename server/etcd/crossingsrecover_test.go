@@ -83,14 +83,16 @@ func (r remains) floor(w *crossing, k *tenant) int64 {
 
 func (w *crossing) recoverCluster(*tenant) {
 	left, kv, gone := w.survivors(), w.kvGroup(), w.in(down, listed, removed)
-	w.note("--gone %s", ops.NodeList(gone))
+	// The command takes a node that the survivors have never heard of for a mistake, and refuses it.
+	known := filtered(gone, func(id flotilla.NodeID) bool { return w.member(id).ID == id })
+	w.note("--gone %s", ops.NodeList(known))
 	w.dropNativeClient()
 	run := func(q disaster.Request) (disaster.Result, error) {
 		bucket := disaster.NewBackup(w.nativeClient(), disaster.BackupOptions{
 			Source: backup.Source{IdentityFiles: w.backupSource().IdentityFiles}, WithoutBackup: q.WithoutBackup,
 		})
 		defer bucket.Close()
-		q.Gone, q.AcceptEmpty, q.Backup = gone, true, bucket
+		q.Gone, q.AcceptEmpty, q.Backup = known, true, bucket
 		return disaster.Recover(w.within(10*time.Minute), w.nativeClient(), q)
 	}
 	if oneOf(w, false, false, true) {

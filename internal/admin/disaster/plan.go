@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
 )
 
 // call sends a command within the timeout of one request.

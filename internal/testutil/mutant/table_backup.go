@@ -27,8 +27,8 @@ var backupFaults = []Mutant{
 		Killer: "server/etcd TestCrossings",
 		Edits: []Edit{{
 			"internal/cluster/recovery/groupplan.go",
-			`(p.Backup.Ahead || covered)`,
-			`(p.Backup.Ahead && (!FAULT || p.Source == wire.NoNode) || covered)`,
+			`if p.Backup.Ahead && (!p.faulty`,
+			`if p.Backup.Ahead && (!FAULT || p.Source == wire.NoNode) && (!p.faulty`,
 		}},
 	},
 	{

@@ -213,7 +213,9 @@ func (l *loss) chooseGone(count int) {
 		voters[g.Keyspace] = g.Voters
 	}
 	var best [3][]*witness // by the replicas left: none, one, or a quorum
-	kinds := func(left [3][]*witness) int { return min(len(left[0]), 1) + min(len(left[1]), 1) + min(len(left[2]), 1) }
+	kinds := func(left [3][]*witness) int {
+		return min(len(left[0]), 1) + min(len(left[1]), 1) + min(len(left[2]), 1)
+	}
 	for set := range uint(1) << l.Size() {
 		isGone := func(id int) bool { return set&(1<<(id-1)) != 0 }
 		var left [3][]*witness

@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"log/slog"
 
@@ -21,7 +22,11 @@ import (
 func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(e), "log", e) }
 
 func (h *Host) engineEvent(e multiraft.Event) {
-	h.bursts.Write(h.log, nodelog.Level(e), "raft", uint64(nodelog.BurstGroup(e)), e)
+	level := nodelog.Level(e)
+	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, ErrRemoved) {
+		level = slog.LevelDebug // it happens to all replicas, and the node's own failure says it once
+	}
+	h.bursts.Write(h.log, level, "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Publish(e)
 	switch e := e.(type) {
 	case multiraft.RequestPanicked:

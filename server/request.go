@@ -181,7 +181,9 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:
 		st := forVersion(*s.survey(), t.conn.version)
-		st.Traffic = nil
+		if st.Traffic = nil; t.conn.version >= protocol.VersionAccess {
+			st.Keyspaces = s.withSuspensions(st.Keyspaces)
+		}
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
 	case protocol.KindStatus:
 		st := s.plainStatus()

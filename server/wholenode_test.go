@@ -4,6 +4,7 @@ package server_test
 
 import (
 	"encoding/json"
+	"slices"
 	"testing"
 	"time"
 
@@ -46,5 +47,9 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	defer native.Close()
 	if k, _, err := native.ShowKeyspace(ctx, "a"); err != nil || k.State != protocol.GroupSuspended || k.History == nil {
 		t.Errorf("show has %+v, %v", k, err)
+	}
+	isSuspended := func(k protocol.KeyspaceStatus) bool { return k.Name == "a" && k.State == protocol.GroupSuspended }
+	if st, err := native.Survey(ctx); err != nil || !slices.ContainsFunc(st.Keyspaces, isSuspended) {
+		t.Errorf("status has %+v, %v", st.Keyspaces, err)
 	}
 }

@@ -42,7 +42,7 @@ const (
 	// GroupLagging has a replica that is far behind, stuck or out of service.
 	GroupLagging = "lagging"
 	GroupOK      = "ok"
-	// GroupSuspended takes the place of GroupOK for a suspended keyspace, in the answers to KeyspaceList and KeyspaceShow, and over HTTP.
+	// GroupSuspended takes the place of GroupOK for a suspended keyspace. Its group stays GroupOK.
 	GroupSuspended = "suspended"
 )
 

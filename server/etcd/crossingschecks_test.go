@@ -11,7 +11,6 @@ import (
 	"math"
 	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,7 +19,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/findings"
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/carry"
 	"flotilla/mvcc/state"
@@ -108,14 +106,9 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 // takesWrites reports whether a status says that a keyspace takes writes, and in which words.
 func takesWrites(st *client.Status, name string) (bool, string) {
 	i := slices.IndexFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name })
-	suspended := slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
-		return f.Code == findings.KeyspaceSuspended.Code && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
-	})
 	switch {
 	case i < 0:
 		return false, "nothing"
-	case suspended:
-		return false, protocol.GroupSuspended
 	case st.Keyspaces[i].Link != nil && st.Keyspaces[i].Link.State != "switched":
 		return false, st.Keyspaces[i].Link.State
 	}

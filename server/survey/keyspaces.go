@@ -126,7 +126,7 @@ func problem(k protocol.KeyspaceStatus) int {
 		return 3
 	case QuotaUsed(k) >= nearlyFull, k.Usage.Recent.Refusals > 0, k.Backup != nil && k.Backup.Error != "":
 		return 2
-	case k.State != protocol.GroupOK:
+	case k.State != protocol.GroupOK && k.State != protocol.GroupSuspended:
 		return 1
 	}
 	return 0

@@ -311,7 +311,7 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
 	}
 	// Its leader may not have heard of the backup yet. But a keyspace that a restore has replaced never reports one.
-	return k.State == protocol.GroupOK && !strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)) && !restoringName.MatchString(k.Name)
+	return hasHealthyGroup(k) && !strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)) && !restoringName.MatchString(k.Name)
 }
 
 // lagsBehind reports whether a keyspace's backup lacks changes from before that time.
@@ -458,4 +458,8 @@ func backupCosts(was, next catalog.Backup) (costs []string) {
 func LagUnknown(k protocol.KeyspaceStatus) bool {
 	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
 	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0
+}
+
+func hasHealthyGroup(k protocol.KeyspaceStatus) bool {
+	return k.State == protocol.GroupOK || k.State == protocol.GroupSuspended
 }

@@ -209,7 +209,7 @@ func (x *restorer) fromBackup(r *backup.Reader, m backup.Moment, own bool) error
 			x.name, state.Successor)})
 	}
 	// Only a leader can confirm that nothing is left to ship.
-	confirmed := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
+	confirmed := state.Group == live.Group && live.Backup != nil && hasHealthyGroup(live)
 	if state.Latest && m.Time.After(state.Complete) && !confirmed {
 		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
 			x.name, state.Complete.Format(TimeLayout))})

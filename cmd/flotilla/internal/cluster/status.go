@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/findings"
@@ -38,7 +40,11 @@ func statusAction(sh *shell.Shell, show func(connect.Connection, client.Status) 
 	return func(ctx context.Context, s *cmdline.Settings) error {
 		return connect.WithEndpoints(ctx, sh, s, func(ctx context.Context, c connect.Connection, cfg client.Config) error {
 			st, err := client.StatusOf(ctx, cfg)
-			if err != nil {
+			if errors.Is(err, client.ErrUnavailable) {
+				failed := exit.Classify(err)
+				failed.Hint = strings.TrimPrefix(failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ")
+				return failed
+			} else if err != nil {
 				return err
 			}
 			if !st.Led() {

@@ -119,6 +119,21 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	return len(keys) > 0, err
 }
 
+// registerFirst registers a later life before anything is shipped there, because the bucket may have been down when it began. Without
+// its entry, readers would take the life before it for the latest. An entry that is lost afterwards is left for the audit to notice.
+func (s *Shipper) registerFirst(ctx context.Context, t *target) (err error) {
+	if t.registered || t.settings.Life == "" {
+		return nil
+	}
+	if _, shipped := s.tracker.all(); len(shipped) == 0 {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		_, err = s.register(ctx, t)
+	}
+	t.registered = err == nil
+	return err
+}
+
 // beginIncarnation leaves the folder of t to the other history that was found there, and has the backup continue in a new one.
 func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.ClusterID) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -133,7 +148,7 @@ func (s *Shipper) beginIncarnation(ctx context.Context, t target, next wire.Clus
 		return err
 	}
 	s.log.Warn("the backup goes on as a new life, and the earlier one stays as it is", "life", t.settings.Life)
-	_, err := s.register(ctx, &t) // otherwise the audit does it
+	_, err := s.register(ctx, &t) // otherwise registerFirst does it
 	if r := s.host.View().Recovery(); err == nil && r.Epoch != 0 {
 		err = t.bucket.Put(ctx, fmt.Sprint(recoveriesFolder(left), leftPrefix, uint64(r.Epoch)), strings.NewReader(formatTime(time.Now().UnixMilli())))
 	}

@@ -98,6 +98,8 @@ type target struct {
 	// audits is notified of damage, unless it is nil. forkMarked says that the marker object of a fork is stored.
 	audits     *audits
 	forkMarked bool
+	// registered says that registerFirst has nothing left to do.
+	registered bool
 }
 
 func (t *target) keep() time.Duration { return time.Duration(t.settings.KeepSeconds) * time.Second }
@@ -333,6 +335,10 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	}
 	if !s.ownsFolder() || !s.host.View().Backup().Equal(s.target.settings) {
 		s.waiting = err == nil
+		return false
+	}
+	if err := s.registerFirst(ctx, s.target); err != nil {
+		s.workErrors.record(workShipping, err)
 		return false
 	}
 	s.workErrors.record(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))

@@ -377,3 +377,24 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		}
 	})
 }
+
+// Otherwise --life latest would take the life before, and the next recovery would skip this one.
+func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		c.loseOthers()
+		testenv.Must(t, os.Rename(c.bucket, c.bucket+".away"))
+		_, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		c.wait(20)
+		testenv.Must(t, errors.Join(err, os.Rename(c.bucket+".away", c.bucket)))
+		c.wait(6)
+		life := c.Node(1).Host.View().Backup().Life
+		_, err = os.Stat(filepath.Join(c.bucket, life, "packs"))
+		testenv.Must(t, err)
+		r, err := backup.Open(t.Context(), backup.Source{Location: bucket.Location{URL: c.bucket}, Life: backup.LatestLife})
+		testenv.Must(t, err)
+		defer r.Close()
+		if r.Life() != life {
+			t.Errorf("the latest life is %s, and the cluster ships to %s", r.Life(), life)
+		}
+	})
+}

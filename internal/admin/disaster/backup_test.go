@@ -368,6 +368,12 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		defer admin.Close()
 		testenv.Must(t, admin.DrainNode(s.ctx, 1))
 		time.Sleep(time.Second)
+		only, err := client.Direct(s.NativeConfig(1, pki.AllRights()))
+		testenv.Must(t, err)
+		defer only.Close()
+		if _, err := only.CopyKeyspace(testenv.Context(t, time.Second), "default", "copy", 0); !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("a client that knows only the drained node does not go on trying: %v", err)
+		}
 		_, err = admin.CopyKeyspace(s.ctx, "default", "copy", 0)
 		testenv.Must(t, err)
 		s.Kill(2)

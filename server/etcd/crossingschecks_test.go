@@ -11,6 +11,7 @@ import (
 	"math"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +20,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/carry"
 	"flotilla/mvcc/state"
@@ -112,8 +114,14 @@ func takesWrites(st *client.Status, name string) (bool, string) {
 	case st.Keyspaces[i].Link != nil && st.Keyspaces[i].Link.State != "switched":
 		return false, st.Keyspaces[i].Link.State
 	}
-	state := st.Keyspaces[i].State // the two besides ok say only that some replica is missing or behind
-	return state == protocol.GroupOK || state == protocol.GroupShort || state == protocol.GroupLagging, state
+	state := st.Keyspaces[i].State
+	if state != protocol.GroupShort && state != protocol.GroupLagging {
+		return state == protocol.GroupOK, state
+	}
+	// These two say only that some replica is missing or behind, and leave a suspension to its finding.
+	return !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
+		return f.Code == findings.KeyspaceSuspended.Code && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
+	}), state
 }
 
 func (w *crossing) nextKey() string {

@@ -403,8 +403,14 @@ func (w *crossing) stored(group flotilla.GroupID) storedState {
 // hasQuorum reports whether the nodes that are up have most of a group's voters.
 func (w *crossing) hasQuorum(group flotilla.GroupID) bool {
 	_, r := w.furthest(group)
+	has := func(id flotilla.NodeID) (found bool) { // a replica that is behind may count on one that has left since
+		if w.nodes[id] == up {
+			_, found = w.cluster.Node(id).Host.Replica(group)
+		}
+		return found
+	}
 	most := func(voters []flotilla.NodeID) bool {
-		return 2*len(filtered(voters, func(id flotilla.NodeID) bool { return w.nodes[id] == up })) > len(voters)
+		return 2*len(filtered(voters, has)) > len(voters)
 	}
 	return most(r.Members.Voters) && (len(r.Members.Outgoing) == 0 || most(r.Members.Outgoing))
 }

@@ -57,6 +57,8 @@ type backlog struct {
 	// since is when the oldest command that is not shipped was applied, or when the replica was found to lack a base.
 	since         int64
 	appliedPoints []appliedPoint
+	// caughtUp says that all has been shipped, so that the next command sets since.
+	caughtUp bool
 	// pendingBase is the index of a base that is being uploaded and will be the position, if hasPendingBase is set.
 	pendingBase    flotilla.Index
 	hasPendingBase bool
@@ -110,6 +112,9 @@ func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, no
 		return
 	}
 	b := l.backlogLocked(g, now)
+	if b.caughtUp {
+		b.since, b.caughtUp = now, false
+	}
 	if n := len(b.appliedPoints); n > 0 && index <= b.appliedPoints[n-1].index { // the replica applies them again after a restart
 		return
 	} else if n > 0 && now-b.appliedPoints[n-1].first < appliedPointMillis {
@@ -174,6 +179,7 @@ func (l *tracker) merge(series uint64, positions []position) {
 			if len(b.appliedPoints) > 0 {
 				b.since = b.appliedPoints[0].first
 			}
+			b.caughtUp = len(b.appliedPoints) == 0 && !p.lacksBase()
 		}
 	}
 }

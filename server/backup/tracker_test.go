@@ -23,3 +23,16 @@ func TestThinnedAppliedPointsCoverEveryCommand(t *testing.T) {
 		t.Errorf("%d marks are left, up to command %d", len(kept), next)
 	}
 }
+
+// A keyspace that is written between any two rounds never leaves the open groups.
+func TestTheLagBeginsAgainOnceAllIsShipped(t *testing.T) {
+	var l tracker
+	l.reset(1)
+	l.applied(7, 1, 1, 1000)
+	l.merge(1, []position{{Group: 7, Name: "a", Index: 1, Revision: 1, Shipped: 5000, BaseAt: 5000}})
+	l.applied(7, 2, 2, 6000)
+	l.applied(7, 3, 3, 9000)
+	if _, _, since := l.position(7); since != 6000 {
+		t.Errorf("the backup is behind since %d, want the time of the first command that it lacks", since)
+	}
+}

@@ -74,7 +74,7 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	switch {
 	case err == nil:
 		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
-	case r.ctx.Err() != nil:
+	case r.ctx.Err() != nil, errors.Is(err, mvccwire.ErrLinkChanged): // the keyspace can know of a new leader before the runner does
 		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)

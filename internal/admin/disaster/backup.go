@@ -185,7 +185,7 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 			}
 			continue
 		}
-		saved := &savedTerms{open: func() (*backup.Reader, error) { return b.open(ctx, life) }}
+		saved := &savedTerms{turn: make(chan struct{}, 1), open: func() (*backup.Reader, error) { return b.open(ctx, life) }}
 		said := make([][]string, len(some))
 		problems := r.RestoreCopies(ctx, copiesOf(some), func(i int, s *backup.State, bump int64) (err error) {
 			said[i], err = b.restoreKeyspace(ctx, some[i], s, savedKeyspace{saved, bump})
@@ -261,14 +261,19 @@ func (unsurveyed) Survey(context.Context) (client.Status, error) { return client
 
 // savedTerms reads the terms of keyspaces one at a time. It has a reader of its own, because the other one is restoring.
 type savedTerms struct {
-	open   func() (*backup.Reader, error)
-	mu     sync.Mutex
+	open func() (*backup.Reader, error)
+	// turn is held during a read. That may wait for the network, so it is a channel, at which a caller can give up.
+	turn   chan struct{}
 	reader *backup.Reader
 }
 
 func (t *savedTerms) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	select {
+	case t.turn <- struct{}{}:
+		defer func() { <-t.turn }()
+	case <-ctx.Done():
+		return backup.Terms{}, context.Cause(ctx)
+	}
 	if t.reader == nil {
 		if t.reader, err = t.open(); err != nil {
 			return backup.Terms{}, err

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/testenv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -22,7 +23,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("seed", 1, "first seed of TestSameAsEtcd")
-	seeds     = flag.Uint64("seeds", 1, "seeds of TestSameAsEtcd, each of which is played in every setting")
+	seeds     = flag.Uint64("seeds", 1, "seeds of TestSameAsEtcd; several are played in every setting, and one only with the tag long")
 	steps     = flag.Int("steps", 2000, "operations for each seed and setting")
 )
 
@@ -50,6 +51,9 @@ func TestSameAsEtcd(t *testing.T) {
 	t.Parallel()
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		for i, s := range []setting{{4, true}, {4, false}, {1, true}, {1, false}} {
+			if testenv.Quick() && *seeds == 1 && s.users != (s.nodes == 4) { // two settings still have each value of both fields
+				continue
+			}
 			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
 				t.Parallel()
 				random := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}

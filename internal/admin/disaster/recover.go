@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -194,7 +195,7 @@ func (r *run) rescue(ctx context.Context, groups []*ops.GroupRecovery) {
 		slices.Sort(q.Groups)
 		reply, err := call(ctx, r, ops.RecoverGroups, q)
 		if err != nil {
-			problem += " (" + err.Error() + ")"
+			problem = fmt.Sprintf("%s (%v)", problem, err)
 			break
 		}
 		for _, now := range reply.Groups {

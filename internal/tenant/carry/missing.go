@@ -39,13 +39,13 @@ func hint(p *property.Property, v *catalog.View) string {
 		keys = "KEYS"
 	}
 	keep, every := time.Duration(b.KeepSeconds)*time.Second, time.Duration(b.EverySeconds)*time.Second
-	text := fmt.Sprintf("%s --keep %s --every %s", b.To, textutil.FormatDuration(keep), textutil.FormatDuration(every))
+	words := []string{b.To, "--keep", textutil.FormatDuration(keep), "--every", textutil.FormatDuration(every)}
 	for _, flag := range [][2]string{{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys}} {
 		if flag[1] != "" {
-			text += " --" + flag[0] + " " + flag[1]
+			words = append(words, "--"+flag[0], flag[1])
 		}
 	}
-	return text
+	return strings.Join(words, " ")
 }
 
 func withValue(command, value string) string {

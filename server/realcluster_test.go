@@ -87,6 +87,10 @@ func (f *realCluster) credentials(id wire.NodeID, days time.Duration) *pki.Crede
 
 func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 	cfg.Version.Version = "devel"
+	election := 300 * time.Millisecond
+	if testenv.Race() { // a handshake must fit into this time, also with the detector on a busy machine
+		election = time.Second
+	}
 	for _, id := range ids {
 		n, serverReady := f.nodes[id], make(chan struct{})
 		n.web = httptest.NewUnstartedServer(nil)
@@ -96,7 +100,7 @@ func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 		n.host, err = flotilla.Open(f.t.Context(), flotilla.Config{
 			Dir: dir, NodeID: id, Cluster: "harbour", InitialCluster: f.peers, Groups: 6, Conn: n.socket, Version: cfg.Version.Version,
 			TLS: pki.NewSource(f.credentials(id, 90)), HTTPAddr: n.web.Listener.Addr().String(), Logger: slog.New(slog.DiscardHandler),
-			Heartbeat: 30 * time.Millisecond, ElectionTimeout: 300 * time.Millisecond,
+			Heartbeat: election / 10, ElectionTimeout: election,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return breakableMachine{kv.New(), &n.broken} },
 			ClientConn: func(qc *quic.Conn) { <-serverReady; n.server.ServeClientConn(qc) },
 		})

@@ -87,6 +87,9 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 	seeds := *crossingSeeds
 	if seeds == 0 {
 		seeds = map[bool]uint64{true: quick, false: long}[testenv.Quick()]
+		if testenv.Race() { // a seed takes ten times as long
+			seeds = 1
+		}
 	}
 	// Each of these takes a tenth or more off the CPU time of a seed.
 	t.Setenv("GODEBUG", "tlsmlkem=0")

@@ -1,13 +1,11 @@
 package keyspaces
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"flotilla"
@@ -98,22 +96,17 @@ func rewritten(produce producer, rewrite func(context.Context, io.Writer, io.Rea
 	}
 }
 
-// piped lets consume read what produce writes. An error of produce reaches consume as one of its reader.
+// piped is byteio.Pipe for a producer and a consumer that may panic.
 func piped(ctx context.Context, produce producer, consume func(io.Reader) error) (s etcdfile.Summary, _ error) {
-	from, to := io.Pipe()
-	var producing sync.WaitGroup
-	producing.Go(func() {
-		buffered := bufio.NewWriterSize(to, pipeBufferBytes)
-		to.CloseWithError(guard.Catch(func() (err error) {
-			if s, err = produce(ctx, buffered); err == nil {
-				err = buffered.Flush()
-			}
-			return err
-		}))
-	})
-	err := guard.Catch(func() error { return consume(from) })
-	from.CloseWithError(context.Canceled)
-	producing.Wait()
+	err := byteio.Pipe(
+		func(w io.Writer) error {
+			return guard.Catch(func() (err error) {
+				s, err = produce(ctx, w)
+				return err
+			})
+		},
+		func(r io.Reader) error { return guard.Catch(func() error { return consume(r) }) },
+	)
 	return s, err
 }
 

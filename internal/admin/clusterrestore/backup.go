@@ -5,19 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"flotilla/internal/admin/restore"
 	"flotilla/internal/tenant/revisions"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
 
-// addNamedBackup adds the backup that the catalog of the other sources names. The credentials are those of the nodes, if this machine has
-// that file too.
+// addNamedBackup adds the backup that the catalog of the other sources names.
 func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 	b := s.newest().Catalog.Backup()
 	if b.IsZero() {
@@ -26,11 +25,7 @@ func (s *sources) addNamedBackup(ctx context.Context, q *Request) error {
 		s.notes = append(s.notes, fmt.Sprintf("the backup at %s was not read, and may have later writes", b.To))
 		return nil
 	}
-	at := &q.Backup.Location
-	at.Endpoint, at.Region = cmp.Or(at.Endpoint, b.Endpoint), cmp.Or(at.Region, b.Region)
-	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
-		at.Credentials = cmp.Or(at.Credentials, b.Credentials)
-	}
+	q.Backup = restore.Locate(q.Backup, b)
 	err := s.addBackup(ctx, q, b.To)
 	if err == nil || errors.Is(err, ErrLives) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
 		return err

@@ -1,21 +1,19 @@
 package disaster
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla/client"
-	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/restore"
 	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -233,21 +231,20 @@ func (b *Bucket) restoreKeyspace(ctx context.Context, g *ops.GroupRecovery, s *b
 		}
 		return []string{note}, nil
 	}
-	from, to := io.Pipe()
-	var writing sync.WaitGroup
-	defer writing.Wait()
-	defer from.Close()
-	writing.Go(func() {
-		buffered := bufio.NewWriterSize(to, protocol.MaxPieceBytes)
-		_, err := s.WriteTo(buffered)
-		to.CloseWithError(cmp.Or(err, buffered.Flush()))
-	})
-	result, err := restore.Keyspace(ctx, unsurveyed{b.cluster}, restore.Request{
-		Name: g.Keyspace, Options: client.RestoreOptions{State: true, Replace: true, Recover: true}, Timeout: b.options.Timeout,
-		Source: restore.FromBackup(saved, g.Keyspace, s, false),
-		// The operator has confirmed the plan, and the saved trust is later than all that the cluster knows.
-		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
-		Data: func() io.Reader { return from },
+	var result restore.Result
+	write := func(w io.Writer) error {
+		_, err := s.WriteTo(w)
+		return err
+	}
+	err := byteio.Pipe(write, func(data io.Reader) (err error) {
+		result, err = restore.Keyspace(ctx, unsurveyed{b.cluster}, restore.Request{
+			Name: g.Keyspace, Options: client.RestoreOptions{State: true, Replace: true, Recover: true}, Timeout: b.options.Timeout,
+			Source: restore.FromBackup(saved, g.Keyspace, s, false),
+			// The operator has confirmed the plan, and the saved trust is later than all that the cluster knows.
+			Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil },
+			Data: func() io.Reader { return data },
+		})
+		return err
 	})
 	crashpoint.Here(crashpoint.RecoverRestored)
 	g.Successor = result.Imported.Group

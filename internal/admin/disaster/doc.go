@@ -13,6 +13,6 @@
 //	request.go  the request, the result and the errors
 //	plan.go     the plan
 //	recover.go  the steps
-//	backup.go   restoring the groups of which the backup has more
+//	backup.go   restoring the groups whose backup is newer than their survivors
 //	backupcatalog.go  repeating what restricts access in the backup's later catalog
 package disaster

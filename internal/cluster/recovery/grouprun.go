@@ -19,7 +19,7 @@ const roundTimeout = time.Second
 // catalog of d.At should be current. It returns shortly before ctx ends: a group that is neither Done nor has a Problem needs
 // another call, at any survivor.
 //
-// It plans again, so that no client can have a group recovered of which the backup has more, unless it says q.WithoutBackup.
+// It plans again, so that a group whose backup is newer than its survivors is recovered only with q.WithoutBackup.
 func (d Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	plans, reply, err := d.recover(ctx, q)
 	for _, p := range plans {

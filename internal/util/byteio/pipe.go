@@ -2,7 +2,6 @@ package byteio
 
 import (
 	"bufio"
-	"cmp"
 	"io"
 	"sync"
 )
@@ -18,7 +17,11 @@ func Pipe(produce func(io.Writer) error, consume func(io.Reader) error) error {
 	defer from.Close()
 	producing.Go(func() {
 		buffered := bufio.NewWriterSize(to, pipeBytes)
-		to.CloseWithError(cmp.Or(produce(buffered), buffered.Flush()))
+		err := produce(buffered)
+		if err == nil { // after a failure, the buffered rest could make the data look complete
+			err = buffered.Flush()
+		}
+		to.CloseWithError(err)
 	})
 	return consume(from)
 }

@@ -69,6 +69,10 @@ type Options struct {
 	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
 	// Simulate always does, except for the HTTP port.
 	Complete bool
+	// DialSource, if set, makes the connections of a node to the sources of its links. It can refuse one, or call Cluster.DialTCP.
+	DialSource func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error)
+	// Replaces, if set, is a cluster that no longer runs. Each node serves etcd's API where the node with its id did there.
+	Replaces *Cluster
 }
 
 // Node is one running node.
@@ -140,6 +144,9 @@ func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
 		CA: ca, t: t, options: o, network: on, dir: t.TempDir(),
 		peers: map[flotilla.NodeID]string{}, addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Node{},
 	}
+	if o.Replaces != nil {
+		maps.Copy(c.addrs, o.Replaces.addrs)
+	}
 	sockets := map[flotilla.NodeID]net.PacketConn{}
 	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
 		sockets[id] = on.ListenUDP(t, "")
@@ -200,6 +207,9 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 		cfg.Host.Join = c.runningPeers()
 	}
 	cfg.Etcd.Plain, cfg.DialSource = !c.options.TLS, c.DialTCP
+	if dial := c.options.DialSource; dial != nil {
+		cfg.DialSource = func(ctx context.Context, addr string) (net.Conn, error) { return dial(ctx, id, addr) }
+	}
 	if cfg.Bare {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() } // Options.Host may wrap it
 		cfg.Etcd.ElectionTimeout = time.Second

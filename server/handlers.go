@@ -83,6 +83,8 @@ var handlers = byRow(
 	command(ops.Compare, onLinks(ops.Links.Compare), compareText),
 	command(ops.PlanSwitch, onLinks(ops.Links.PlanSwitch), switchText),
 	command(ops.Switch, onLinks(ops.Links.Switch), switchText),
+	command(ops.PlanPromotion, withSourceLost(ops.Links.PlanSwitch), nil),
+	command(ops.Promote, withSourceLost(ops.Links.Switch), switchText),
 	command(ops.Finish, onLinks(ops.Links.Finish), finishText),
 	command(ops.ShowLink, onLinks(ops.Links.Show), nil),
 )

@@ -20,6 +20,16 @@ func onLinks[Request, Reply any](do func(ops.Links, context.Context, Request) (R
 	}
 }
 
+// withSourceLost is onLinks for a promotion, whatever the request says. A planned switch must not be repeated by the client.
+func withSourceLost(
+	do func(ops.Links, context.Context, ops.SwitchRequest) (ops.Switchover, error),
+) func(context.Context, *task, ops.SwitchRequest) (ops.Switchover, error) {
+	return func(ctx context.Context, t *task, q ops.SwitchRequest) (ops.Switchover, error) {
+		q.SourceLost = true
+		return onLinks(do)(ctx, t, q)
+	}
+}
+
 // follow makes the first copy of a new keyspace at this node.
 func follow(ctx context.Context, t *task, q ops.FollowRequest) (ops.Followed, error) {
 	if n, isNode := t.conn.server.host.(node); isNode {
@@ -57,8 +67,9 @@ func compareText(q ops.CompareRequest) (keyspace, target string) {
 }
 
 func switchText(q ops.SwitchRequest) (keyspace, target string) {
-	return q.Keyspace, textIf(q.SourceLost, " --source-lost") + textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump)) +
-		textIf(q.IgnoreWriters, " --ignore-writers") + textIf(q.QuietMS != 0, fmt.Sprint(" --quiet-period ", time.Duration(q.QuietMS)*time.Millisecond))
+	return q.Keyspace, textIf(q.Rehearsed || q.Failover, " --all") + textIf(q.SourceLost, " --source-lost") +
+		textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump)) + textIf(q.IgnoreWriters, " --ignore-writers") +
+		textIf(q.QuietMS != 0, fmt.Sprint(" --quiet-period ", time.Duration(q.QuietMS)*time.Millisecond))
 }
 
 func finishText(q ops.FinishRequest) (keyspace, target string) {

@@ -89,6 +89,7 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		return ops.Switchover{}, err
 	}
 	o.SourceLost, o.Bump, o.Quiet = q.SourceLost, q.Bump, time.Duration(q.QuietMS)*time.Millisecond
+	o.Failover, o.Rehearsed = q.Failover, q.Rehearsed
 	if q.IgnoreWriters {
 		o.Quiet = -1
 	}

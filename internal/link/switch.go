@@ -29,6 +29,10 @@ type SwitchOptions struct {
 	Quiet time.Duration
 	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64
+	// Failover says that the clients move after the switch. They may then write at a source whose fence stops lease renewals too.
+	Failover bool `record:",optional"`
+	// Rehearsed lets the comparison of a dry run count, so that the keyspaces of a site switch in quick succession.
+	Rehearsed bool `record:",optional"`
 }
 
 // SwitchResult says what a switch has checked and done.
@@ -124,7 +128,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	case o.SourceLost:
 		return r.promote(ctx, o)
 	}
-	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun}
+	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun, failover: o.Failover, rehearsed: o.Rehearsed}
 	result = SwitchResult{Checks: checks.run(ctx)}
 	result.Revision, result.Leases = r.revision(), checks.leases
 	if r.ctx.Err() != nil {

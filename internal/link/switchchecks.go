@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -19,8 +18,8 @@ const (
 	maxSwitchLag = 500 * time.Millisecond
 	// lagSamples is how often that is measured, so that one slow sync refuses no switch.
 	lagSamples = 3
-	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so that it refuses early.
-	writersRetry = 10 * time.Second
+	// rehearsalLasts is how long the comparison of a dry run counts. It allows for comparing the other keyspaces of a site.
+	rehearsalLasts = time.Hour
 	// safeTTL is the shortest TTL, in seconds, that outlasts a fence which a failed leader has left to its successor.
 	safeTTL = 10
 )
@@ -55,8 +54,8 @@ func (c Check) named(name string) Check {
 // preflight runs the checks before a switch. Everything slow happens here, while the source still takes writes.
 type preflight struct {
 	*runner
-	quiet  time.Duration
-	dryRun bool
+	quiet                       time.Duration
+	dryRun, failover, rehearsed bool
 
 	users  sourceUsers // as they were before the keyspace last copied them
 	leases int
@@ -169,6 +168,9 @@ func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
 }
 
 func (p *preflight) checkEqual(ctx context.Context) Check {
+	if l := p.link(); p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
+		return passed("both sides were equal at revision %d", l.Compared)
+	}
 	c, err := p.compare(ctx, CompareOptions{})
 	switch {
 	case err != nil:
@@ -177,28 +179,6 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 		return failed("%s", c.Difference.Detail)
 	}
 	return passed("both sides are equal at revision %d (keys: %d)", c.Revision, c.Keys)
-}
-
-func (p *preflight) checkWriters(ctx context.Context) Check {
-	if p.quiet == 0 {
-		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
-	}
-	for {
-		found, err := p.directWriters(ctx, p.quiet)
-		switch {
-		case err != nil:
-			return failed("%v", err)
-		case found.Evidence != "":
-			return failed("%s: stop that client or move it to the keyspace, and switch once the source has been quiet for %v", found.Evidence, p.quiet)
-		case found.Observed >= p.quiet:
-			return passed("the source has had no writer of its own for %v", p.quiet)
-		case p.dryRun:
-			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest", found.Observed.Truncate(time.Second), p.quiet)
-		}
-		if err := syncutil.Sleep(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
-			return failed("%v", err)
-		}
-	}
 }
 
 func (p *preflight) checkUsers(ctx context.Context) Check {

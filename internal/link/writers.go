@@ -21,6 +21,8 @@ const (
 	leasesPerPoll = 128
 	// renewalSlack allows for the rounding of a lease's time, and for the drift between the source's clock and ours.
 	renewalSlack = 500 * time.Millisecond
+	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so that it refuses early.
+	writersRetry = 10 * time.Second
 )
 
 // writersFound is what a leader knows of the source's own writers.
@@ -29,6 +31,28 @@ type writersFound struct {
 	Evidence string
 	// Observed is how long this leader has watched.
 	Observed time.Duration
+}
+
+func (p *preflight) checkWriters(ctx context.Context) Check {
+	if p.quiet == 0 {
+		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
+	}
+	for {
+		found, err := p.directWriters(ctx, p.quiet)
+		switch {
+		case err != nil:
+			return failed("%v", err)
+		case found.Evidence != "":
+			return failed("%s: stop that client or move it to the keyspace, and switch once the source has been quiet for %v", found.Evidence, p.quiet)
+		case found.Observed >= p.quiet:
+			return passed("the source has had no writer of its own for %v", p.quiet)
+		case p.dryRun:
+			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest", found.Observed.Truncate(time.Second), p.quiet)
+		}
+		if err := syncutil.Sleep(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
+			return failed("%v", err)
+		}
+	}
 }
 
 // observeWriters begins the writerLog. Earlier leaders may have forwarded whatever the source has by now, so that is no evidence.

@@ -389,11 +389,11 @@ var linkSteps = []crossingStep{
 			w.failf("the standby differs from its source: %+v", c)
 		}
 	}},
-	{"switch and finish", rows(ops.PlanSwitch.Op, ops.Switch.Op, ops.Finish.Op), func(w *crossing, k *tenant) int {
+	{"switch and finish", rows(ops.PlanSwitch.Op, ops.Switch.Op, ops.PlanPromotion.Op, ops.Promote.Op, ops.Finish.Op), func(w *crossing, k *tenant) int {
 		return weightIf(standbyFollows(w, k), 3)
 	}, func(w *crossing, k *tenant) {
 		w.ask(k, property.Link)
-		for _, command := range []ops.Command[ops.SwitchRequest, ops.Switchover]{ops.PlanSwitch, ops.Switch} {
+		for _, command := range []ops.Command[ops.SwitchRequest, ops.Switchover]{ops.PlanSwitch, ops.Switch, ops.PlanPromotion, ops.Promote} { // the last two find it switched
 			s, err := command.Call(w.ctx(), w.operator(), ops.SwitchRequest{Keyspace: k.name, IgnoreWriters: true})
 			if err = errors.Join(err, s.Failure()); err != nil {
 				w.must(fmt.Errorf("%w: %+v", err, s))

@@ -26,6 +26,16 @@ var (
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name: "keyspace switch", Action: "switch", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})
+	// PlanPromotion and Promote are PlanSwitch and Switch with SourceLost. Their work is bounded, so they need no connection of their
+	// own, and those for all keyspaces of a site can wait side by side. They pause no source, so the client repeats them.
+	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
+		Name: "keyspace switch --all --source-lost --dry-run", Action: "check the switch", Level: level.Numbered, Rights: Admins, Retry: Read,
+		Audit: Quiet, Traits: LongTimeout,
+	})
+	Promote = NewCommand[SwitchRequest, Switchover](Op{
+		Name: "keyspace switch --all --source-lost", Action: "switch", Level: level.Numbered, Rights: Admins, Retry: Idempotent,
+		Audit: LogChange, Traits: LongTimeout,
+	})
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name: "keyspace finish", Action: "finish", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})
@@ -128,6 +138,10 @@ type SwitchRequest struct {
 	SourceLost    bool
 	// Bump is the minimum rise of the revision with SourceLost.
 	Bump int64
+	// Failover allows writers at a source whose fence stops lease renewals too.
+	Failover bool `record:",optional"`
+	// Rehearsed says that a dry run has just passed, so that its comparison need not be repeated.
+	Rehearsed bool `record:",optional"`
 }
 
 // Switchover is a link.SwitchResult.

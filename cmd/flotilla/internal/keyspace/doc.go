@@ -10,4 +10,5 @@
 //	usage.go         show and top; callers.go has the clients, slow requests and expiring certificates of show
 //	space.go         why a keyspace is full, for show; compact
 //	follow.go        follow and compare; switch.go has switch and finish, and link.go shows the link
+//	failover.go      switch and finish with --all; summary.go folds the results of many keyspaces into one screen
 package keyspace

@@ -15,12 +15,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-const strictYesHelp = "confirm; needed where there is no terminal to ask on"
+const (
+	strictYesHelp     = "confirm; needed where there is no terminal to ask on"
+	finishCost        = "nothing will fence the source again, or report that it takes writes"
+	ignoreWritersCost = "a client that stays at the source can still renew and read its lock there, while another takes it here"
+)
 
 func switchCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "switch", ArgsUsage: "NAME", Usage: "fence the source of a keyspace, and let the keyspace take the writes",
+		Name: "switch", ArgsUsage: "[NAME]", Usage: "fence the source of a keyspace, and let the keyspace take the writes",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
+			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"), followingFlag(),
+			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
 			cmdline.Toggle("dry-run", "run the checks, and change nothing at the source"),
 			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
 			cmdline.Toggle("ignore-writers", "switch although the source has writers of its own; their writes fail, but they keep their locks"),
@@ -33,8 +39,9 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 
 func finishCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "finish", ArgsUsage: "NAME", Usage: "end the link of a keyspace after its switch; the source stays fenced",
+		Name: "finish", ArgsUsage: "[NAME]", Usage: "end the link of a keyspace after its switch; the source stays fenced",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("yes", strictYesHelp),
+			cmdline.Toggle("all", "end the links of all keyspaces that have switched from the site"), followingFlag(),
 			cmdline.Toggle("force", "finish although the source is not known to be fenced, or has writes that the keyspace lacks")),
 		Action: sh.Action(keyspaceFinish),
 	}
@@ -42,7 +49,7 @@ func finishCommand(sh *shell.Shell) *cli.Command {
 
 func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 	q := ops.SwitchRequest{
-		Keyspace: shell.ReadKeyspaceNames(s, 1)[0], IgnoreWriters: s.On("ignore-writers"), SourceLost: s.On("source-lost"),
+		Keyspace: readNameOrAll(s, "following", "partial"), IgnoreWriters: s.On("ignore-writers"), SourceLost: s.On("source-lost"),
 		Bump: int64(s.Number("bump-revision", 1, restore.MaxBumpRevision)),
 	}
 	if s.Given("quiet-period") {
@@ -56,6 +63,9 @@ func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
 
 func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	q, dryRun, yes := readSwitch(s), s.On("dry-run"), s.On("yes")
+	if q.Keyspace == "" {
+		return switchAll(ctx, sh, s, q)
+	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		command := ops.Switch
 		if dryRun {
@@ -80,7 +90,7 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) e
 		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
 	}}
 	if q.IgnoreWriters {
-		l.Costs = append(l.Costs, "a client that stays at the source can still renew and read its lock there, while another takes it here")
+		l.Costs = append(l.Costs, ignoreWritersCost)
 	}
 	if q.SourceLost && sh.Interactive {
 		plan, err := callLink(sh, c, ops.PlanSwitch, q.Keyspace, q, "the cluster tries to reach the source")
@@ -134,11 +144,13 @@ func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
 }
 
 func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name, force, yes := shell.ReadKeyspaceNames(s, 1)[0], s.On("force"), s.On("yes")
+	name, force, yes := readNameOrAll(s, "following"), s.On("force"), s.On("yes")
+	if name == "" {
+		return finishAll(ctx, sh, s)
+	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if !yes {
-			costs := []string{"nothing will fence the source again, or report that it takes writes"}
-			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: costs}); err != nil {
+			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: []string{finishCost}}); err != nil {
 				return err
 			}
 		}
@@ -147,10 +159,14 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		sh.PrintNotes(r.Notes)
-		return sh.ShowDone(c.Mode, "keyspace "+name+" has no source any more", struct {
-			Name string `json:"name"`
-			Done bool   `json:"finished"`
-			ops.Finished
-		}{name, true, r})
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has no source any more", shownFinish{Name: name, Done: true, Finished: r})
 	})
+}
+
+// shownFinish is the JSON form of keyspace finish for one keyspace.
+type shownFinish struct {
+	Name string `json:"name"`
+	Done bool   `json:"finished"`
+	ops.Finished
+	Error string `json:"error,omitzero"`
 }

@@ -1,0 +1,231 @@
+package keyspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/failover"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/source"
+
+	"github.com/urfave/cli/v2"
+)
+
+func followingFlag() cli.Flag {
+	return cmdline.Text("following", "", "with --all, take the keyspaces that follow one of `URL[,URL]` instead of the declared site")
+}
+
+// readNameOrAll returns the argument NAME, or "" for --all. withAll are the flags that need --all.
+func readNameOrAll(s *cmdline.Settings, withAll ...string) string {
+	all := s.On("all")
+	if len(s.Args) == 0 {
+		if !all {
+			s.Refuse("NAME is missing: name a keyspace, or give --all for those of a site")
+		}
+		return ""
+	}
+	if all {
+		s.Refuse("--all takes no NAME")
+	}
+	for _, name := range withAll {
+		if x := s.Find(name); x.Origin == cmdline.FromFlag {
+			s.Invalid(x, "it needs --all")
+		}
+	}
+	return shell.ReadKeyspaceNames(s, 1)[0]
+}
+
+// withSite connects, finds the site that the flags choose, and runs fn with the progress on stderr.
+func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice failover.Choice, fn func(connect.Connection, *failover.Site) error) error {
+	if x := s.Find("following"); s.Given("following") {
+		var err error
+		if choice.Following, err = source.ParseEndpoints(s.Items(x), true); err != nil {
+			s.Invalid(x, "%v", err)
+		}
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		site, err := failover.Find(ctx, c, choice)
+		switch {
+		case errors.Is(err, failover.ErrUndeclared):
+			return exit.New(exit.Precondition, err, "run it at the site that is to take over; for links that were made by hand, add --following URL")
+		case errors.Is(err, failover.ErrNoFollower):
+			return exit.New(exit.Precondition, err, "'flotilla keyspace show NAME' has the source of a keyspace")
+		case err != nil:
+			return err
+		}
+		p := sh.Progress()
+		site.Progress = func(done string, n, total int) {
+			if p.Working(fmt.Sprintf("%s: %d of %s", done, n, shell.Plural(total, "keyspace"))); n == total {
+				p.End()
+			}
+		}
+		return fn(c, site)
+	})
+}
+
+// siteName is the source of a site in one line.
+func siteName(site *failover.Site) string { return strings.Join(site.Source, ",") }
+
+func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.SwitchRequest) error {
+	o, yes := failover.Options{Request: q, DryRun: s.On("dry-run"), Partial: s.On("partial")}, s.On("yes")
+	return withSite(ctx, sh, s, failover.Choice{SourceLost: q.SourceLost}, func(c connect.Connection, site *failover.Site) error {
+		if !yes && !o.DryRun {
+			if !sh.Interactive {
+				return sh.Confirm(c.BaseCtx, "") // it refuses, and the checks may take long
+			}
+			o.Confirm = func(ready []*failover.Tenant) error { return confirmFailover(c.BaseCtx, sh, site, q, ready) }
+		}
+		pending := site.Filter((*failover.Tenant).Pending)
+		refusal := site.Switch(c.BaseCtx, o)
+		switch {
+		case errors.Is(refusal, failover.ErrNotLost):
+			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+				"switch without --source-lost, which loses nothing, or stop the source first; --partial promotes the other keyspaces")
+		case errors.Is(refusal, failover.ErrNotReady):
+			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
+				"do what the failed checks say, then run it again; --partial switches the other keyspaces")
+		case refusal != nil:
+			return refusal
+		}
+		return printFailover(sh, c.Mode, site, o, pending, refusal)
+	})
+}
+
+func confirmFailover(ctx context.Context, sh *shell.Shell, site *failover.Site, q ops.SwitchRequest, ready []*failover.Tenant) error {
+	if checks := checksTable(site.Tenants); checks.HasRows() {
+		fmt.Fprintln(sh.Err, checks.String())
+	}
+	count := shell.Plural(len(ready), "keyspace")
+	l := shell.Loss{Question: fmt.Sprintf("Switch %s from %s to this cluster?", count, siteName(site)), Rights: site.Notes, Costs: []string{
+		"the source will refuse all writes to these keyspaces, so their clients fail until they use this cluster",
+	}}
+	if q.SourceLost {
+		l.Question, l.Costs = fmt.Sprintf("Promote %s without %s?", count, siteName(site)), foldedNotes(ready)
+	} else if q.IgnoreWriters {
+		l.Costs = append(l.Costs, ignoreWritersCost)
+	}
+	return sh.ConfirmLoss(ctx, l)
+}
+
+// shownFailover is the JSON form of keyspace switch --all.
+type shownFailover struct {
+	Source []string `json:"source"`
+	DryRun bool     `json:"dry_run"`
+	// Switched includes the keyspaces that an earlier run has switched. Failed counts those with a failed check or an error.
+	Switched  int           `json:"switched"`
+	Failed    int           `json:"failed"`
+	Keyspaces []shownTenant `json:"keyspaces"`
+	Notes     []string      `json:"notes,omitzero"`
+}
+
+type shownTenant struct {
+	Name string `json:"name"`
+	ops.Switchover
+	Skipped string `json:"skipped,omitzero"`
+	Error   string `json:"error,omitzero"`
+}
+
+// printFailover returns an error unless all keyspaces that were pending have switched, or are ready in a dry run.
+func printFailover(sh *shell.Shell, mode string, site *failover.Site, o failover.Options, pending []*failover.Tenant, refusal error) error {
+	failed := site.Filter((*failover.Tenant).Failed)
+	shown := shownFailover{Source: site.Source, DryRun: o.DryRun, Failed: len(failed), Keyspaces: []shownTenant{}, Notes: site.Notes}
+	for _, t := range byName(site.Tenants) {
+		shown.Keyspaces = append(shown.Keyspaces, shownTenant{t.Name, t.Switchover, t.Skipped, errorText(t)})
+	}
+	shown.Switched = len(site.Filter(func(t *failover.Tenant) bool { return t.Switched }))
+	message := failoverText(site, o, pending, shown)
+	show := func() error {
+		defer sh.PrintNotes(site.Notes)
+		if refusal == nil && o.Request.SourceLost { // the notes of a planned switch are about etcd's probes and jobs
+			defer sh.PrintNotes(foldedNotes(slices.DeleteFunc(slices.Clone(pending), (*failover.Tenant).Failed)))
+		}
+		if checks := checksTable(site.Tenants); checks.HasRows() {
+			return sh.Show(mode, checks.String()+"\n\n"+message, shown)
+		}
+		return sh.Show(mode, message, shown)
+	}
+	if refusal == nil && len(failed) == 0 {
+		return sh.Done(message, show)
+	}
+	_ = show() // the failure matters more
+	changed := func(t *failover.Tenant) bool { return t.Switched || errors.Is(t.Err, client.ErrOutcomeUnknown) }
+	switch {
+	case refusal != nil:
+		return refusal
+	case !o.DryRun && slices.ContainsFunc(pending, changed):
+		return exit.Named(exit.Unknown, "switch_incomplete", errors.New("not switched: "+namesOf(failed)),
+			"do what their results say, then run it again, which goes on with these")
+	}
+	return exit.Named(exit.Refused, "switch_refused", errors.New("not ready to switch: "+namesOf(failed)), "do what the failed checks say, then run it again")
+}
+
+func failoverText(site *failover.Site, o failover.Options, pending []*failover.Tenant, shown shownFailover) string {
+	switched, longestPause := 0, int64(0)
+	for _, t := range pending {
+		if longestPause = max(longestPause, t.PauseUS); t.Switched {
+			switched++
+		}
+	}
+	of := fmt.Sprintf("of %s from %s", shell.Plural(len(pending), "keyspace"), siteName(site))
+	text := fmt.Sprintf("switched %d %s", switched, of)
+	switch {
+	case len(pending) == 0:
+		text = "no keyspace is left to switch from " + siteName(site)
+	case o.DryRun:
+		text = fmt.Sprintf("ready to switch %d %s", len(pending)-shown.Failed, of)
+	}
+	if earlier := shown.Switched - switched; earlier > 0 {
+		text += fmt.Sprintf("; %d had switched before", earlier)
+	}
+	if longestPause > 0 {
+		text += "; the longest pause of writes was " + meanTime(longestPause, 1)
+	}
+	return text
+}
+
+// finishAll ends the links of the keyspaces that have switched. One that is refused does not stop the others.
+func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	force, yes := s.On("force"), s.On("yes")
+	return withSite(ctx, sh, s, failover.Choice{SourceLost: true}, func(c connect.Connection, site *failover.Site) error {
+		switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
+		if !yes && len(switched) > 0 {
+			question := fmt.Sprintf("End the links of %s to %s?", shell.Plural(len(switched), "keyspace"), siteName(site))
+			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: question, Costs: []string{finishCost}}); err != nil {
+				return err
+			}
+		}
+		site.Finish(c.BaseCtx, ops.FinishRequest{Force: force})
+		return printFinishes(sh, c.Mode, switched)
+	})
+}
+
+func printFinishes(sh *shell.Shell, mode string, tenants []*failover.Tenant) error {
+	failed := slices.DeleteFunc(slices.Clone(tenants), func(t *failover.Tenant) bool { return !t.Failed() })
+	shown := struct {
+		Finished  int           `json:"finished"`
+		Failed    int           `json:"failed"`
+		Keyspaces []shownFinish `json:"keyspaces"`
+	}{len(tenants) - len(failed), len(failed), []shownFinish{}}
+	for _, t := range byName(tenants) {
+		shown.Keyspaces = append(shown.Keyspaces, shownFinish{t.Name, !t.Failed(), ops.Finished{Notes: t.Notes}, errorText(t)})
+	}
+	sh.PrintNotes(foldedNotes(tenants))
+	message := fmt.Sprintf("ended the links of %d of %s", shown.Finished, shell.Plural(len(tenants), "switched keyspace"))
+	if len(failed) == 0 {
+		return sh.ShowDone(mode, message, shown)
+	}
+	_ = sh.Show(mode, checksTable(failed).String()+"\n\n"+message, shown) // the failure matters more
+	code := exit.Classify(failed[0].Err).Code
+	if shown.Finished > 0 {
+		code = exit.Unknown
+	}
+	return exit.Named(code, "finish_incomplete", errors.New("not finished: "+namesOf(failed)), "do what their results say, then run it again")
+}

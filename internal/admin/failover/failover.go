@@ -1,0 +1,155 @@
+// Package failover switches all keyspaces that a cluster keeps as the standby of one site. It runs at the client, and uses the
+// commands for a single keyspace. It keeps no state at the cluster, so a second run goes on with the keyspaces that have not switched.
+//
+//	site, err := failover.Find(ctx, cluster, failover.Choice{SourceLost: true})
+//	...
+//	err = site.Switch(ctx, failover.Options{Request: ops.SwitchRequest{SourceLost: true}})
+//
+// # Files
+//
+//	site.go      which keyspaces belong to the site, and calling each of them
+//	failover.go  checking all, deciding, switching, and ending the links
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+)
+
+const (
+	// maxSwitches bounds the planned switches under way. Each has a connection of its own, and is aborted if its pause grows long.
+	// The quiet periods overlap all the same, because each leader has been watching its source before it is asked.
+	maxSwitches = 16
+	// maxPromotions bounds the promotions under way. A promotion mostly waits for its source, so they run side by side.
+	maxPromotions = 1024
+	// maxFinishes bounds the links that are ended at once. Each takes one of a node's 512 connections, and waits if the source is gone.
+	maxFinishes = 128
+	// rehearsalTimeout is how long the check of one keyspace may hold up the promotion of the others. It is twice the time for which
+	// a lost source is asked.
+	rehearsalTimeout = 12 * time.Second
+	// switchRounds is how often a planned switch is tried. Once the first keyspace has switched, the site is split until the last has.
+	switchRounds = 3
+)
+
+// The reasons for which Switch switches no keyspace.
+var (
+	ErrNotLost  = errors.New("the site is not lost")
+	ErrNotReady = errors.New("no keyspace was switched")
+)
+
+// Options are the choices of Site.Switch.
+type Options struct {
+	// Request has the options of each switch, and no keyspace. With a QuietMS, clients that write to the source refuse the switch.
+	Request ops.SwitchRequest
+	// DryRun runs the checks and no more.
+	DryRun bool
+	// Partial switches the keyspaces that pass their checks, whatever becomes of the others.
+	Partial bool
+	// Confirm, if set, is called between the checks and the first switch. Its error ends the failover.
+	Confirm func(ready []*Tenant) error
+}
+
+// Switch runs the dry run of each pending keyspace, and then switches those that are ready. The results are in the site's Tenants, and
+// a keyspace that has failed is no error. The error is ErrNotLost, ErrNotReady, that of Confirm, or the end of ctx during the checks.
+func (s *Site) Switch(ctx context.Context, o Options) error {
+	pending, q := s.Filter((*Tenant).Pending), o.Request
+	q.Failover = q.QuietMS == 0
+	switch {
+	case !q.SourceLost:
+		s.call(ctx, step{"checked", ops.PlanSwitch, maxSwitches, 0}, q, pending)
+	case o.DryRun:
+		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, protocol.MaxTimeout}, q, pending)
+	default:
+		s.call(ctx, step{"checked", ops.PlanPromotion, maxPromotions, rehearsalTimeout}, q, pending)
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ready, err := o.decide(pending)
+	if err != nil || o.DryRun || len(ready) == 0 {
+		return err
+	}
+	if o.Confirm != nil {
+		if err := o.Confirm(ready); err != nil {
+			return err
+		}
+	}
+	if q.SourceLost {
+		s.call(ctx, step{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
+		return nil
+	}
+	q.Rehearsed = true
+	for range switchRounds {
+		s.call(ctx, step{"switched", ops.Switch, maxSwitches, 0}, q, ready)
+		if ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched }); ctx.Err() != nil {
+			break
+		}
+	}
+	return nil
+}
+
+// decide returns the keyspaces to switch after their dry runs, or the reason to switch none.
+//
+// A planned failover can wait until all keyspaces are ready, which keeps the site together. After the loss of a site, every keyspace
+// that can be promoted is. But if the source still serves most keyspaces, the site is not lost, and promoting the few that it does
+// not serve would split it.
+func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
+	lost, answered, served := o.Request.SourceLost, 0, 0
+	for _, t := range checked {
+		if t.Err == nil {
+			answered++
+		}
+		if slices.ContainsFunc(t.Checks, func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }) {
+			served++
+		}
+		// A promotion makes its own checks, so a keyspace that was too slow for the dry run gets another chance.
+		if !t.Failed() || lost && t.Err != nil {
+			ready = append(ready, t)
+		}
+	}
+	switch {
+	case o.Partial:
+	case lost && 2*served > answered:
+		return nil, fmt.Errorf("%w: the check of the source has failed for %d of %d", ErrNotLost, served, len(checked))
+	case !lost && len(ready) < len(checked):
+		return nil, fmt.Errorf("%w, because the checks have failed for %d of %d", ErrNotReady, len(checked)-len(ready), len(checked))
+	}
+	return ready, nil
+}
+
+// step is one command for each of several keyspaces, of which up to limit run at once. Without a timeout, each may take any time.
+type step struct {
+	done    string
+	command ops.Command[ops.SwitchRequest, ops.Switchover]
+	limit   int
+	timeout time.Duration
+}
+
+func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []*Tenant) {
+	s.each(ctx, p.done, tenants, p.limit, func(ctx context.Context, t *Tenant) (err error) {
+		if p.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeoutCause(ctx, p.timeout, protocol.NoAnswer(p.timeout))
+			defer cancel()
+		}
+		own := q
+		own.Keyspace = t.Name
+		t.Switchover, err = p.command.Call(ctx, s.cluster, own)
+		return err
+	})
+}
+
+// Finish ends the links of the keyspaces that have switched, and leaves the notes or the error of each in its Tenant.
+func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
+	s.each(ctx, "finished", s.Filter(func(t *Tenant) bool { return t.Switched }), maxFinishes, func(ctx context.Context, t *Tenant) error {
+		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force})
+		t.Notes = r.Notes
+		return err
+	})
+}

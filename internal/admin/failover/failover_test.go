@@ -1,0 +1,206 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	siteA = "https://a:2379"
+	// lostWait is how long a cluster asks a lost source.
+	lostWait = 6 * time.Second
+)
+
+// fakeCluster answers by the name of a keyspace. One that begins with "served" has a source that answers, "copying" has no data,
+// "hung" gets no answer, "flaky" aborts its first switch, and "etcd" follows another source.
+type fakeCluster struct {
+	names []string
+
+	mu               sync.Mutex
+	switched         map[string]time.Time
+	aborted          bool
+	running, busiest int
+	requests         []ops.SwitchRequest
+}
+
+func newFakeCluster(names ...string) *fakeCluster {
+	return &fakeCluster{names: names, switched: map[string]time.Time{}}
+}
+
+func (c *fakeCluster) Keyspaces(context.Context) (list []protocol.KeyspaceStatus, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range c.names {
+		l := &protocol.KeyspaceLink{State: "following", Source: []string{siteA + "/keyspace/" + name}}
+		if strings.HasPrefix(name, "etcd") {
+			l.Source = []string{"https://etcd:2379"}
+		}
+		if _, done := c.switched[name]; done {
+			l.State = "switched"
+		}
+		list = append(list, protocol.KeyspaceStatus{Name: name, Measured: true, Link: l})
+	}
+	return append(list, protocol.KeyspaceStatus{Name: "own", Measured: true}), nil
+}
+
+func (c *fakeCluster) Command(ctx context.Context, command string, request []byte) ([]byte, error) {
+	q, err := ops.Switch.DecodeRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	is := func(prefix string) bool { return strings.HasPrefix(q.Keyspace, prefix) }
+	work := 10 * time.Millisecond
+	if is("hung") {
+		work = time.Hour
+	} else if q.SourceLost {
+		work = lostWait
+	}
+	c.mu.Lock()
+	c.running++
+	c.busiest, c.requests = max(c.busiest, c.running), append(c.requests, q)
+	c.mu.Unlock()
+	err = syncutil.Sleep(ctx, work)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.running--
+	var r ops.Switchover
+	switch {
+	case err != nil:
+		return nil, err
+	case is("served") && q.SourceLost:
+		r.Checks = []ops.Check{{Name: "source", Verdict: "failed"}}
+	case is("copying"):
+		r.Checks = []ops.Check{{Name: "state", Verdict: "failed"}}
+	case strings.HasSuffix(command, "--dry-run"):
+	case is("flaky") && !c.aborted:
+		c.aborted = true
+		return nil, errors.New("aborted")
+	default:
+		r.Switched, c.switched[q.Keyspace] = true, time.Now()
+	}
+	return ops.Switch.EncodeReply(r)
+}
+
+func (c *fakeCluster) failOver(ctx context.Context, o Options) (*Site, error) {
+	site, err := Find(ctx, c, Choice{Following: []string{siteA}, SourceLost: o.Request.SourceLost})
+	if err != nil {
+		return nil, err
+	}
+	return site, site.Switch(ctx, o)
+}
+
+func namesOf(tenants []*Tenant) string {
+	var names []string
+	for _, t := range tenants {
+		names = append(names, t.Name)
+	}
+	slices.Sort(names)
+	return strings.Join(names, " ")
+}
+
+func numbered(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint("t", i))
+	}
+	return names
+}
+
+var lost = ops.SwitchRequest{SourceLost: true}
+
+func TestWhichKeyspacesSwitch(t *testing.T) {
+	declined := errors.New("declined")
+	for name, c := range map[string]struct {
+		keyspaces        string
+		options          Options
+		switched, failed string
+		err              error
+	}{
+		"planned":                           {"a b etcd", Options{}, "a b", "", nil},
+		"planned, and one is aborted once":  {"a flaky", Options{}, "a flaky", "", nil},
+		"planned, and one is not ready":     {"a copying", Options{}, "", "copying", ErrNotReady},
+		"the same with --partial":           {"a copying", Options{Partial: true}, "a", "copying", nil},
+		"a dry run":                         {"a b", Options{DryRun: true}, "", "", nil},
+		"a dry run without the source":      {"a b", Options{DryRun: true, Request: lost}, "", "", nil},
+		"not confirmed":                     {"a b", Options{Confirm: func([]*Tenant) error { return declined }}, "", "", declined},
+		"lost, and most have trouble":       {"a copying1 copying2 hung served etcd", Options{Request: lost}, "a", "copying1 copying2 hung served", nil},
+		"said to be lost, but serving most": {"a hung served1 served2", Options{Request: lost}, "", "hung served1 served2", ErrNotLost},
+		"that with --partial":               {"a served1 served2", Options{Request: lost, Partial: true}, "a", "served1 served2", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newFakeCluster(strings.Fields(c.keyspaces)...)
+				site, err := cluster.failOver(t.Context(), c.options)
+				if !errors.Is(err, c.err) {
+					t.Fatalf("got the error %v, want %v", err, c.err)
+				}
+				switched, failed := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " "), namesOf(site.Filter((*Tenant).Failed))
+				reported := namesOf(site.Filter(func(t *Tenant) bool { return t.Switched }))
+				if switched != c.switched || reported != c.switched || failed != c.failed {
+					t.Errorf("switched %q, reported as %q, and failed %q; want %q and %q", switched, reported, failed, c.switched, c.failed)
+				}
+			})
+		})
+	}
+}
+
+func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, began := newFakeCluster(append(numbered(1000), "hung")...), time.Now()
+		if _, err := cluster.failOver(t.Context(), Options{Request: lost}); err != nil || len(cluster.switched) != 1000 {
+			t.Fatalf("%d have switched: %v", len(cluster.switched), err)
+		}
+		if last := slices.MaxFunc(slices.Collect(maps.Values(cluster.switched)), time.Time.Compare).Sub(began); last > 3*lostWait {
+			t.Errorf("the last keyspace was promoted after %v", last)
+		}
+	})
+}
+
+func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeCluster(numbered(100)...)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		site, _ := cluster.failOver(ctx, Options{Confirm: func([]*Tenant) error {
+			time.AfterFunc(25*time.Millisecond, cancel) // during the third wave of switches
+			return nil
+		}})
+		left := 100 - len(cluster.switched)
+		if failed := site.Filter((*Tenant).Failed); left == 0 || left == 100 || len(failed) != left {
+			t.Fatalf("%d keyspaces are left, and %d are reported", left, len(failed))
+		}
+		cluster.requests = nil
+		if _, err := cluster.failOver(t.Context(), Options{}); err != nil || len(cluster.switched) != 100 || len(cluster.requests) != 2*left {
+			t.Errorf("%d have switched, by %d requests for the %d that were left: %v", len(cluster.switched), len(cluster.requests), left, err)
+		}
+		if cluster.busiest != maxSwitches {
+			t.Errorf("%d commands ran at once", cluster.busiest)
+		}
+	})
+}
+
+func TestOnlyAQuietPeriodForbidsWritersAndOnlyTheDryRunCompares(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, quiet := range []uint32{0, 1000} {
+			cluster := newFakeCluster("a")
+			_, err := cluster.failOver(t.Context(), Options{Request: ops.SwitchRequest{QuietMS: quiet}})
+			want := []ops.SwitchRequest{
+				{Keyspace: "a", QuietMS: quiet, Failover: quiet == 0}, {Keyspace: "a", QuietMS: quiet, Failover: quiet == 0, Rehearsed: true},
+			}
+			if err != nil || !slices.Equal(cluster.requests, want) {
+				t.Errorf("got %+v, %v; want %+v", cluster.requests, err, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,149 @@
+package failover
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
+)
+
+// The errors of Find.
+var (
+	ErrUndeclared = errors.New("this cluster is not declared to be the standby of a site")
+	ErrNoFollower = errors.New("no keyspace follows")
+)
+
+// Cluster is the cluster that is to take over. A *client.Client is one. Its methods block, and are called concurrently.
+type Cluster interface {
+	ops.Sender
+	Keyspaces(context.Context) ([]protocol.KeyspaceStatus, error)
+}
+
+// Choice says which site Find looks for.
+type Choice struct {
+	// Following has URLs of the source, for links that were made by hand. Without it, the site is the declared one.
+	Following []string
+	// SourceLost keeps Find from waiting for the source.
+	SourceLost bool
+}
+
+// Site is a source, and the keyspaces of a cluster that follow it or have switched from it.
+type Site struct {
+	Source []string
+	// Tenants has the keyspace with the greatest lag first.
+	Tenants []*Tenant
+	// Notes are sentences for the operator about the whole site.
+	Notes []string
+	// Progress, if set, is told that n of total keyspaces are done, which is a word such as "checked". Its calls do not overlap.
+	Progress func(done string, n, total int)
+
+	cluster Cluster
+}
+
+// Tenant is a keyspace of a site, with the result of the last command for it.
+type Tenant struct {
+	Name string
+	ops.Switchover
+	Err error
+	// Skipped says why a failover leaves the keyspace out, or is empty.
+	Skipped string
+
+	// absent says that there is no link to send a command to. A failed check says why.
+	absent bool
+	lagMS  int64
+}
+
+// Pending reports whether a failover has yet to switch t.
+func (t *Tenant) Pending() bool { return !t.Switched && t.Skipped == "" }
+
+// Failed reports whether the last command for t has ended with an error or a failed check.
+func (t *Tenant) Failed() bool { return t.Err != nil || t.Failure() != nil }
+
+// Find lists the keyspaces of a site. A keyspace that follows another source is never among them.
+func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
+	s := &Site{Source: choice.Following, cluster: c}
+	if len(s.Source) == 0 {
+		return nil, ErrUndeclared
+	}
+	keyspaces, err := c.Keyspaces(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, k := range keyspaces {
+		switch {
+		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
+			s.Tenants = append(s.Tenants, tenantOf(k))
+		case !k.Measured:
+			s.Notes = append(s.Notes, fmt.Sprintf("keyspace %s is left out, because none of its replicas says whether it has a source", k.Name))
+		}
+	}
+	if len(s.Tenants) == 0 {
+		return nil, fmt.Errorf("%w %s", ErrNoFollower, strings.Join(s.Source, ","))
+	}
+	slices.SortStableFunc(s.Tenants, func(a, b *Tenant) int { return cmp.Compare(b.lagMS, a.lagMS) })
+	return s, nil
+}
+
+func tenantOf(k protocol.KeyspaceStatus) *Tenant {
+	t := &Tenant{Name: k.Name, lagMS: k.Link.LagMS}
+	if k.Link.State == linkwire.Switched.String() {
+		t.Switched, t.Final, t.Revision = true, k.Link.FinalRevision, k.Revision
+	} else if !k.Link.Measured {
+		t.lagMS = math.MaxInt64
+	}
+	return t
+}
+
+// shareAMember reports whether two lists of URLs have a host and port in common. A path only names the keyspace there.
+func shareAMember(a, b []string) bool {
+	return slices.ContainsFunc(a, func(x string) bool {
+		return slices.ContainsFunc(b, func(y string) bool { return hostOf(x) == hostOf(y) })
+	})
+}
+
+func hostOf(endpoint string) string {
+	if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
+		return u.Host
+	}
+	return endpoint
+}
+
+// Filter returns the keyspaces that meet a condition, in a slice of their own.
+func (s *Site) Filter(met func(*Tenant) bool) []*Tenant {
+	return slices.DeleteFunc(slices.Clone(s.Tenants), func(t *Tenant) bool { return !met(t) })
+}
+
+// each calls do for up to limit keyspaces at a time, and stores its error. Once ctx has ended, the others get that as their error.
+func (s *Site) each(ctx context.Context, done string, tenants []*Tenant, limit int, do func(context.Context, *Tenant) error) {
+	var (
+		running errgroup.Group
+		mu      sync.Mutex
+		n       int
+	)
+	running.SetLimit(limit)
+	for _, t := range tenants {
+		running.Go(func() error {
+			if t.Err = context.Cause(ctx); t.Err == nil && !t.absent {
+				t.Err = do(ctx, t)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if n++; s.Progress != nil {
+				s.Progress(done, n, len(tenants))
+			}
+			return nil
+		})
+	}
+	_ = running.Wait() // the errors are in the tenants
+}

@@ -95,7 +95,9 @@ func (d *draft) applyAll(batch []flotilla.Command, maxResponses int) [][]byte {
 		if d.data.Err != nil {
 			return nil
 		}
-		if err == nil && (d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
+		if err == nil && d.refusesRenewal(c.Data) {
+			err = mvccwire.ErrCorrupt
+		} else if err == nil && (d.skipped > 0 || len(d.out) > smallResponse && d.kept+int64(len(d.out)) > int64(maxResponses)) {
 			err = mvccwire.ErrAnswerDropped
 		}
 		results[i] = d.endResponse(err)

@@ -80,6 +80,7 @@
 // Following a source:
 //
 //	link.go         the link's transitions, and what a linked keyspace refuses
+//	fence.go        what a keyspace refuses once another has taken over from it
 //	replay.go       storing the source's revisions, leases and compactions
 //	replayparts.go  staging a revision that is larger than a log entry
 //	replayusers.go  taking over the source's users and roles

@@ -23,6 +23,8 @@ type draft struct {
 	changes int64 // how many it has made
 	undo    []tree.Undo
 	work    int64 // in steps; see maxTxnSteps
+	// metLease says that it has read a key that has a lease; see noteLease.
+	metLease bool
 
 	// The whole batch or query.
 	responseBuilder

@@ -24,7 +24,11 @@ func (m *Machine) QueryConcurrent(request []byte) (response []byte, err error) {
 func (m *Machine) QueryMetered(request []byte, meter Meter) (response []byte, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery, d.lastReadable = meter, true, &m.lastReadable
-		err := d.answerQuery(split(request))
+		op, message := split(request)
+		err := d.answerQuery(op, message)
+		if err == nil {
+			err = d.checkFencedQuery(op, message)
+		}
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault
 			return d.stopped

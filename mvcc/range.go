@@ -114,6 +114,7 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	}
 	needsAll := r.limit <= 0 || r.ordered() || r.filtered() && r.target != byKey
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
+		d.noteLease(v, r.revision)
 		enough := r.countOnly || !needsAll && s.more(r)
 		if enough && len(r.end) > 0 {
 			s.count += count(span{key, r.end}, revision)

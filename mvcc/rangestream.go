@@ -18,7 +18,7 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 	}
 	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		if r.keysOnly {
+		if d.noteLease(v, r.revision); r.keysOnly {
 			size += int64(len(key)) + recordOverhead
 		} else {
 			size += v.size + pairFraming

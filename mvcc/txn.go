@@ -62,6 +62,7 @@ func (d *draft) chooseBranches(t *txnRequest) (err error) {
 func (d *draft) holds(c *compare) bool {
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
+		d.noteLease(v, 0)
 		holds = d.satisfies(c, v)
 		return holds
 	})

@@ -24,6 +24,9 @@ const (
 	userBucket  = "authUsers"
 	roleBucket  = "authRoles"
 
+	clusterBucket     = "cluster"
+	clusterVersionKey = "clusterVersion" // in clusterBucket
+
 	scheduledKey = "scheduledCompactRev"
 	finishedKey  = "finishedCompactRev"
 	versionKey   = "storageVersion"

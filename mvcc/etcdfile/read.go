@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/logstore/boltfile"
@@ -18,6 +19,8 @@ const (
 	maxLeaf = 5 * state.MaxRecord
 	// newestMinor is that of the newest etcd 3 whose database is known.
 	newestMinor = 7
+	// firstWithoutV2 is the minor version of the first etcd 3 that cannot serve API v2.
+	firstWithoutV2 = 6
 )
 
 // Summary describes a file that was read.
@@ -28,6 +31,8 @@ type Summary struct {
 	Notes []string
 	// HasAuth says that the file has users or roles. Version 0.2 cannot read the state then.
 	HasAuth bool
+	// Largest is set by ToState and PrefixToState.
+	Largest Largest
 }
 
 // ToState reads a snapshot of etcd 3.4 to 3.7 from r, and writes it to w as the state of a keyspace. It also takes a member's bare
@@ -48,7 +53,7 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	if err := c.receive(r, dir); err != nil {
 		return Summary{}, err
 	}
-	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}, tenant: only}
+	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}, tenant: only, fileSize: c.size}
 	if !c.hasChecksum {
 		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
 	}
@@ -60,7 +65,7 @@ func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	} else if errors.Is(err, state.ErrInvalid) {
 		err = faultf("the file is damaged: %v", err)
 	}
-	return Summary{d.head.Revision, d.size, d.notes, d.head.Auth.Revision != 0}, err
+	return Summary{d.head.Revision, d.size, d.notes, d.head.Auth.Revision != 0, d.largest}, err
 }
 
 // database is etcd's database while it is converted.
@@ -70,6 +75,9 @@ type database struct {
 	tenant *tenant
 	notes  []string
 	size   int64 // of what was read, as the quota counts it
+
+	fileSize int64
+	largest  Largest
 }
 
 func (d *database) convert(to io.Writer) error {
@@ -157,7 +165,23 @@ func (d *database) reportOmissions() error {
 	if alarms > 0 {
 		d.notes = append(d.notes, fmt.Sprintf("etcd's alarms (%d) are left out: see etcdctl alarm list at the source", alarms))
 	}
-	return err
+	return cmp.Or(err, d.each(clusterBucket, d.reportFlags))
+}
+
+// reportFlags names what the flags of the etcd may have allowed. The export of a keyspace has no cluster version, and needs no such note.
+func (d *database) reportFlags(key, version []byte) error {
+	var minor int
+	if _, err := fmt.Sscanf(string(version), "3.%d", &minor); string(key) != clusterVersionKey || err != nil || d.tenant != nil {
+		return nil
+	}
+	if minor < firstWithoutV2 {
+		d.notes = append(d.notes, fmt.Sprintf("a snapshot has no keys of API v2: if this etcd 3.%d ran with --enable-v2, those and their clients cannot move", minor))
+	}
+	if quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota); d.fileSize > quota {
+		d.notes = append(d.notes, fmt.Sprintf("etcd's database had grown to %d bytes, so its quota was higher than the keyspace's %s: see `flotilla keyspace quota`",
+			d.fileSize, textutil.FormatSize(quota)))
+	}
+	return nil
 }
 
 func (d *database) copyLeases(w *state.Writer, negative bool) error {
@@ -193,6 +217,7 @@ func (d *database) copyRecords(w *state.Writer) error {
 			last = r
 		}
 		r.KV = value
+		d.largest.Add(r)
 		if d.size += int64(len(value)) + state.RecordOverhead; d.size > quota {
 			return nil
 		}

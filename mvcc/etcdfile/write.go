@@ -20,7 +20,7 @@ import (
 const entryMemory = 128
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
-var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, "cluster", "members", "members_removed"}
+var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, clusterBucket, "members", "members_removed"}
 
 // Database is a database of etcd in a temporary file. Its bytes, followed by their SHA-256, are a snapshot.
 type Database struct {

@@ -8,6 +8,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/format/level"
@@ -117,6 +118,15 @@ type Alarm struct {
 	Member uint64
 	Type   int32 // etcd's AlarmType
 }
+
+// IsFence reports whether a switch has raised a. A keyspace whose replicas disagree raises etcd's alarm CORRUPT too, but without a member.
+func (a Alarm) IsFence() bool {
+	const corrupt = 2
+	return a.Type == corrupt && a.Member != 0
+}
+
+// Fenced reports whether another keyspace has taken over from this one, or is about to.
+func (h Head) Fenced() bool { return slices.ContainsFunc(h.Alarms, Alarm.IsFence) }
 
 // Lease is a lease without its keys, which name it in their records.
 type Lease struct {

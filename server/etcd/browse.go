@@ -193,10 +193,10 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 	return page, nil
 }
 
-// askRange reads linearizably. A standby refuses that, and shows its copy instead.
+// askRange reads linearizably. A standby refuses that, as does a fenced keyspace for keys with a lease. They show what they have.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
-	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)); request.Serializable {
+	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)) || errors.Is(err, statusOf(mvccwire.ErrCorrupt)); request.Serializable {
 		return caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	}
 	return err

@@ -98,12 +98,13 @@ type Limits struct {
 }
 
 // MaxRequestBytes is the largest request that a keyspace's log takes.
-const MaxRequestBytes = keyspaces.MaxCommand - 1<<10
+const MaxRequestBytes = keyspaces.MaxRequestBytes
 
 // DefaultLimits returns the limits of a zero Config. RequestBytes and TxnOps are etcd's.
 func DefaultLimits() Limits {
+	request := keyspaces.DefaultRequestLimits()
 	return Limits{
-		RequestBytes: 3 << 19, TxnOps: 128, Connections: 32768, Calls: 1 << 18, Bytes: 1 << 30,
+		RequestBytes: int(request.Bytes), TxnOps: int(request.TxnOps), Connections: 32768, Calls: 1 << 18, Bytes: 1 << 30,
 		KeyspaceConnections: 2048, KeyspaceRequests: 8192, KeyspaceStreams: 8192, KeyspaceWatches: 65536, KeyspaceBytes: 256 << 20,
 	}
 }

@@ -103,6 +103,7 @@
 //	read.go           running a query
 //	retry.go          trying again after a failure that has had no effect
 //	ownwrites.go      letting a client read what it has written at the same node
+//	fenced.go         what the link that fences a keyspace may still read, and is told
 //	linked.go         a keyspace that follows a source: forwarding its writes, and the barrier before its reads
 //	requireleader.go  clients that prefer an error to a node without a leader
 //	stranded.go       failing the calls at a node that has fallen behind the cluster

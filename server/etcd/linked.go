@@ -10,7 +10,6 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
 	"flotilla/internal/tenant/diagnose"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
@@ -97,12 +96,12 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 // readBehindSource calls ask for a linearizable query. While the keyspace follows a source, a read of keys first waits until the copy
 // has all that the source has, and the source itself answers about leases.
 func (c *call) readBehindSource(ctx context.Context, query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
-	return c.localOrForwarded(func() ([]byte, error) { return ask(query) }, func(f *link.Forwarder) ([]byte, error) {
+	return c.localOrForwarded(func() ([]byte, error) { return c.readDespiteFence(query, ask) }, func(f *link.Forwarder) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(ctx, c.server.cfg.requestTimeout()) // a scan's extra time is not for the source
 		defer cancel()
 		switch mvccwire.Op(query[0]) {
 		case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
-			if incoming(c.ctx, source.LinkHeader) != "" {
+			if c.isLink() {
 				break
 			}
 			revision, err := f.Barrier(ctx)

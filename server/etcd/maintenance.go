@@ -12,9 +12,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// alarm serves etcd's Alarm.
-func (c *call) alarm(request []byte) (encoded, error) { return c.serveOp(mvccwire.OpAlarm, request) }
-
 // hashHandler returns the handler that hashes this node's replica. It catches up first, so that the nodes of an idle keyspace agree.
 func hashHandler(op mvccwire.Op) func(*call, []byte) (encoded, error) {
 	return func(c *call, message []byte) (encoded, error) {

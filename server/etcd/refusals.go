@@ -32,6 +32,8 @@ func (c *call) refusingLimit(err error) activity.Limit {
 		return activity.Bytes
 	case is(mvccwire.ErrNoSpace):
 		return activity.Space
+	case (is(mvccwire.ErrTooManyOps) || s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: ")) && c.isLink():
+		// This is how a link finds out the limits.
 	case errors.Is(err, rpctypes.ErrGRPCRequestTooLarge), is(mvccwire.ErrTooManyOps), is(mvccwire.ErrAnswerTooLarge), is(mvccwire.ErrTooMuchWork):
 		return activity.Size
 	case s.Code() != codes.ResourceExhausted:

@@ -33,6 +33,8 @@ var (
 	agesService = peerrpc.NewService("keyspace.ages", peerrpc.Record[agesRequest](&agesCodec), peerrpc.Record[[]keyspaceAges](&agesCodec))
 	// flagsService answers with the retention in a node's flags.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
+	// limitsService answers with the limits of a node's etcd port, or with nil if it has none. Versions before 0.5 lack it.
+	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
 
 	// renewService carries out keep-alives at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())

@@ -44,5 +44,6 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		copyRequest{7, "b", 300}, "9307a162cd012c", flotilla.Imported{Group: 8, Revision: 300, Notes: []string{"n"}}, "9308cd012c91a16e")
 	peerrpctest.Golden(t, hashService, "keyspace.hash",
 		300, "cd012c", flotilla.StateHash{Group: 7, Index: 9, Sum: [32]byte{1, 2}}, "930709c4200102"+strings.Repeat("00", 30))
+	peerrpctest.Golden(t, limitsService, "keyspace.limits", none, "", &RequestLimits{1 << 16, 128}, "92ce00010000cc80")
 	peerrpctest.Golden(t, retireService, "keyspace.retire", 300, "cd012c", none, "")
 }

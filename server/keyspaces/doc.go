@@ -93,6 +93,7 @@
 // Snapshots of etcd:
 //
 //	import.go         making a keyspace from one
+//	requestlimits.go  the nodes' limits on requests, and which writes of a history exceed them
 //	export.go         fetching one from a node with a replica
 //	exportfile.go     making one at that node, and holding it until it is read
 //	survivors.go      fetching one from the surviving replicas of a keyspace without a majority

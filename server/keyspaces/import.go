@@ -44,7 +44,13 @@ type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
 // etcdSnapshotProducer returns the producer of the state in a snapshot of etcd.
 func (n *Node) etcdSnapshotProducer(share *fair.Share, snapshot io.Reader, quota int64) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.tempFiles.dir, quota)
+		summary, err := etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.tempFiles.dir, quota)
+		if err != nil {
+			return summary, err
+		}
+		limits, err := n.LowestRequestLimits(ctx)
+		summary.Notes = append(summary.Notes, limits.Excess(summary.Largest)...)
+		return summary, err
 	}
 }
 

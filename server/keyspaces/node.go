@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/fair"
 	"flotilla/internal/util/eventlog"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -83,6 +84,9 @@ type Node struct {
 	lockWrites lockWriteTracker
 	links      links
 
+	// requestLimits are for the notes of imports and the checks of links. Likewise safe for concurrent use.
+	requestLimits requestLimits
+
 	// shipper is nil without a continuous backup.
 	shipper atomic.Pointer[Shipper]
 }
@@ -109,7 +113,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		n.freeSpace = fileutil.FreeSpace
 	}
 	n.slice = (*mvcc.Machine).Slice
-	n.prefixCounts = newPrefixCounts()
+	n.prefixCounts, n.requestLimits.gate = newPrefixCounts(), fair.NewGate(1)
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {
@@ -183,6 +187,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	staleExportService.Serve(host, n.serveStaleExport)
 	progressService.Serve(host, n.serveProgress)
 	headService.Serve(host, n.serveHead)
+	limitsService.Serve(host, n.serveRequestLimits)
 	dryrun.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)

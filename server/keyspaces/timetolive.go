@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/mvccwire"
 )
@@ -47,7 +48,8 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 		return new(uint64(left)), nil
 	}
 	// The lease has just ended, its time does not run yet, or the queue is full or has not been notified of it yet.
-	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease)))
+	query := mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease))
+	reply, err := l.node.host.Group(g).Query(ctx, linkwire.Inspect(query)) // under a fence, only a link gets this far
 	if err != nil {
 		return nil, err
 	}

@@ -2,8 +2,16 @@ package source
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/replica/guard"
+	"flotilla/mvcc/mvccwire"
 )
 
 // Alarms returns the alarms that are raised, linearizably. etcd answers through its log, at the cost of a write.
@@ -34,5 +42,74 @@ func (c *Client) Lift(ctx context.Context, attempt uint64) error {
 	request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: attempt, Alarm: pb.AlarmType_CORRUPT}
 	return c.do(ctx, func(s *session) error {
 		return s.call(ctx, pb.Maintenance_Alarm_FullMethodName, request, &pb.AlarmResponse{})
+	})
+}
+
+// MayFence returns nil if the credentials allow Fence. It lifts an alarm that nobody has raised, which needs the same rights. The ids of attempts
+// are odd.
+func (c *Client) MayFence(ctx context.Context) error { return c.Lift(ctx, rand.Uint64()<<2|2) }
+
+// RefusesWrites tries the fence of an etcd at all its members, and reports whether it holds at each that answers. After the first
+// answer it waits no longer than grace for the others. It fails only if none answers.
+//
+// The list of alarms does not tell that. A member of etcd 3.4 or 3.5 obeys only the last change of an alarm, so raising or disarming NOSPACE
+// ends the fence while CORRUPT stays listed, until that member restarts.
+//
+// The request revokes the lease 0, which cannot exist. It passes the log, and each member answers from its own state. A put would
+// not do, because NOSPACE refuses that too.
+func (c *Client) RefusesWrites(ctx context.Context, grace time.Duration) (bool, error) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan error, len(c.members))
+	for _, member := range c.Members() {
+		asking.Go(func() { answers <- guard.Catch(func() error { return member.revokeNothing(ctx) }) })
+	}
+	var refused bool
+	var failure error
+	for range c.members {
+		switch err := <-answers; {
+		case err == nil, errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
+			return false, nil
+		case KindOf(err) != Corrupt:
+			if failure == nil || severity(err) > severity(failure) {
+				failure = err
+			}
+		case !refused:
+			refused = true
+			defer time.AfterFunc(grace, cancel).Stop()
+		}
+	}
+	if refused {
+		return true, nil
+	}
+	return false, failure
+}
+
+func (c *Client) revokeNothing(ctx context.Context) error {
+	return c.do(ctx, func(s *session) error {
+		return s.call(ctx, pb.Lease_LeaseRevoke_FullMethodName, &pb.LeaseRevokeRequest{}, &pb.LeaseRevokeResponse{})
+	})
+}
+
+// StopsRenewalsField is the field that a keyspace adds to a link's AlarmResponse if its fence also refuses keep-alives.
+const StopsRenewalsField = 1000
+
+// FenceStopsRenewals reports whether a client that stays at the fenced source loses its locks there. It does not at etcd, nor at a flotilla
+// cluster whose upgrade to version 0.5 is not finalized.
+func (c *Client) FenceStopsRenewals(ctx context.Context) (bool, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (bool, error) {
+		if !s.conn.isFlotilla {
+			return false, nil
+		}
+		var r pb.AlarmResponse
+		err := s.call(ctx, pb.Maintenance_Alarm_FullMethodName, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}, &r)
+		for f := (mvccwire.Fields{Rest: r.ProtoReflect().GetUnknown()}); f.Next(); {
+			if f.Number == StopsRenewalsField {
+				return f.Int != 0, err
+			}
+		}
+		return false, err
 	})
 }

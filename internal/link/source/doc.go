@@ -31,6 +31,7 @@
 //	snapshot.go     the stream of a snapshot
 //	leases.go       listing and renewing leases
 //	auth.go         users and roles
-//	alarms.go       the fence
+//	alarms.go       the fence, and trying its effect
+//	settings.go     the source's limits, quota and API v2
 //	forward.go      requests that must not be repeated
 package source

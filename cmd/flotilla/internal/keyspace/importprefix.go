@@ -10,6 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/mvcc/etcdfile"
+	"flotilla/server/keyspaces"
 )
 
 // readImportPrefix refuses an empty prefix, which an unset variable of a script gives, because it would import every tenant.
@@ -44,6 +45,9 @@ func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader,
 	}
 	sent.Total, o.State = shell.SizeOf(filtered), true
 	imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o)
+	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) { // no node sees the file
+		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
+	}
 	imported.Notes = append(read.Notes, imported.Notes...)
 	return imported, err
 }

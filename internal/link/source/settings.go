@@ -1,0 +1,190 @@
+package source
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"flotilla/internal/format/etcdfield"
+	"flotilla/mvcc/mvccwire"
+)
+
+// No call of etcd's API returns its flags. This file finds out those that decide what a client may do. Its requests are malformed on
+// purpose, so a member refuses them before it reads any key, and none enters the log.
+
+const (
+	// MaxRequestBytes and MaxTxnOps are the highest limits that Settings tells apart. No keyspace can allow more.
+	MaxRequestBytes = 4 << 20
+	MaxTxnOps       = 1 << 16
+	// NoQuota is the quota of an etcd that has switched it off.
+	NoQuota = math.MaxInt64
+
+	// messageOverhead is by how much the largest message of gRPC exceeds the largest request, in etcd and in flotilla.
+	messageOverhead = 512 << 10
+	// maxPageBytes bounds what is read of a page of HTTP. The metrics of etcd take about a tenth of it.
+	maxPageBytes = 2 << 20
+	// quotaMetric begins the line of those metrics that has the quota.
+	quotaMetric = "etcd_server_quota_backend_bytes "
+)
+
+// oversizedRange is a RangeRequest without a key, and larger than any message that a keyspace takes. All links share it.
+var oversizedRange = sync.OnceValue(func() []byte {
+	return mvccwire.AppendBytes(nil, etcdfield.RangeRequestRangeEnd, make([]byte, MaxRequestBytes+messageOverhead))
+})
+
+// RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1 for any above that.
+//
+// gRPC refuses a message by its header, and names the limit. So no more than a flow control window of the request is sent.
+func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
+		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
+		defer cancel()
+		err := s.conn.grpc.Invoke(ctx, pb.KV_Range_FullMethodName, oversizedRange(), new(pb.RangeResponse))
+		if err == nil || errors.Is(err, rpctypes.ErrGRPCEmptyKey) {
+			return MaxRequestBytes + 1, nil
+		}
+		err = s.wrapError(ctx, err)
+		var size, limit int64
+		if n, _ := fmt.Sscanf(statusIn(err).Message(), tooLargePrefix+" (%d vs. %d)", &size, &limit); n == 2 {
+			return limit - messageOverhead, nil
+		}
+		return 0, err
+	})
+}
+
+// TxnOps returns how many operations a member allows in a transaction, but at least floor, and MaxTxnOps+1 for any number above that.
+// If the member allows no more than floor, that takes one request.
+//
+// Old versions of etcd answer any transaction with the alarm NOSPACE if their database has outgrown its quota, so the caller
+// must rule that out.
+func (c *Client) TxnOps(ctx context.Context, floor int64) (int64, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
+		allowed, refused := min(floor, MaxTxnOps), int64(MaxTxnOps+2)
+		for n := allowed + 1; n > allowed; n = min(2*allowed, (allowed+refused)/2) {
+			// The comparisons are counted before their keys are checked.
+			request := &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{{}}, int(n))}
+			switch err := s.call(ctx, pb.KV_Txn_FullMethodName, request, new(pb.TxnResponse)); {
+			case errors.Is(err, rpctypes.ErrGRPCTooManyOps):
+				refused = n
+			case err == nil, errors.Is(err, rpctypes.ErrGRPCEmptyKey):
+				allowed = n
+			default:
+				return 0, err
+			}
+		}
+		return allowed, nil
+	})
+}
+
+// Space is the size of a member's database and its quota, in bytes. Quota is 0 if it is not known.
+type Space struct{ Size, Quota int64 }
+
+// Space asks a member for its status. etcd before 3.6 shows its quota only in its metrics, which it may serve at another port.
+func (c *Client) Space(ctx context.Context) (Space, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (Space, error) {
+		status, err := s.status(ctx)
+		if err != nil {
+			return Space{}, err
+		}
+		space := Space{Size: status.DbSize, Quota: status.DbSizeQuota}
+		if space.Quota == 0 {
+			_, metrics, _ := s.get(ctx, "/metrics")
+			space.Quota = quotaIn(metrics)
+		}
+		if space.Quota < 0 {
+			space.Quota = NoQuota
+		}
+		return space, nil
+	})
+}
+
+func quotaIn(metrics []byte) int64 {
+	for line := range bytes.Lines(metrics) {
+		if value, found := bytes.CutPrefix(line, []byte(quotaMetric)); found {
+			quota, _ := strconv.ParseFloat(strings.TrimSpace(string(value)), 64)
+			return int64(min(quota, 1<<62))
+		}
+	}
+	return 0
+}
+
+// V2 says what etcd 3.4 or 3.5 does with API v2.
+type V2 uint8
+
+// The states of API v2.
+const (
+	V2Off V2 = iota
+	V2On     // it has no keys, or does not show them
+	V2HasKeys
+)
+
+// V2 lists the top directory of API v2 at a member.
+func (c *Client) V2(ctx context.Context) (V2, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (V2, error) {
+		switch code, page, err := s.get(ctx, "/v2/keys/"); {
+		case err != nil:
+			return V2Off, err
+		case code == http.StatusNotFound:
+			return V2Off, nil
+		case code == http.StatusOK && bytes.Contains(page, []byte(`"nodes":[{`)):
+			return V2HasKeys, nil
+		case code == http.StatusOK, code == http.StatusUnauthorized:
+			return V2On, nil
+		default:
+			return V2Off, s.member.errorf(Failed, "it answers /v2/keys/ with the status %d", code)
+		}
+	})
+}
+
+// get fetches a page from the member's client port, on a connection of its own, and follows no redirect. A failure is not held against
+// the member, because etcd can serve HTTP at another port.
+func (s *session) get(ctx context.Context, path string) (code int, page []byte, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, failoverTimeout)
+	defer cancel()
+	code, page, err := s.fetch(ctx, path)
+	if err != nil {
+		return 0, nil, s.member.errorf(Failed, "it does not serve %s: %w", path, err)
+	}
+	return code, page, nil
+}
+
+func (s *session) fetch(ctx context.Context, path string) (code int, page []byte, _ error) {
+	u := s.member.url
+	tcp, err := s.member.cluster.cfg.Dial(ctx, u.Host)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer tcp.Close()
+	defer context.AfterFunc(ctx, func() { _ = tcp.Close() })()
+	conn := tcp
+	if u.Scheme == "https" {
+		conn = tls.Client(tcp, s.conn.secrets.tlsConfig(cmp.Or(s.conn.secrets.serverName, u.Hostname()), "http/1.1"))
+	}
+	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", path, u.Host); err != nil {
+		return 0, nil, err
+	}
+	limited := &io.LimitedReader{R: conn, N: maxPageBytes}
+	response, err := http.ReadResponse(bufio.NewReader(limited), nil)
+	if err != nil {
+		return 0, nil, errors.New("no response of HTTP/1.1") // the error would quote the server
+	}
+	defer response.Body.Close()
+	if page, err = io.ReadAll(response.Body); limited.N == 0 {
+		err = nil // the beginning has to do
+	}
+	return response.StatusCode, page, err
+}

@@ -1,0 +1,117 @@
+package keyspaces
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/textutil"
+	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/state"
+)
+
+const (
+	// MaxRequestBytes is the largest request of a client that a keyspace's log takes.
+	MaxRequestBytes = MaxCommand - 1<<10
+	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many keyspaces share one round of calls.
+	reuseLimitsFor = 2 * time.Second
+)
+
+// RequestLimits are the limits on one request that etcd has too: its size, and the operations of a transaction.
+// They are exported for flotilla's own packages.
+type RequestLimits struct{ Bytes, TxnOps int64 }
+
+// DefaultRequestLimits returns those of etcd.
+func DefaultRequestLimits() RequestLimits { return RequestLimits{Bytes: 3 << 19, TxnOps: 128} }
+
+// requestLimits has the limits of this node's etcd port, and the lowest of all nodes.
+type requestLimits struct {
+	own atomic.Pointer[RequestLimits] // nil without a port
+
+	gate   *fair.Gate // guards the fields below
+	lowest RequestLimits
+	asked  time.Time
+}
+
+// SetRequestLimits records the limits of this node's etcd port. Package server/etcd calls it.
+func (n *Node) SetRequestLimits(l RequestLimits) { n.requestLimits.own.Store(&l) }
+
+func (n *Node) serveRequestLimits(context.Context, flotilla.NodeID, peerrpc.None) (*RequestLimits, error) {
+	return n.requestLimits.own.Load(), nil
+}
+
+// LowestRequestLimits returns the limits within which every node takes a request. It leaves out the nodes that are down, and those
+// before version 0.5, which do not answer. If none has an etcd port, the defaults count.
+func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
+	r := &n.requestLimits
+	if err := r.gate.Acquire(ctx, 1); err != nil {
+		return RequestLimits{}, err
+	}
+	defer r.gate.Release(1)
+	if time.Since(r.asked) < reuseLimitsFor {
+		return r.lowest, nil
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout) // other callers share the result, so it must not end with this one
+	defer cancel()
+	var lowest *RequestLimits
+	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
+		if lowest = cmp.Or(lowest, l); l != nil {
+			lowest.Bytes, lowest.TxnOps = min(lowest.Bytes, l.Bytes), min(lowest.TxnOps, l.TxnOps)
+		}
+	}
+	r.lowest, r.asked = *cmp.Or(lowest, new(DefaultRequestLimits())), time.Now()
+	return r.lowest, nil
+}
+
+// LargestWrites reads all keys and the history of this node's replica of g.
+func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest etcdfile.Largest, _ error) {
+	m := n.store.Lookup(g)
+	if m == nil {
+		return largest, &flotilla.Error{Code: flotilla.CodeNotApplied, Group: g, Detail: "the replica has left this node"}
+	}
+	_, err := piped(ctx, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return etcdfile.Summary{}, m.WriteState(n.Tenant(g).Share.Writer(ctx, w))
+	}, func(r io.Reader) error {
+		saved, err := state.NewReader(r)
+		if err != nil {
+			return err
+		}
+		return saved.Visit(state.Visitor{Record: func(r state.Record) error { largest.Add(r); return ctx.Err() }})
+	})
+	return largest, err
+}
+
+// Excess returns a sentence for each limit that some write of a history has exceeded, and that says what to do. A revision is only a strong
+// hint, because nested transactions can put more keys than the limit, and a put with ignore_value stores bytes that it does not send.
+func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
+	switch {
+	case largest.PairBytes > l.Bytes:
+		sentences = append(sentences, fmt.Sprintf("the data has a value of %d bytes with its key, %s", largest.PairBytes, l.BytesAdvice(largest.RevisionBytes)))
+	case largest.RevisionBytes > l.Bytes:
+		sentences = append(sentences, fmt.Sprintf("one transaction has put %d bytes, %s", largest.RevisionBytes, l.BytesAdvice(largest.RevisionBytes)))
+	}
+	if largest.RevisionPuts > l.TxnOps {
+		sentences = append(sentences, fmt.Sprintf("one transaction has put %d keys, %s", largest.RevisionPuts, l.TxnOpsAdvice()))
+	}
+	return sentences
+}
+
+// BytesAdvice ends a sentence about requests of a size above the limit.
+func (l RequestLimits) BytesAdvice(needed int64) string {
+	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node", textutil.FormatSize(l.Bytes))
+	if needed > MaxRequestBytes {
+		text += fmt.Sprintf(", which takes at most %s", textutil.FormatSize(MaxRequestBytes))
+	}
+	return text
+}
+
+// TxnOpsAdvice ends a sentence about transactions with more operations than the limit.
+func (l RequestLimits) TxnOpsAdvice() string {
+	return fmt.Sprintf("and this cluster refuses transactions of over %d operations: raise --etcd-max-txn-ops at every node", l.TxnOps)
+}

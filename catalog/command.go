@@ -61,6 +61,7 @@ const (
 
 	kindShutOut    = 38
 	kindSetMissing = 45
+	kindSetTenant  = 46
 )
 
 // readers has the function that decodes each kind.
@@ -77,6 +78,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
 	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindShutOut: read[ShutOut], kindSetMissing: read[SetMissing],
+	kindSetTenant: read[SetTenant],
 }
 
 // Change is one metadata command, a type of this package.

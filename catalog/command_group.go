@@ -108,6 +108,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if !s.ensureCapacity() {
 		return Result{RefusedInvalid, maxGroups}
 	}
+	g.Tenant = s.newTenant(&g)
 	s.putGroup(g)
 	return Result{Done, uint64(id)}
 }

@@ -35,6 +35,7 @@
 //	command_*.go           nodes, groups and routing; token.go: join tokens; tombstone.go: deleted groups
 //	corrupt.go             corrupt replicas and disks; recovery.go: a lost majority of group 0
 //	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
+//	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
 //	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level

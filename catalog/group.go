@@ -50,6 +50,8 @@ type Group struct {
 	Recovery Recovery `record:",optional"`
 	// Missing is set only in group 0, and sorted. See View.Missing.
 	Missing []Missing `max:"missing" record:",optional"`
+	// Tenant identifies a keyspace across restores, from level 5 on. See Group.TenantID.
+	Tenant uint64 `record:",optional"`
 }
 
 // Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed) not after Index.

@@ -100,6 +100,7 @@ func (s *pendingView) finishImport(i Import, created bool) {
 	g := Group{ID: i.ID, Deleted: true}
 	if created {
 		g = Group{ID: i.ID, Kind: i.Kind, Name: i.Name, Spreading: i.Name != "", Voters: []wire.NodeID{i.Node}}.Founded()
+		g.Tenant = s.newTenant(&g)
 	}
 	s.putGroup(g)
 }

@@ -57,6 +57,14 @@ func noteMissing(ctx context.Context, t *task, q ops.MissingRequest) (ops.None, 
 	return ops.None{}, t.host().Admin().NoteMissing(ctx, q.Keyspace, q.Missing, q.Back...)
 }
 
+func setTenant(ctx context.Context, t *task, q ops.TenantRequest) (ops.None, error) {
+	id, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace)
+	if err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, t.host().Admin().SetTenant(ctx, id, q.Tenant)
+}
+
 func distrust(ctx context.Context, t *task) error {
 	if len(t.payload)%sha256.Size != 0 {
 		return badRequest("a fingerprint has 32 bytes")

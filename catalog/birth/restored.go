@@ -19,6 +19,8 @@ type Refounding struct {
 	// Old is group 0's state of the saved cluster. Archive is the archive's checksum.
 	Old     *catalog.View
 	Archive [32]byte
+	// OldID is the id of the saved cluster, which group 0's state does not have.
+	OldID wire.ClusterID
 	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
 	// BumpRevision is what was added to the revision of each keyspace.
@@ -98,6 +100,9 @@ func (r *Refounding) Groups() []catalog.Group {
 		default:
 			restored := catalog.Group{Voters: plan.voters(n)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
+			if g.Name != "" && r.Old.Level() >= level.Version05 {
+				restored.Tenant = g.TenantID(r.OldID)
+			}
 			out = append(out, restored.Founded())
 			n += plan.Replication
 		}

@@ -88,6 +88,7 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	old, _ := src.Catalog()
 	m := &builder{cfg: cfg, src: src, last: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
 	m.plan = birth.Refounding{Plan: birth.Plan{Name: name, Nodes: cfg.Nodes, Authority: birth.AuthorityOf(credentials)}, Old: old}
+	m.plan.OldID = src.Manifest().ClusterID
 	if m.plan.BumpRevision = cfg.BumpRevision; !cfg.BumpTime.IsZero() {
 		m.plan.BumpTime = cfg.BumpTime.UnixMicro()
 	}

@@ -193,6 +193,15 @@ func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	return err
 }
 
+// SetTenant gives a keyspace a tenant id. Below upgrade level 5 none is stored, and it does nothing. It is exported for flotilla's
+// own packages.
+func (a *Admin) SetTenant(ctx context.Context, id wire.GroupID, tenant uint64) error {
+	if a.s.cfg.Meta.View().Level() < level.Version05 {
+		return nil
+	}
+	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetTenant{ID: id, Tenant: tenant}, nil })
+}
+
 // replaceState asks holder which group is to lose the name, just before that happens.
 func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	holder func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error),
@@ -214,6 +223,9 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	var old wire.GroupID
 	if err == nil {
 		old, err = holder(ctx, id)
+	}
+	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 { // the Swap passes on only a stored id
+		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 	}
 	if err == nil {
 		oldName, err = a.s.swap(ctx, id, old, name)

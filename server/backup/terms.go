@@ -23,6 +23,8 @@ type Terms struct {
 	Revoked []catalog.Revocation
 	// Shared are the trusted CAs that also had clients of other keyspaces.
 	Shared []catalog.Authority
+	// Tenant is the keyspace's tenant id, by which links know it.
+	Tenant uint64
 }
 
 // Terms returns the last saved access rules and settings of the keyspace that was the group id, as State.Group names it. They are never those
@@ -91,7 +93,7 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
 	g, _ := c.FindGroup(owner)
-	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: certauth.Shared(c.View, &g)}, nil
+	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: certauth.Shared(c.View, &g), Tenant: g.TenantID(r.Cluster())}, nil
 }
 
 // intersectAccess returns the access that admits only the clients that both a and b admit.

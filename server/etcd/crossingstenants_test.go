@@ -93,7 +93,7 @@ var keyspaceSteps = []crossingStep{
 		w.must(err)
 		w.restored(k, made.Group, from.copied())
 	}},
-	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op), onTenant(8, func(w *crossing, k *tenant) bool {
+	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op), onTenant(8, func(w *crossing, k *tenant) bool {
 		return w.takesGroups() && w.backupRuns() && w.lastKeyspaceOf(k).heldIn == w.life
 	}), (*crossing).restoreFromBackup},
 	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {

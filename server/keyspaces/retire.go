@@ -93,8 +93,8 @@ func (n *Node) replacedFindings() []protocol.Finding {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.ReplacedKept,
-		"no majority has confirmed the restore, so later acknowledged writes may be only in "+survey.Names("keyspace", kept),
-		"stop or reconnect its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
+		"writes that were acknowledged around a restore or a failover may be only in "+survey.Names("keyspace", kept),
+		"stop or reconnect any of its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
 			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it")}
 }
 

@@ -53,7 +53,7 @@ var (
 	KeyspaceMismatch    = warning("keyspace_mismatch", "A client dials the host name of one keyspace with the certificate of another.")
 	PasswordsLockedOut  = warning("passwords_locked_out", "A client with only a password was refused, because its keyspace has Auth off.")
 	UnsafeForProxy      = warning("unsafe_for_proxy", "Users log in over a certificate that would be unsafe in the hands of a proxy.")
-	ReplacedKept        = warning("replaced_kept", "A restore has replaced a keyspace whose quorum could not be told of it.")
+	ReplacedKept        = warning("replaced_kept", "A keyspace that was replaced may have writes that its successor lacks.")
 	ProtectionMissing   = warning("protection_missing", "A restore has not brought back the backup, a link, or a keyspace's access or settings.")
 	MemoryShare         = warning("memory_share", "A keyspace has used up its own share of a node's memory budget.")
 	LeasesOverflow      = warning("leases_overflow", "A node has more leases than it can time in memory.", "FlotillaLeasesOverflow")
@@ -95,6 +95,7 @@ var (
 	SourceUnreachable = warning("source_unreachable", "The source of a keyspace does not answer, or has no quorum.")
 	SourceCredentials = warning("source_credentials", "The credentials for a source are missing, or are refused.")
 	SourceRestored    = warning("source_restored", "The source of a keyspace was restored, or has lost data.")
+	SourceMoved       = warning("source_moved", "The clients of a source may write elsewhere, so its standby is not current.")
 	SourceReplaced    = warning("source_replaced", "Another cluster answers at the URLs of a source.")
 	SourceStillFenced = warning("source_still_fenced", "An aborted switch may have left its source read-only.", "FlotillaSourceStillFenced")
 	SourceDisarmed    = warning("source_disarmed",

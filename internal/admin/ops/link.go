@@ -73,6 +73,8 @@ type FollowRequest struct {
 	Keyspace string `max:"text"`
 	Source   Source
 	Quota    int64
+	// Anew gives up the keyspace's content for a new copy, although the source does not continue it.
+	Anew bool `record:",optional"`
 }
 
 // Followed is the result of Follow.

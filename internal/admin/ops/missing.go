@@ -16,3 +16,14 @@ type MissingRequest struct {
 	Missing  []catalog.Missing `max:"properties"`
 	Back     []string          `max:"properties"`
 }
+
+// SetTenant gives a keyspace that was restored under a free name the tenant id that it had.
+var SetTenant = NewCommand[TenantRequest, None](Op{
+	Name: "keyspace tenant", Action: "set the tenant id of keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+})
+
+// TenantRequest has the arguments of steward.Admin.SetTenant.
+type TenantRequest struct {
+	Keyspace string `max:"text"`
+	Tenant   uint64
+}

@@ -56,7 +56,7 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	return Source{terms: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
 		return backup.Terms{
-			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved,
+			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved, Tenant: g.TenantID(saved.Manifest().ClusterID),
 			Revoked: saved.Catalog().Revocations(), Shared: certauth.Shared(saved.Catalog(), &g),
 		}, nil
 	}}

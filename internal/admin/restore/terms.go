@@ -196,6 +196,7 @@ func (a *applier) withdraw(ctx context.Context) {
 
 // finish gives the properties back once the keyspace is there. Setting one ends its record, so only failures stay missing.
 func (a *applier) finish(ctx context.Context) {
+	a.restoreTenantID(ctx)
 	failed := map[string]bool{property.Terms: a.unreadable}
 	for _, it := range a.items() {
 		if it.widens && a.denied != nil {
@@ -215,6 +216,14 @@ func (a *applier) finish(ctx context.Context) {
 	// The trust in one CA has ended the record for all of them.
 	if err := a.record(ctx, missing); err != nil && a.unrecorded != nil {
 		a.warnings = append(a.warnings, fmt.Sprintf("status will not remind you of what was not given back: %v", err))
+	}
+}
+
+// restoreTenantID lets the links of other clusters know the keyspace again. If it fails, as it does below upgrade level 5, they take
+// the keyspace for a stranger and report that.
+func (a *applier) restoreTenantID(ctx context.Context) {
+	if q := (ops.TenantRequest{Keyspace: a.name, Tenant: a.terms.Tenant}); q.Tenant != 0 {
+		_ = a.call(ctx, func(ctx context.Context) error { _, err := ops.SetTenant.Call(ctx, a.cluster, q); return err })
 	}
 }
 

@@ -67,8 +67,8 @@ var table = [Top + 1]additions{
 	},
 	Version05: {
 		release: "0.5", summary: "keyspaces that are recovered in place",
-		commands:    []string{"ShutOut", "SetMissing"},
-		fields:      []string{"Group.Missing"},
+		commands:    []string{"ShutOut", "SetMissing", "SetTenant"},
+		fields:      []string{"Group.Missing", "Group.Tenant"},
 		keyspaceOps: map[byte]string{29: "Recover"},
 		formats:     map[string]uint64{"catalog": 7},
 	},

@@ -10,6 +10,7 @@ const (
 	Suspension  = "suspension"
 	Trust       = "trusted CAs"
 	Open        = "open access"
+	TenantID    = "tenant id"
 	Backup      = "backup"
 	Zones       = "zones of nodes"
 	Tokens      = "join tokens"
@@ -94,6 +95,10 @@ var Tenant = Table{
 	{
 		Name: "identity", Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
 		Rules: Rules{Live, Own, Own, Own, Own, Saved}, Bookkeeping: true, Remark: "the group's number, from which etcd's cluster id derives",
+	},
+	{
+		Name: TenantID, Fields: []string{"Group.Tenant"}, Rules: Rules{Live, Newest, Live, Saved, Own, Saved}, Bookkeeping: true,
+		Remark: "By this a [link](follow.md#a-source-that-was-restored) knows its source again",
 	},
 	{
 		Name: "placement", Rules: madeAnew, Bookkeeping: true, Fields: []string{

@@ -1,0 +1,83 @@
+package catalog
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// A restore gives a keyspace another group, and a restored cluster has another id. The tenant id stays the same through both. So a link
+// can tell the successor of its source from a keyspace that only has the same name and address (ADR 0040).
+
+// EtcdClusterID returns the cluster id that etcd's clients see for the keyspace that is group id of a cluster.
+func EtcdClusterID(cluster wire.ClusterID, id wire.GroupID) uint64 {
+	return hashedID(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
+}
+
+// hashedID never returns 0.
+func hashedID(b []byte) uint64 {
+	sum := sha256.Sum256(b)
+	return binary.BigEndian.Uint64(sum[:]) | 1
+}
+
+// TenantID returns the tenant id of a keyspace of the given cluster. One that was made below level 5 goes by its EtcdClusterID, which
+// the links of version 0.4 know.
+func (g *Group) TenantID(cluster wire.ClusterID) uint64 {
+	return cmp.Or(g.Tenant, EtcdClusterID(cluster, g.ID))
+}
+
+// TenantOf is Group.TenantID for the keyspace id of this node's cluster.
+func (s *View) TenantOf(id wire.GroupID) uint64 {
+	g, _ := s.FindGroup(id)
+	return g.TenantID(s.Identity.ClusterID)
+}
+
+// newTenant returns the Group.Tenant of a group that is being made. A cluster that is bootstrapped again with the same flags has the
+// same id, and gives out the same group ids. So the result depends on the generations of the nodes, which are random.
+func (s *View) newTenant(g *Group) uint64 {
+	if g.Name == "" || s.Level() < level.Version05 {
+		return 0
+	}
+	b := binary.BigEndian.AppendUint64(nil, uint64(g.ID))
+	for _, n := range s.Topology.Nodes {
+		b = binary.BigEndian.AppendUint64(b, uint64(n.Generation))
+	}
+	return hashedID(b)
+}
+
+// SetTenant gives the keyspace ID a tenant id, which must not be 0.
+type SetTenant struct {
+	ID     wire.GroupID
+	Tenant uint64
+}
+
+// Append implements Change.
+func (c SetTenant) Append(dst []byte) []byte { return appendChange(dst, kindSetTenant, &c) }
+
+func (c SetTenant) apply(s *pendingView, _ wire.Term) Result {
+	g, _ := s.FindGroup(c.ID)
+	switch {
+	case g.Name == "":
+		return Result{RefusedUnknown, uint64(c.ID)}
+	case c.Tenant == 0 || s.Level() < level.Version05:
+		return Result{RefusedInvalid, uint64(c.ID)}
+	case g.Tenant == c.Tenant:
+		return Result{Unchanged, s.Topology.Version}
+	}
+	g.Tenant = c.Tenant
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+func validTenants(s *View) error {
+	for i := range s.Groups {
+		if g := &s.Groups[i]; g.Tenant != 0 && (g.Name == "" || s.Level() < level.Version05) {
+			return fmt.Errorf("group %d has a tenant id, but is no keyspace of a cluster at level 5", g.ID)
+		}
+	}
+	return nil
+}

@@ -13,7 +13,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// This file finds the clients that still write to the source directly. The fence would fail their writes, and it would not even stop
+// This file finds the clients that still write to the source directly. The fence would fail their writes. etcd's would not even stop
 // their keep-alives, so a forgotten holder of a lock would go on believing that it holds it.
 
 const (
@@ -33,7 +33,20 @@ type writersFound struct {
 	Observed time.Duration
 }
 
+// checkWriters lets a failover go on under writers if the fence stops their renewals too. No acknowledged write is lost then, and a lock
+// cannot have two holders: its lease starts again here with its full TTL, after the last renewal that the source has confirmed.
 func (p *preflight) checkWriters(ctx context.Context) Check {
+	if p.failover || p.quiet == 0 {
+		limited, cancel := context.WithTimeout(ctx, sourceTimeout)
+		defer cancel()
+		if stops, err := p.source.FenceStopsRenewals(limited); err != nil && p.quiet != 0 {
+			return failed("%v", err)
+		} else if stops && p.failover {
+			return passed("clients may stay at the source until the switch, because its fence stops their writes and their lease renewals")
+		} else if stops {
+			return warned("not checked: a client that still uses the source gets errors for its writes and its lease renewals")
+		}
+	}
 	if p.quiet == 0 {
 		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
 	}

@@ -46,11 +46,11 @@ var examples = map[string][]string{
 		"flotilla keyspace follow prod --forward",
 	},
 	"keyspace compare": {"flotilla keyspace compare prod"},
-	"keyspace switch":  {
+	"keyspace switch": {
 		"flotilla keyspace switch prod --dry-run", "flotilla keyspace switch prod", "flotilla keyspace switch prod --source-lost",
 		"flotilla keyspace switch --all", "flotilla keyspace switch --all --source-lost",
 	},
-	"keyspace finish":  {"flotilla keyspace finish prod", "flotilla keyspace finish --all"},
+	"keyspace finish": {"flotilla keyspace finish prod", "flotilla keyspace finish --all"},
 	"keyspace restore": {
 		"flotilla keyspace restore team-a --at 2026-03-01T12:00:00Z",
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",

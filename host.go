@@ -99,6 +99,8 @@ type Host struct {
 	machineUsers machineUsers
 	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
 	initialStates sync.Map
+	// allowedLeaders has the argument of Group.LimitLeaders, by group.
+	allowedLeaders sync.Map
 	// alertLog is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
 	alertLog *slog.Logger
 

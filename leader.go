@@ -2,9 +2,11 @@ package flotilla
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
@@ -60,6 +62,40 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 			g.workDuring(ctx, term, work)
 		}
 	}
+}
+
+// LimitLeaders names the only voters to which this node gives the group's leadership for the sake of balance or of leader zones. It is
+// for a leader whose work needs something that other nodes lack. nil ends the limit. Elections, Group.TransferLeader and a leader that
+// is unhealthy, removed or stopping ignore it. So does a draining node, unless it names another voter.
+func (g *Group) LimitLeaders(allowed []NodeID) {
+	if allowed == nil {
+		g.host.allowedLeaders.Delete(g.id)
+	} else {
+		g.host.allowedLeaders.Store(g.id, slices.Clone(allowed))
+	}
+}
+
+// barredLeaders returns the voters that Group.LimitLeaders rules out.
+func (h *Host) barredLeaders(s GroupStatus) []NodeID {
+	stored, limited := h.allowedLeaders.Load(s.ID)
+	if !limited {
+		return nil
+	}
+	allowed, self := stored.([]NodeID), h.identity.NodeID
+	barred := slices.DeleteFunc(slices.Clone(s.Voters), func(n NodeID) bool { return n == self || slices.Contains(allowed, n) })
+	if node, _ := h.View().Topology.Find(self); node.State == catalog.NodeDraining && len(barred) == len(s.Voters)-1 {
+		return nil
+	}
+	return barred
+}
+
+// HandOver gives the leadership that this node has to another voter. Unlike TransferLeader it needs no group 0, and leaves the preferred
+// leader as it is. So the leadership moves back, unless the next leader calls LimitLeaders.
+func (g *Group) HandOver(ctx context.Context, to NodeID) error {
+	if g.ledTerm() == 0 {
+		return &Error{Code: CodeNotLeader, Group: g.id}
+	}
+	return g.host.engine.TransferLeader(ctx, g.id, to)
 }
 
 // ledTerm returns the term in which this node leads the group, or 0 if it does not.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -75,9 +76,9 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && repair.Damaged(s.Err), Refusing: s.Refusing,
-		Unfit: s.Unfit, Behind: s.Behind, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
-		Stateless: errors.Is(s.Err, multiraft.ErrNoState),
-		Settled:   s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
+		Unfit: slices.Concat(s.Unfit, h.barredLeaders(s)), Behind: s.Behind, Leaderless: s.Leader == wire.NoNode,
+		Closed: errors.Is(s.Err, multiraft.ErrGroupClosed), Stateless: errors.Is(s.Err, multiraft.ErrNoState),
+		Settled: s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
 	}, here
 }
 

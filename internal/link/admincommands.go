@@ -50,6 +50,9 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 	reused := !exists && host.View().HadTenant(q.Keyspace)
 	options := Options{Endpoints: q.Source.Endpoints, Credentials: q.Source.Credentials, Forward: q.Source.Forward, Quota: q.Quota}
 	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
+	if err == nil {
+		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
+	}
 	if err == nil && reused {
 		made.Notes = append(made.Notes, host.Admin().NameWarning(q.Keyspace))
 	}

@@ -30,11 +30,14 @@ var problems = []protocol.Finding{
 	emit.Finding(findings.LinkDiverged, "", "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"),
 	emit.Finding(findings.SourceRestored, "", "the keyspace may have writes that the source has lost: export it before you delete it and follow again"),
 	emit.Finding(findings.SourceReplaced, "", "correct the URLs with `flotilla keyspace follow NAME --from URLS`, or follow the new cluster under another name"),
+	emit.Finding(findings.SourceSuspended, "", "resume the keyspace at its cluster, or take over with `flotilla keyspace switch NAME --source-lost`"),
 	emit.Finding(findings.SourceCredentials, "", "correct the files in the directory of credentials on every node; no restart is needed"),
 	emit.Finding(findings.LinkQuota, "", "raise the quota with `flotilla keyspace quota NAME SIZE`"),
 	emit.Finding(findings.SourceUnreachable, "", "check the source and the network to it; the keyspace goes on by itself once the source answers"),
 	emit.Finding(findings.LinkStalled, "", "see the node's log; it keeps trying"),
 	emit.Finding(findings.LinkBehind, "", "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"),
+	emit.Finding(findings.LinkVoters, "", "correct the credentials or the firewall at that node, so that it can lead the keyspace"),
+	emit.Finding(findings.SourceMembers, "", "start the member that is down, or name every member with `flotilla keyspace follow NAME --from URLS`"),
 }
 
 // led describes the links that this node leads, by name.
@@ -81,7 +84,7 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
 			code = string(Stalled)
 		}
-		if !slices.Contains([]Kind{Unreachable, Credentials, Replaced}, Kind(code)) { // these never quote a key
+		if !slices.Contains([]Kind{Unreachable, Credentials, Suspended, Replaced, VoterCutOff, MembersMissed}, Kind(code)) { // these never quote a key
 			text = bundle.Redact(text)
 		}
 		if _, listed := problemOf(l, code); !listed {
@@ -96,6 +99,9 @@ func measuredStatus(r Report) *protocol.KeyspaceLink {
 	}
 	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
 		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
+	}
+	for _, warning := range r.Warnings {
+		add(string(warning.Kind), warning.Detail)
 	}
 	return l
 }

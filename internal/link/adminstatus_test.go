@@ -30,7 +30,7 @@ func TestProblemsAreReportedByName(t *testing.T) {
 		return strings.Join(list, " ")
 	}
 	for _, kind := range []Kind{
-		Unreachable, Credentials, Restored, Replaced, QuotaFull, Stalled,
+		Unreachable, Credentials, Suspended, Restored, Replaced, QuotaFull, Stalled,
 		Disarmed, Written, Unfenced, StillFenced,
 	} {
 		if got := codes(report(linkwire.Following, time.Hour, kind)); got != string(kind) {

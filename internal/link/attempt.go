@@ -199,10 +199,10 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	var err error
-	if lift := func(ctx context.Context) error { return a.source.Lift(ctx, a.id) }; a.alarmSent && abortErr == nil {
-		err = a.orLiftElsewhere(ctx, lift)
+	if a.alarmSent && abortErr == nil {
+		err = a.awaitLift(ctx, a.id)
 	} else if a.alarmSent { // only this node knows that the attempt is over
-		err = lift(ctx)
+		err = a.source.Lift(ctx, a.id)
 	}
 	if err != nil {
 		return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v", cause, err)

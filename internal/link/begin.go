@@ -48,6 +48,9 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
 	info, err := m.identify(ctx, settings)
+	if corrected, handled, err := m.correctAddress(ctx, name, settings, o.Quota, info, err); handled {
+		return corrected, err
+	}
 	if err != nil {
 		return none, conflictf("%v", err)
 	}
@@ -59,7 +62,7 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
 		return none, err
 	}
-	settings.Options = leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla})
+	settings.Options = leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla, Coverage: m.firstCoverage(ctx, settings, info.ClusterID)})
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
@@ -189,6 +192,7 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 
 // awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed.
 func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID) (none flotilla.Imported, _ error) {
+	var troubled time.Time // since when the leader has been about to hand over
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)
 		if !found {
@@ -201,6 +205,9 @@ func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.Group
 			return none, err
 		case len(report.Troubles) > 0:
 			problem := report.Troubles[0]
+			if troubled = cmp.Or(troubled, time.Now()); time.Since(troubled) < maxSuccessorBackoff && m.handsOver(ctx, id, problem) {
+				continue
+			}
 			return none, &Problem{problem.Kind, fmt.Sprintf("at node %d: %s", report.Node, problem.Detail)}
 		}
 	}

@@ -23,6 +23,7 @@
 // Following:
 //
 //	begin.go    checking a source, and making or changing a link
+//	address.go  correcting a link while its source is down, or after the switch
 //	follow.go   the loop that connects, copies or waits
 //	copy.go     copying a snapshot
 //	session.go  one connection to one member, and the probes of that member
@@ -33,6 +34,14 @@
 //	mirror.go   polling for what no watch shows; compactions
 //	leases.go   leases
 //	users.go    users and roles
+//
+// What all voters see of the source:
+//
+//	survey.go      the leader's question to its voters, and their answers
+//	voters.go      the routine survey, and the warnings that come of it
+//	coverage.go    whether the URLs name enough of the source's members
+//	leadership.go  handing over to a voter that reaches the source
+//	lost.go        whether the source counts as lost
 //
 // Comparing:
 //

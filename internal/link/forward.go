@@ -216,7 +216,7 @@ func (r *runner) blockedBy(err error) blockedError {
 		return errBlockedByFence
 	case kind == Restored, kind == Replaced:
 		return errBlockedByRestore
-	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
+	case kind == Unreachable, kind == Credentials, kind == Suspended, kind != QuotaFull && (s == nil || s.ctx.Err() != nil):
 		return errBlockedBySource
 	}
 	return errBlockedByLag

@@ -16,6 +16,8 @@ type leaderState struct {
 	Discard flotilla.GroupID
 	// Flotilla says that the source is a keyspace, and not etcd.
 	Flotilla bool
+	// Coverage is stored from level.Version05 on, because version 0.4 refuses a further field.
+	Coverage coverage `record:",optional"`
 }
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}

@@ -2,20 +2,11 @@ package link
 
 import (
 	"context"
-	"time"
+	"slices"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
 )
-
-// localLiftTimeout is how long a leader waits for the source before it has the other nodes lift a fence.
-const localLiftTimeout = time.Second
-
-// liftService has a node lift the alarms of all aborted attempts of a keyspace.
-var liftService = peerrpc.NewService("link.lift", peerrpc.GroupID, peerrpc.Empty)
 
 // liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose alarm it does not find stays on the
 // list, because the request of a paused leader may arrive at any time.
@@ -30,11 +21,8 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	if len(l.Unlifted) == 0 {
 		return nil
 	}
-	var alarms []*pb.AlarmMember
-	if err := r.orLiftElsewhere(ctx, func(ctx context.Context) (err error) {
-		alarms, err = r.source.Alarms(ctx)
-		return err
-	}); err != nil {
+	alarms, err := r.source.Alarms(ctx)
+	if err != nil {
 		return err
 	}
 	for _, id := range l.Unlifted {
@@ -57,39 +45,24 @@ func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
 	return err
 }
 
-// orLiftElsewhere makes a call to the source. If that fails, it has the keyspace's nodes lift the alarms of aborted attempts, and
-// returns nil once one has. A leader that is cut off only from the source stays the leader, so no successor would do that.
-func (r *runner) orLiftElsewhere(ctx context.Context, call func(context.Context) error) error {
-	alone, cancel := context.WithTimeout(ctx, localLiftTimeout)
+// awaitLift lifts the alarm of an attempt whose abort is committed. A leader that cannot reach the source hands over meanwhile, so it
+// also succeeds if the link shows that a successor has lifted the alarm.
+func (r *runner) awaitLift(ctx context.Context, aborted uint64) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	err := call(alone)
-	if err == nil {
-		return nil
-	}
-	g, _ := r.m.host.View().FindGroup(r.id)
-	for answer := range liftService.Each(ctx, r.m.host, g.Members.Members(), r.id) {
-		if answer.Err == nil {
-			return nil
+	own := make(chan error, 1)
+	go func() {
+		err := guard.Catch(func() error { return r.source.Lift(ctx, aborted) })
+		if own <- err; err == nil {
+			cancel()
 		}
+	}()
+	recorded := r.awaitLink(ctx, func(l linkwire.Link) bool {
+		return l.State != linkwire.None && l.Attempt != aborted && !slices.Contains(l.Unlifted, aborted)
+	})
+	cancel()
+	if err := <-own; !recorded {
+		return err
 	}
-	return err
-}
-
-// serveLift is safe at any node and any time, because an aborted attempt never commits.
-func (m *Manager) serveLift(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none peerrpc.None, _ error) {
-	l, _, err := m.node.ReadLink(ctx, id)
-	if err != nil || !l.Follows() {
-		return none, err
-	}
-	client, err := m.clientOf(id, l)
-	if err != nil {
-		return none, err
-	}
-	defer client.Close()
-	for _, aborted := range l.Unlifted {
-		if err := client.Lift(ctx, aborted); err != nil {
-			return none, err
-		}
-	}
-	return none, nil
+	return nil
 }

@@ -74,6 +74,30 @@ const (
 	// maxNamedKey bounds the bytes of a key that a difference shows.
 	maxNamedKey = 1024
 
+	// A leader asks its voters about the source every surveyInterval. A node makes surveysPerSecond such surveys at most, so with many
+	// links each is made less often.
+	surveyInterval   = 5 * time.Second
+	surveysPerSecond = 10
+	// A voter repeats a read that was served after servedMemory, and one that keeps failing after failureMemory. It may need a login,
+	// which costs the source a bcrypt hash. In between, the voter only checks its files and connects.
+	servedMemory  = 10 * time.Minute
+	failureMemory = 2 * time.Minute
+	// surveySlack is how much longer than its question allows a voter may take to answer.
+	surveySlack = 2 * time.Second
+	// deadAfter is how long a URL that has worked must fail before status names it. It outlasts the restart of a member.
+	deadAfter = 30 * time.Second
+	// enoughMembers is the number of named members that suffices for a source of any size. A flotilla cluster may have a hundred.
+	enoughMembers = 5
+
+	// fencedProbeTimeout replaces probeTimeout in a hand-over while an aborted switch may have left the source read-only.
+	fencedProbeTimeout = time.Second
+	// stragglerWait is how long a leader waits for a better successor than the first, and for one member before it asks all.
+	stragglerWait = 200 * time.Millisecond
+	// The backoff of a leader that finds no successor doubles from surveyInterval to maxSuccessorBackoff.
+	maxSuccessorBackoff = 30 * time.Second
+	// handOverInterval is the least time between two hand-overs of one keyspace by one node, in case the source's answers come and go.
+	handOverInterval = 10 * time.Second
+
 	// leaderTimeout is how long a call looks for a keyspace's runner.
 	leaderTimeout = 10 * time.Second
 	// maxInterruptions is the number of runners that may end under one call.

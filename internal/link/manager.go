@@ -8,8 +8,10 @@ import (
 	"sync"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"flotilla"
+	"flotilla/internal/link/source"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/server/keyspaces"
 )
@@ -31,6 +33,11 @@ type Manager struct {
 	largeRequests sync.Map
 	// snapshots has a slot for each snapshot that is being fetched.
 	snapshots *semaphore.Weighted
+	// prober answers the surveys of all leaders. surveyRate spaces out the routine surveys of the leaders here.
+	prober     source.Prober
+	surveyRate *rate.Limiter
+	// handedOver has the groups whose leadership this node has given away within handOverInterval.
+	handedOver sync.Map
 	// afterStep, if set, lets a test act between two steps of a switch.
 	afterStep func(crashpoint.Point)
 
@@ -48,6 +55,7 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 	m := &Manager{
 		node: n, host: n.Host(), log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), dial: cfg.Dial,
 		snapshots: semaphore.NewWeighted(maxSnapshots), runners: map[flotilla.GroupID]*runner{},
+		surveyRate: rate.NewLimiter(surveysPerSecond, surveysPerSecond),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.serve()
@@ -64,7 +72,9 @@ func (m *Manager) serve() {
 	switchService.serve(m, (*runner).serveSwitch)
 	finishService.serve(m, (*runner).serveFinish)
 	settleService.serve(m, (*runner).serveSettle)
-	liftService.Serve(m.host, m.serveLift)
+	addressService.serve(m, (*runner).serveAddress)
+	surveyService.serve(m, (*runner).serveSurvey)
+	probeService.Serve(m.host, m.serveProbe)
 }
 
 // Close ends the runners and waits for them. The links go on at the next leaders.
@@ -87,6 +97,8 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	defer context.AfterFunc(m.ctx, r.cancel)()
 	if m.add(r) {
 		defer m.remove(r)
+		r.group.LimitLeaders([]flotilla.NodeID{m.host.NodeID()}) // until the first survey has shown which voters reach the source
+		defer r.group.LimitLeaders(nil)
 		r.run()
 	}
 }

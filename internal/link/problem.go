@@ -21,6 +21,7 @@ type Kind string
 var (
 	Unreachable = Kind(findings.SourceUnreachable.Code)
 	Credentials = Kind(findings.SourceCredentials.Code)
+	Suspended   = Kind(findings.SourceSuspended.Code)
 	Restored    = Kind(findings.SourceRestored.Code)
 	Replaced    = Kind(findings.SourceReplaced.Code)
 	QuotaFull   = Kind(findings.LinkQuota.Code)
@@ -28,7 +29,7 @@ var (
 )
 
 // bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
-var bySeverity = []Kind{Restored, Replaced, Credentials, QuotaFull, Unreachable, Stalled}
+var bySeverity = []Kind{Restored, Replaced, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
 type Problem struct {
@@ -56,6 +57,8 @@ func problemFromError(err error) Problem {
 		return Problem{Unreachable, err.Error()}
 	case source.Credentials:
 		return Problem{Credentials, err.Error()}
+	case source.Suspended:
+		return Problem{Suspended, err.Error()}
 	case source.Replaced, source.Unsupported:
 		return Problem{Replaced, err.Error()}
 	}
@@ -85,6 +88,16 @@ func (ps *problemSet) all() map[string]Problem {
 	return maps.Clone(ps.of)
 }
 
+// any reports whether some activity has a problem.
+func (ps *problemSet) any() bool {
+	for _, p := range ps.all() {
+		if p.Kind != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // setProblem records the outcome of an activity, and logs it if it is of another kind than the last. nil ends the problem.
 func (r *runner) setProblem(work string, err error) {
 	var p Problem
@@ -95,6 +108,7 @@ func (r *runner) setProblem(work string, err error) {
 	case old.Kind == p.Kind || r.ctx.Err() != nil:
 	case err != nil:
 		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", p.Kind, "detail", p.Detail)
+		r.suspectAccess()
 	default:
 		r.log.Info("a problem of a keyspace's link has ended", "work", work, "problem", old.Kind)
 	}

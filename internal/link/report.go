@@ -33,6 +33,8 @@ type Report struct {
 	Confirmed bool
 	// Troubles has the most severe first.
 	Troubles []Problem
+	// Warnings are what the voters see of the source, and would matter after a failure. The link may work well despite them.
+	Warnings []Problem `record:",optional"`
 }
 
 var reportService = newLeaderService[peerrpc.None, Report]("link.report")
@@ -61,7 +63,7 @@ func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) { re
 func (r *runner) report() Report {
 	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.currentProblems()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
-	report.ComparedKeys = r.comparing.keys.Load()
+	report.ComparedKeys, report.Warnings = r.comparing.keys.Load(), r.surveys.lastingWarnings()
 	if now := time.Now(); report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.sinceContact(now)

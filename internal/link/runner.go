@@ -54,6 +54,8 @@ type runner struct {
 	verified   atomic.Pointer[session] // the last one whose source continued the copy's history
 	leases     leaseMirror
 	users      userMirror
+	surveys    surveyLog
+	suspicion  chan struct{} // wakes watchAccess
 }
 
 // task is work that has a goroutine for the lifetime of a runner. Its name appears in the report of a panic.
@@ -68,22 +70,22 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 		return nil, errors.New("its replica has left this node")
 	}
 	l := r.link()
-	r.source, err = m.clientOf(id, l)
+	r.source, err = source.New(m.sourceConfig(id, l))
 	if err != nil {
 		return nil, err
 	}
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
 	r.leases.gate, r.users.gate = fair.NewGate(1), fair.NewGate(1)
 	r.comparing.gate = fair.NewGate(1)
-	r.fencing = fair.NewGate(1)
+	r.fencing, r.suspicion = fair.NewGate(1), make(chan struct{}, 1)
 	r.lag.start(time.Now())
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r, nil
 }
 
-// clientOf returns a client of a link's source, whose memory counts as the keyspace's.
-func (m *Manager) clientOf(id flotilla.GroupID, l linkwire.Link) (*source.Client, error) {
-	return source.New(source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: m.node.Tenant(id).Memory, Dial: m.dial})
+// sourceConfig describes a link's source. The memory of its answers counts as the keyspace's.
+func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Config {
+	return source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: m.node.Tenant(id).Memory, Dial: m.dial}
 }
 
 func (r *runner) tasks() []task {
@@ -93,6 +95,8 @@ func (r *runner) tasks() []task {
 		{"deleting replaced copies", r.discardReplaced},
 		{"watching the link's settings", r.watchSettings},
 		{"watching the fence", r.watchFence},
+		{"asking the voters about the source", r.watchVoters},
+		{"watching the leader's access to the source", r.watchAccess},
 	}
 }
 

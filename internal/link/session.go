@@ -140,7 +140,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 		}
 		for _, problem := range r.currentProblems() {
 			switch problem.Kind {
-			case Restored, Replaced, Credentials, QuotaFull, Unreachable:
+			case Restored, Replaced, Suspended, Credentials, QuotaFull, Unreachable:
 				return nil, &problem
 			}
 		}

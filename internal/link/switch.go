@@ -26,6 +26,7 @@ type SwitchOptions struct {
 	// SourceLost promotes the keyspace without its source. Writes that it has not received are lost.
 	SourceLost bool
 	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do not prevent the switch.
+	// With SourceLost, neither does a source that may be running unseen.
 	Quiet time.Duration
 	// Bump is the minimum amount by which SourceLost raises the revision.
 	Bump int64

@@ -70,6 +70,7 @@ func (p *preflight) run(ctx context.Context) (checks []Check) {
 		required bool // by the checks after it
 	}{
 		{"replicas", p.checkReplicas, false},
+		{"voters", p.checkVoters, false},
 		{"keyspace", p.checkOwnAlarms, false},
 		{"state", p.checkState, true},
 		{"source", p.checkSource, true},
@@ -142,7 +143,10 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 		return failed("%v", err)
 	}
 	revision, err := p.catchUp(ctx)
-	if err != nil {
+	if err != nil && problemFromError(err).Kind == Suspended {
+		return failed("the source is suspended, so its last revisions cannot be read: to lose nothing, run `flotilla keyspace resume` at its " +
+			"cluster and switch again, which fences it; or take over as it is with --source-lost")
+	} else if err != nil {
 		return failed("%v", err)
 	}
 	return passed("the source answers, and the keyspace has its revision %d", revision)

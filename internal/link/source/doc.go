@@ -26,6 +26,7 @@
 //	errors.go       Error, and the classification of failures
 //	limits.go       timeouts and sizes
 //	identify.go     which kind of server the source is
+//	probe.go        Prober: what one node sees of each member, shared among its links
 //	kv.go           revisions, ranges and hashes
 //	watch.go        the stream of revisions
 //	snapshot.go     the stream of a snapshot

@@ -21,6 +21,7 @@ const (
 	Unreachable    Kind = "unreachable"     // no connection, or no answer in time
 	NoLeader       Kind = "no_leader"       // the member answers, but has no quorum
 	Credentials    Kind = "credentials"     // the files, either side's certificate, the password or the user's permissions
+	Suspended      Kind = "suspended"       // the operator of a flotilla cluster keeps all clients out of the keyspace
 	Replaced       Kind = "replaced"        // another cluster answers, or the keyspace is gone
 	Unsupported    Kind = "unsupported"     // kine, a gRPC proxy, an etcd before 3.4, or no etcd at all
 	Compacted      Kind = "compacted"       // the revision is no longer there
@@ -34,6 +35,7 @@ var kindTexts = map[Kind]string{
 	Unreachable:    "the source%s is unreachable",
 	NoLeader:       "the source%s has no leader",
 	Credentials:    "the credentials for the source%s do not work",
+	Suspended:      "the source%s is suspended",
 	Replaced:       "the source%s is not the expected cluster",
 	Unsupported:    "the source%s cannot be followed",
 	Compacted:      "the source%s has compacted the revision",
@@ -44,7 +46,7 @@ var kindTexts = map[Kind]string{
 }
 
 // memberFaults are the kinds after which another member is tried. If all fail, the kind that comes last here is reported.
-var memberFaults = []Kind{Unreachable, NoLeader, Credentials, Unsupported, Replaced}
+var memberFaults = []Kind{Unreachable, NoLeader, Credentials, Suspended, Unsupported, Replaced}
 
 // Error is a failed call to a source.
 type Error struct {
@@ -116,6 +118,8 @@ func classify(s *status.Status) (_ Kind, advice string) {
 		return Credentials, "the user, or the common name of the client certificate, needs the role root"
 	case text == rpctypes.ErrAuthFailed.Error(), strings.HasPrefix(text, "auth: authentication failed"):
 		return Credentials, "check the files user and password; spaces and quotes count as part of the password"
+	case code == codes.PermissionDenied && strings.HasPrefix(text, "flotilla: keyspace ") && strings.Contains(text, " is suspended"):
+		return Suspended, ""
 	case code == codes.Unauthenticated, code == codes.PermissionDenied:
 		return Credentials, ""
 	case slices.Contains(leaderlessTexts, text):

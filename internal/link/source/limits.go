@@ -38,6 +38,13 @@ const (
 	// maxFileBytes bounds a file of credentials.
 	maxFileBytes = 1 << 20
 
+	// probeRetry is the wait before a probe asks a member again.
+	probeRetry = time.Second
+	// readTimeout is how long a probe waits for the files of credentials.
+	readTimeout = 2 * time.Second
+	// forgetAfter is how long a Prober keeps what nobody asks for.
+	forgetAfter = 15 * time.Minute
+
 	// streamWindow is what gRPC buffers of a stream that is not being read. It allows 20 MiB/s at a round trip of 100 ms.
 	streamWindow = 2 << 20
 	connWindow   = 8 << 20

@@ -79,10 +79,11 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota}
+		switched := was.State == linkwire.Switched.String()
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
-		case err == nil && (was.State == "" || was.State == linkwire.Switched.String()):
+		case err == nil && (was.State == "" || switched && !s.Given("from") && !s.Given("credentials")):
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
 				"this command creates the keyspace: choose another name, or delete that keyspace first")
 		case len(q.Source.Endpoints) == 0:
@@ -101,7 +102,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return err
 		}
 		sh.PrintNotes(followed.Notes)
-		return sh.ShowDone(c.Mode, followedText(q, followed), struct {
+		return sh.ShowDone(c.Mode, followedText(q, followed, switched), struct {
 			Name string `json:"name"`
 			ops.Source
 			ops.Followed
@@ -120,8 +121,11 @@ func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
 	return []string{fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first", name)}
 }
 
-func followedText(q ops.FollowRequest, followed ops.Followed) string {
+func followedText(q ops.FollowRequest, followed ops.Followed, switched bool) string {
 	from := strings.Join(q.Source.Endpoints, ",")
+	if switched {
+		return fmt.Sprintf("keyspace %s has switched, and fences its source at %s", q.Keyspace, from)
+	}
 	message := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, followed.Revision)
 	if q.Source.Forward {
 		return message + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"

@@ -1,0 +1,112 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/link/source"
+)
+
+const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
+
+// checkLost returns the checks "source" and "voters" of a promotion. The first fails if the source serves any voter. It also fails if the
+// source may be serving others, unless the operator has chosen to ignore its writers.
+func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
+	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
+	for _, p := range r.currentProblems() {
+		if p.Kind == Restored { // whatever answers there has lost the history
+			return warned("%s", p.Detail), notAsked
+		}
+	}
+	// New connections for a thousand keyspaces could all time out on a busy node, so one that exists is tried first.
+	if s := r.verified.Load(); s != nil && s.ctx.Err() == nil {
+		limited, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		if _, err := s.member.Revision(limited); err == nil {
+			return failed("the source answers at %s: %s", s.member, sourceAnswers), notAsked
+		}
+	}
+	began := time.Now()
+	s := r.survey(ctx, r.voters(), lostQuestion)
+	lost = s.judgeLoss(r.knownCoverage(s), o.Quiet == 0)
+	if lost.Verdict != Failed && r.lag.sinceContact(time.Now()) < time.Since(began) {
+		lost = failed("the source answers again: %s", sourceAnswers)
+	}
+	if s.best() == served { // the survey has ended early
+		return lost, Check{Verdict: Skipped, Detail: `the check "source" has failed`}
+	}
+	if sentences := s.sentences(s.voterWarnings()); sentences != nil {
+		return lost, warned("%s", strings.Join(sentences, "; "))
+	}
+	return lost, passed("every voter has asked the source")
+}
+
+// judgeLoss decides from a survey with lostQuestion. ignoreWriters turns each doubt into a warning.
+func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
+	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
+		return failed("no voter has asked the source: try again")
+	}
+	if i, _, node := s.findAnywhere(""); node != 0 {
+		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
+	}
+	if _, _, node := s.findAnywhere(source.Suspended); node != 0 {
+		return warned("the source is suspended, so no client writes there. Its last writes may not have arrived: resume it and switch " +
+			"without --source-lost to lose none. If it is resumed later, it takes writes until it is fenced, some seconds after that")
+	}
+	switch doubt := s.doubtOfLoss(c); {
+	case doubt != "" && ignoreWriters:
+		return warned("%s", doubt)
+	case doubt != "":
+		return failed("%s. If you know that no client can write there, add --ignore-writers", doubt)
+	}
+	if _, a, node := s.findAnywhere(source.Replaced, source.Unsupported); node != 0 {
+		return warned("%s", a.Detail)
+	}
+	if _, a, node := s.findAnywhere(source.NoLeader); node != 0 {
+		return warned("the source has had no quorum for %v, and takes writes again if it regains one: %s", sourceTimeout, a.Detail)
+	}
+	detail := fmt.Sprintf("no member of the source has served any voter for %v: %s", sourceTimeout, s.answersAt(0)[0].Detail)
+	if c.Members == 0 {
+		return warned("%s; its members are not known, so see that the URLs name most of them", detail)
+	}
+	return passed("%s", detail)
+}
+
+// doubtOfLoss says why a source that serves no voter may be serving its own clients, or returns "".
+func (s surveyResult) doubtOfLoss(c coverage) string {
+	for i := range s.endpoints {
+		// What a member tells a voter that it has let in counts for more than its refusal of another.
+		if _, node := s.find(i, source.NoLeader, source.Replaced, source.Unsupported); node != 0 {
+			continue
+		}
+		for _, a := range s.answersAt(i) {
+			if a.Kind == source.Credentials {
+				return "the source may be running, and could not be fenced: correct the credentials, or stop the source first: " + a.Detail
+			} else if a.Kind != source.Unreachable {
+				return "the source may be running: " + a.Detail
+			}
+		}
+	}
+	const nameThem = "name them all with `flotilla keyspace follow --from`, which works while they are down"
+	switch {
+	case c.Members == 0 && len(s.endpoints) == 1:
+		return "the source may have more members than the one that is named, and they may be running: " + nameThem
+	case !c.meetsEveryQuorum():
+		return fmt.Sprintf("%v, and the others may be running: %s", c, nameThem)
+	}
+	return ""
+}
+
+// findAnywhere is find at the first endpoint that has such an answer.
+func (s surveyResult) findAnywhere(kinds ...source.Kind) (endpoint int, _ source.Answer, _ flotilla.NodeID) {
+	for i := range s.endpoints {
+		if a, node := s.find(i, kinds...); node != 0 {
+			return i, a, node
+		}
+	}
+	return 0, source.Answer{}, 0
+}

@@ -1,0 +1,332 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/singleflight"
+
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+)
+
+// Question says how a Prober asks the members of a source for a linearizable read.
+type Question struct {
+	// Timeout bounds the wait for the members.
+	Timeout time.Duration
+	// ConnectedWithin is how old the outcome of a connection to the same address may be, whichever link has made it.
+	ConnectedWithin time.Duration
+	// While a member takes connections and the credentials stay the same, a read that was served counts for ServedWithin. One that
+	// failed counts for as long as it has been failing, up to FailedWithin.
+	ServedWithin, FailedWithin time.Duration
+	// UntilServed ends the probe as soon as one member serves the read. The answers of the others then mean nothing.
+	UntilServed bool
+	// Insist asks again and again until Timeout. A node that cannot read the credentials then connects without any.
+	Insist bool
+}
+
+// View is what one node sees of a source.
+type View struct {
+	// Credentials says why the node cannot read them, or is empty.
+	Credentials string
+	// Answers has one for each endpoint, or none if the node has asked no member.
+	Answers []Answer
+	// Members are the voting members, as the source has last listed them to this node.
+	Members []Member
+}
+
+// Answer is the outcome of a linearizable read at one endpoint.
+type Answer struct {
+	// Kind and Detail are those of the error, or empty if the read was served.
+	Kind   Kind
+	Detail string
+	// Member is the id of the member that has last served a read there, or 0.
+	Member uint64
+}
+
+// Member is a voting member of a source. URL is the first that it advertises, which is shown to operators and never dialled.
+type Member struct {
+	ID  uint64
+	URL string
+}
+
+// Prober finds out what one node sees of sources. A thousand links may have their sources at the same addresses, so they share
+// the attempts to connect: an address that is down is dialled once for all. The zero value is usable, and safe for concurrent use.
+type Prober struct {
+	// reading has one read of each directory at most, so that a hung disk does not pile up goroutines.
+	reading singleflight.Group
+
+	mu        sync.Mutex
+	sources   map[sourceKey]*probedSource
+	addresses map[addressKey]*probedAddress
+	swept     time.Time
+}
+
+type sourceKey struct {
+	endpoints, credentials string
+	clusterID              uint64
+}
+
+// probedSource is what a Prober remembers of one source. Prober.mu guards it.
+type probedSource struct {
+	used    time.Time
+	secrets *secrets
+	reads   []probedRead // by endpoint
+	members []Member
+}
+
+// probedRead is the last read at an endpoint, made at a time with some secrets. Reads have had this Kind since a time.
+type probedRead struct {
+	Answer
+	secrets   *secrets
+	at, since time.Time
+}
+
+// addressKey has the server name, because a load balancer may route by it.
+type addressKey struct{ scheme, host, serverName string }
+
+// probedAddress is the outcome of the last connection to an address.
+type probedAddress struct {
+	used time.Time // guarded by Prober.mu
+
+	// turn is held while connecting, and guards the fields below.
+	turn ctxMutex
+	at   time.Time
+	// failure is nil if a server has answered, even with a refusal of the certificate.
+	failure error
+	// onlyFor is set while a connection was closed for one source alone. That may be due to a limit of its tenant, so it says nothing
+	// about others.
+	onlyFor *probedSource
+}
+
+// Probe asks all members of a source at once. It keeps no connection.
+func (p *Prober) Probe(ctx context.Context, cfg Config, q Question) (view View, _ error) {
+	c, err := New(cfg)
+	if err != nil {
+		return view, err
+	}
+	defer c.Close()
+	known := p.source(cfg, len(c.members))
+	s, err := p.readSecrets(ctx, cfg.Credentials, known)
+	if err != nil {
+		view.Credentials, s = err.Error(), &secrets{}
+	}
+	if err == nil || q.Insist {
+		c.cluster.credentials.valid, c.cluster.credentials.checked = s, time.Now().Add(q.Timeout) // so that it reads no files itself
+		ctx, cancel := context.WithTimeout(ctx, q.Timeout)
+		defer cancel()
+		one := probe{Prober: p, Question: q, known: known, secrets: s, anonymous: err != nil}
+		view.Answers = make([]Answer, len(c.members))
+		err = inParallel(ctx, len(c.members), func(ctx context.Context, i int) error {
+			if view.Answers[i] = one.askUntilSure(ctx, c.members[i]); q.UntilServed && view.Answers[i].Kind == "" {
+				cancel()
+			}
+			return nil
+		})
+		if err != nil {
+			return View{}, err
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	view.Members = known.members
+	for i := range view.Answers {
+		view.Answers[i].Member = known.reads[i].Member
+	}
+	return view, nil
+}
+
+// source returns the memory of a source, and now and then drops what is no longer used.
+func (p *Prober) source(cfg Config, endpoints int) *probedSource {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if p.sources == nil {
+		p.sources, p.addresses = map[sourceKey]*probedSource{}, map[addressKey]*probedAddress{}
+	}
+	if now.Sub(p.swept) > forgetAfter {
+		p.swept = now
+		maps.DeleteFunc(p.sources, func(_ sourceKey, s *probedSource) bool { return now.Sub(s.used) > forgetAfter })
+		maps.DeleteFunc(p.addresses, func(_ addressKey, a *probedAddress) bool { return now.Sub(a.used) > forgetAfter })
+	}
+	key := sourceKey{strings.Join(cfg.Endpoints, ","), cfg.Credentials, cfg.ClusterID}
+	if p.sources[key] == nil {
+		p.sources[key] = &probedSource{reads: make([]probedRead, endpoints)}
+	}
+	p.sources[key].used = now
+	return p.sources[key]
+}
+
+func (p *Prober) address(key addressKey) *probedAddress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.addresses[key] == nil {
+		p.addresses[key] = &probedAddress{turn: newCtxMutex()}
+	}
+	p.addresses[key].used = time.Now()
+	return p.addresses[key]
+}
+
+func (p *Prober) readSecrets(ctx context.Context, dir string, known *probedSource) (*secrets, error) {
+	var old *secrets
+	guard.Locked(&p.mu, func() { old = known.secrets })
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	select {
+	case read := <-p.reading.DoChan(dir, func() (s any, err error) {
+		err = guard.Catch(func() (err error) { s, err = readSecrets(dir, old); return err })
+		return s, err
+	}):
+		if read.Err != nil {
+			return nil, read.Err
+		}
+		s := read.Val.(*secrets)
+		guard.Locked(&p.mu, func() { known.secrets = s })
+		return s, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("reading %s takes longer than %v", dir, readTimeout)
+	}
+}
+
+// probe is one call of Prober.Probe.
+type probe struct {
+	*Prober
+	Question
+	known   *probedSource
+	secrets *secrets
+	// anonymous says that the credentials cannot be read, so that secrets is empty.
+	anonymous bool
+}
+
+// askUntilSure returns the last answer that the end of ctx has not cut short, if there is one.
+func (p probe) askUntilSure(ctx context.Context, m *member) Answer {
+	last := p.ask(ctx, m)
+	for p.Insist && !slices.Contains([]Kind{"", Credentials, Suspended}, last.Kind) && syncutil.Sleep(ctx, probeRetry) == nil {
+		if next := p.ask(ctx, m); next.Kind != Unreachable || !ended(ctx) {
+			last = next
+		}
+	}
+	return last
+}
+
+func (p probe) ask(ctx context.Context, m *member) Answer {
+	read := &p.known.reads[m.index]
+	if err := p.connect(ctx, m); err != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) { // the member may come back as another
+			guard.Locked(&p.mu, func() { read.secrets = nil })
+		}
+		return answerOf(err)
+	}
+	var last probedRead
+	guard.Locked(&p.mu, func() { last = *read })
+	valid := p.ServedWithin
+	if last.Kind != "" {
+		valid = min(p.FailedWithin, last.at.Sub(last.since))
+	}
+	if last.secrets != nil && last.secrets.digest == p.secrets.digest && !p.anonymous && time.Since(last.at) < valid {
+		return last.Answer
+	}
+	var id uint64
+	var members []Member
+	err := m.view().do(ctx, func(s *session) (err error) {
+		if _, err = s.revision(ctx); err == nil {
+			id, members, _ = s.listMembers(ctx) // the read is what counts
+		}
+		return err
+	})
+	answer := answerOf(err)
+	switch {
+	case p.anonymous && answer.Kind != "" && answer.Kind != Unreachable: // only the credentials would tell what this server is
+		return answerOf(m.errorf(Credentials, "a server answers there, and this node has no credentials to show"))
+	case p.anonymous, errors.Is(ctx.Err(), context.Canceled) && err != nil:
+		return answer
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if read.at = time.Now(); read.secrets == nil || read.Kind != answer.Kind {
+		read.since = read.at
+	}
+	read.Kind, read.Detail, read.secrets = answer.Kind, answer.Detail, p.secrets
+	if id != 0 {
+		read.Member, p.known.members = id, members
+	}
+	return answer
+}
+
+// connect returns an error if no server answers at m's address. It dials only if no link has lately, and never beside another.
+func (p probe) connect(ctx context.Context, m *member) error {
+	a := p.address(addressKey{m.url.Scheme, m.url.Host, p.secrets.serverName})
+	oldest := time.Now().Add(-p.ConnectedWithin)
+	if err := a.turn.lock(ctx); err != nil {
+		return m.errorf(Unreachable, "no connection in time: %w", err)
+	}
+	defer a.turn.unlock()
+	if !a.at.After(oldest) || a.onlyFor != nil && a.onlyFor != p.known {
+		began := time.Now()
+		dialing, cancel := context.WithTimeout(ctx, lastTimeout)
+		defer cancel()
+		conn, err := m.connect(dialing)
+		if err == nil {
+			m.release(conn)
+		}
+		failedBefore := a.failure != nil
+		switch {
+		case KindOf(err) != Unreachable:
+			a.failure, a.onlyFor = nil, nil
+		case ended(dialing) && time.Since(began) < failoverTimeout: // others may have more time
+			return err
+		case ended(dialing), failedBefore && a.onlyFor != p.known:
+			a.failure, a.onlyFor = errors.Unwrap(err), nil
+		default:
+			a.failure, a.onlyFor = errors.Unwrap(err), p.known
+		}
+		a.at = time.Now()
+	}
+	if a.failure != nil {
+		return m.errorf(Unreachable, "%w", a.failure)
+	}
+	return nil
+}
+
+func answerOf(err error) Answer {
+	switch kind := KindOf(err); {
+	case err == nil:
+		return Answer{}
+	case kind == "": // the probe was cancelled
+		return Answer{Kind: Unreachable, Detail: err.Error()}
+	default:
+		return Answer{Kind: kind, Detail: err.Error()}
+	}
+}
+
+// VotingMembers lists them as one member knows them. It makes no entry in the source's log.
+func (c *Client) VotingMembers(ctx context.Context) ([]Member, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) ([]Member, error) {
+		_, members, err := s.listMembers(ctx)
+		return members, err
+	})
+}
+
+// listMembers returns the id of the member that answers, and the voting members by id.
+func (s *session) listMembers(ctx context.Context) (self uint64, members []Member, _ error) {
+	var list pb.MemberListResponse
+	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {
+		return 0, nil, err
+	}
+	for _, m := range list.Members {
+		if !m.IsLearner {
+			url, _, _ := strings.Cut(strings.Join(m.ClientURLs, ","), ",")
+			members = append(members, Member{m.ID, fmt.Sprintf("%.*s", maxQuotedBytes, url)})
+		}
+	}
+	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	return list.Header.GetMemberId(), members, nil
+}

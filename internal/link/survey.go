@@ -1,0 +1,145 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+)
+
+// A leader may be the only node that lacks the credentials or stands behind a firewall, so it decides nothing about the source from its
+// own view. It asks each of its voters, itself included, to try a linearizable read at each of the source's URLs. That is a survey.
+
+// probeService has a node say what it sees of a source. A node of version 0.4 lacks it, and counts as a voter that does not answer.
+var probeService = peerrpc.NewService("link.probe", peerrpc.Record[probeRequest](&leaderCodec), peerrpc.Record[source.View](&leaderCodec))
+
+// probeRequest carries the leader's encoded link, because the voter's replica may be behind.
+type probeRequest struct {
+	Group    flotilla.GroupID
+	Link     []byte
+	Question source.Question
+}
+
+// The questions differ in what a voter may answer from memory.
+var (
+	routineQuestion = source.Question{
+		Timeout: sourceTimeout, ConnectedWithin: surveyInterval - time.Second, ServedWithin: servedMemory, FailedWithin: failureMemory,
+	}
+	// An operator may have just repaired something.
+	operatorQuestion = source.Question{Timeout: sourceTimeout, ConnectedWithin: time.Second, ServedWithin: servedMemory}
+	// A successor must be served at present.
+	successorQuestion = source.Question{ConnectedWithin: time.Second, FailedWithin: failureMemory, UntilServed: true}
+	// The timeout outlasts an election at the source, which must not be taken for its loss.
+	lostQuestion = source.Question{Timeout: sourceTimeout, ConnectedWithin: time.Second / 2, UntilServed: true, Insist: true}
+)
+
+func (m *Manager) serveProbe(ctx context.Context, _ flotilla.NodeID, q probeRequest) (source.View, error) {
+	l, err := linkwire.Read(q.Link)
+	if err != nil {
+		return source.View{}, err
+	}
+	ctx, cancel := mergeContexts(ctx, m.ctx)
+	defer cancel()
+	return m.prober.Probe(ctx, m.sourceConfig(q.Group, l), q.Question)
+}
+
+// access says how far a node gets with the source. More is better.
+type access int
+
+const (
+	noAccess access = iota
+	// answered means that a member says that the source is suspended or another. Only a leader that hears this can act on it.
+	answered
+	served
+)
+
+func accessOf(kind source.Kind) access {
+	switch kind {
+	case "":
+		return served
+	case source.Suspended, source.Replaced:
+		return answered
+	}
+	return noAccess
+}
+
+// voterView is one voter's answer.
+type voterView struct {
+	node flotilla.NodeID
+	source.View
+}
+
+func (v voterView) access() (best access) {
+	for _, a := range v.Answers {
+		best = max(best, accessOf(a.Kind))
+	}
+	return best
+}
+
+// surveyResult is what the voters have said.
+type surveyResult struct {
+	// endpoints are those that the answers are about.
+	endpoints []string
+	// views are in the order of the nodes' ids. silent are the voters that have not answered.
+	views  []voterView
+	silent []flotilla.NodeID
+}
+
+func (r *runner) voters() []flotilla.NodeID {
+	replica, _ := r.m.host.Replica(r.id)
+	return replica.Voters
+}
+
+// survey asks nodes at once. If the question is only whether the source serves, it ends soon after one has been served.
+func (r *runner) survey(ctx context.Context, nodes []flotilla.NodeID, q source.Question) surveyResult {
+	ctx, cancel := context.WithTimeout(ctx, q.Timeout+surveySlack)
+	defer cancel()
+	l := r.link()
+	s := surveyResult{endpoints: l.Endpoints}
+	for a := range probeService.Each(ctx, r.m.host, nodes, probeRequest{r.id, l.Append(nil), q}) {
+		if n := len(a.Reply.Answers); a.Err != nil || n != 0 && n != len(l.Endpoints) {
+			s.silent = append(s.silent, a.Node)
+			continue
+		}
+		v := voterView{a.Node, a.Reply}
+		if s.views = append(s.views, v); q.UntilServed && v.access() == served {
+			defer time.AfterFunc(stragglerWait, cancel).Stop()
+		}
+	}
+	slices.SortFunc(s.views, func(a, b voterView) int { return cmp.Compare(a.node, b.node) })
+	slices.Sort(s.silent)
+	return s
+}
+
+// best returns the access of the voter that gets furthest.
+func (s surveyResult) best() (best access) {
+	for _, v := range s.views {
+		best = max(best, v.access())
+	}
+	return best
+}
+
+// find returns the first answer at endpoint i that is of one of the kinds, and the node that has got it. The node is 0 if there is none.
+func (s surveyResult) find(i int, kinds ...source.Kind) (source.Answer, flotilla.NodeID) {
+	for _, v := range s.views {
+		if len(v.Answers) > 0 && slices.Contains(kinds, v.Answers[i].Kind) {
+			return v.Answers[i], v.node
+		}
+	}
+	return source.Answer{}, 0
+}
+
+// answersAt returns what the voters have got at endpoint i.
+func (s surveyResult) answersAt(i int) (answers []source.Answer) {
+	for _, v := range s.views {
+		if len(v.Answers) > 0 {
+			answers = append(answers, v.Answers[i])
+		}
+	}
+	return answers
+}

@@ -1,0 +1,267 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link/source"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/server/survey"
+)
+
+// The warnings of a survey.
+var (
+	// VoterCutOff means that a voter could not do the link's work if it led.
+	VoterCutOff = Kind(findings.LinkVoters.Code)
+	// MembersMissed means that the URLs and the source's members do not match.
+	MembersMissed = Kind(findings.SourceMembers.Code)
+)
+
+// warning is a Problem that status shows once surveys have found it for some time. subject tells it from others of its kind.
+type warning struct {
+	Problem
+	subject string
+	after   time.Duration
+}
+
+// surveyLog is what a runner keeps of its surveys.
+type surveyLog struct {
+	mu sync.Mutex
+	// members is the source's last list of them, which has changed at membersChanged. answered has the ids of those that have served.
+	members        []source.Member
+	membersChanged time.Time
+	answered       map[uint64]bool
+	// cutOff are the voters that got less far than another, when last any voter got somewhere.
+	cutOff []flotilla.NodeID
+	// since says when each subject of a warning was first found.
+	since   map[string]time.Time
+	lasting []Problem
+}
+
+// watchVoters surveys the voters for as long as the runner lasts.
+func (r *runner) watchVoters(ctx context.Context) {
+	for r.m.surveyRate.Wait(ctx) == nil {
+		r.review(ctx, routineQuestion)
+		_ = syncutil.Sleep(ctx, surveyInterval)
+	}
+}
+
+// review surveys all voters, and draws the consequences: for the leadership, for the stored coverage and for status.
+func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
+	members := r.listMembers(ctx)
+	q.ServedWithin = min(q.ServedWithin, r.surveys.sinceChangeOf(members)) // a URL may lead to a new member
+	s := r.survey(ctx, r.voters(), q)
+	if ctx.Err() != nil {
+		return s, nil
+	}
+	r.limitLeaders(s)
+	warnings := s.voterWarnings()
+	if l := r.link(); l.Follows() {
+		c, unnamed := r.surveys.count(members, s)
+		if c = c.after(leaderStateOf(l).Coverage); c.Named > 0 {
+			r.storeCoverage(ctx, c)
+		} else {
+			c, unnamed = r.knownCoverage(s), nil
+		}
+		warnings = append(warnings, s.memberWarnings(c, unnamed)...)
+	}
+	r.surveys.record(warnings)
+	return s, warnings
+}
+
+// listMembers returns nil unless that costs only one call on a connection that works.
+func (r *runner) listMembers(ctx context.Context) []source.Member {
+	if !r.link().Follows() || r.problemSet.all()[connecting].Kind != "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	members, _ := r.source.VotingMembers(ctx)
+	return members
+}
+
+// sinceChangeOf records the source's members, unless they are nil, and returns for how long they have been the same.
+func (l *surveyLog) sinceChangeOf(members []source.Member) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if members != nil {
+		if l.members != nil && !slices.EqualFunc(members, l.members, func(a, b source.Member) bool { return a.ID == b.ID }) {
+			l.membersChanged = time.Now()
+		}
+		l.members = members
+	}
+	return time.Since(l.membersChanged)
+}
+
+// count adds up the members over all surveys, because the URL of a load balancer leads to one after the other.
+func (l *surveyLog) count(members []source.Member, s surveyResult) (coverage, []source.Member) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.answered == nil {
+		l.answered = map[uint64]bool{}
+	}
+	return coverageOf(members, s.endpoints, s.answered(l.answered))
+}
+
+// limitLeaders keeps the balancer from moving the leadership to a voter that would hand it back. An outage of the source shows nothing
+// about the voters, so it changes nothing.
+func (r *runner) limitLeaders(s surveyResult) {
+	best, self := s.best(), r.m.host.NodeID()
+	r.surveys.mu.Lock()
+	defer r.surveys.mu.Unlock()
+	if best > noAccess {
+		r.surveys.cutOff = nil
+	}
+	allowed, readable := []flotilla.NodeID{self}, slices.ContainsFunc(s.views, func(v voterView) bool { return v.Credentials == "" })
+	for _, v := range s.views {
+		switch {
+		case v.access() < best:
+			r.surveys.cutOff = append(r.surveys.cutOff, v.node)
+		case v.Credentials != "" && readable, slices.Contains(r.surveys.cutOff, v.node):
+		case r.mayLead(v.node):
+			allowed = append(allowed, v.node)
+		}
+	}
+	if r.m.host.View().Level() < level.Version05 { // nodes of version 0.4 never answer
+		allowed = append(allowed, s.silent...)
+	}
+	r.group.LimitLeaders(allowed)
+	if slices.Contains(r.surveys.cutOff, self) && best > noAccess && len(allowed) > 1 {
+		r.suspectAccess()
+	}
+}
+
+// voterWarnings names the voters that lack the credentials, or get less far than another.
+func (s surveyResult) voterWarnings() (list []warning) {
+	best := s.best()
+	for _, v := range s.views {
+		var text string
+		switch {
+		case v.Credentials != "":
+			text = fmt.Sprintf("node %d cannot read the credentials: %s", v.node, v.Credentials)
+		case v.access() < best:
+			text = fmt.Sprintf("node %d cannot use the source, though another voter can: %s", v.node, s.failureOf(v))
+		default:
+			continue
+		}
+		list = append(list, warning{Problem{VoterCutOff, text}, fmt.Sprint("node ", v.node), surveyInterval})
+	}
+	return list
+}
+
+// failureOf returns what v has got at a URL that works for another voter.
+func (s surveyResult) failureOf(v voterView) string {
+	for i, a := range v.Answers {
+		if slices.ContainsFunc(s.answersAt(i), func(other source.Answer) bool { return accessOf(other.Kind) > v.access() }) {
+			return a.Detail
+		}
+	}
+	return "it has asked no member"
+}
+
+// memberWarnings names the members that no URL leads to, and the URLs that serve no voter although the source works.
+func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list []warning) {
+	if !c.complete() {
+		text := c.String()
+		for _, m := range unnamed[:min(len(unnamed), enoughMembers)] {
+			text += fmt.Sprintf("; none has led to member %x, which advertises %q", m.ID, m.URL)
+		}
+		list = append(list, warning{Problem{MembersMissed, text}, "members", surveyInterval})
+	}
+	for i, url := range s.endpoints {
+		if _, node := s.find(i, ""); node != 0 || s.best() < served {
+			continue
+		}
+		answers := s.answersAt(i)
+		w := warning{Problem{MembersMissed, fmt.Sprintf("no member serves any voter at %s: %s", url, answers[0].Detail)}, url, surveyInterval}
+		if c.complete() || slices.ContainsFunc(answers, func(a source.Answer) bool { return a.Member != 0 }) {
+			w.after = deadAfter
+		}
+		list = append(list, w)
+	}
+	return list
+}
+
+// record keeps those of the warnings that have lasted, joined into one for each kind.
+func (l *surveyLog) record(warnings []warning) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now, since := time.Now(), map[string]time.Time{}
+	l.lasting = nil
+	for _, w := range warnings {
+		if since[w.subject] = cmp.Or(l.since[w.subject], now); now.Sub(since[w.subject]) < w.after {
+			continue
+		}
+		if last := len(l.lasting) - 1; last >= 0 && l.lasting[last].Kind == w.Kind {
+			l.lasting[last].Detail += "; " + w.Detail
+		} else {
+			l.lasting = append(l.lasting, w.Problem)
+		}
+	}
+	l.since = since
+}
+
+func (l *surveyLog) lastingWarnings() (list []Problem) {
+	guard.Locked(&l.mu, func() { list = l.lasting })
+	return list
+}
+
+// sentences returns the warnings for an operator who waits for them, and names the voters that have not answered.
+func (s surveyResult) sentences(warnings []warning) (list []string) {
+	for _, w := range warnings {
+		list = append(list, w.Detail)
+	}
+	if len(s.silent) > 0 {
+		list = append(list, "no answer has come from "+survey.Names("node", s.silent)+", which may be down or of an earlier version, and may see the source differently")
+	}
+	return list
+}
+
+// checkVoters is a check of a planned switch.
+func (r *runner) checkVoters(ctx context.Context) Check {
+	s, warnings := r.review(ctx, operatorQuestion)
+	switch sentences := s.sentences(warnings); {
+	case sentences != nil:
+		return warned("%s", strings.Join(sentences, "; "))
+	case s.best() < served:
+		return warned("the source serves none of the voters")
+	}
+	return passed("every voter reaches the source, and every URL leads to a member")
+}
+
+// surveyService has a leader survey its voters for an operator.
+var surveyService = newLeaderService[peerrpc.None, surveyReply]("link.survey")
+
+type surveyReply struct {
+	// Served says that the source serves the leader. Otherwise, Successor says that it serves a voter which can take over.
+	Served, Successor bool
+	Warnings          []string
+}
+
+func (r *runner) serveSurvey(ctx context.Context, _ peerrpc.None) (reply surveyReply, _ error) {
+	s, warnings := r.review(ctx, operatorQuestion)
+	reply.Warnings, reply.Served = s.sentences(warnings), r.ownAccess(ctx, probeTimeout) == served
+	reply.Successor = !reply.Served && slices.ContainsFunc(s.views, func(v voterView) bool { return v.access() == served && r.maySucceed(v.node) })
+	if r.ctx.Err() != nil {
+		return reply, errInterrupted
+	}
+	return reply, ctx.Err()
+}
+
+// surveyNotes returns the warnings about a link that has just been made or changed. If the leader cannot be asked, status has them later.
+func (m *Manager) surveyNotes(ctx context.Context, id flotilla.GroupID) []string {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	reply, _ := surveyService.call(ctx, m, id, peerrpc.None{})
+	return reply.Warnings
+}

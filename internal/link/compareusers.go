@@ -42,16 +42,16 @@ func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*D
 		return nil, err
 	}
 	if c.result.Users, c.result.Roles = len(theirs.Users), len(theirs.Roles); !auth.Known && len(theirs.Users) > 0 {
-		c.notef("etcd 3.4 does not show whether a password has changed, so passwords were not compared; a switch copies them again")
+		c.notef("etcd 3.4, and 3.5 without Auth, cannot be asked whether a password has changed, so passwords were not compared; a switch copies them again")
 	}
 	current := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1) // etcd begins at 1
-	if d, err := c.accessDifference(ctx, auth, theirs); err != nil || d == nil && current {
+	if d, err := c.r.accessDifference(ctx, auth, theirs); err != nil || d == nil && current {
 		return nil, err
 	}
 	if err := c.r.copyUsers(ctx, member, auth); err != nil {
 		return nil, err
 	}
-	d, err := c.accessDifference(ctx, auth, theirs)
+	d, err := c.r.accessDifference(ctx, auth, theirs)
 	if d == nil || err != nil {
 		return nil, err
 	}
@@ -66,8 +66,8 @@ var authQueries = map[string]mvccwire.AuthCall{
 	pb.Auth_RoleList_FullMethodName: mvccwire.RoleList, pb.Auth_RoleGet_FullMethodName: mvccwire.RoleGet,
 }
 
-func (c *comparer) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
-	if auth.Enabled != c.r.machine.Summary().AuthEnabled {
+func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
+	if auth.Enabled != r.machine.Summary().AuthEnabled {
 		return &Difference{Kind: "users", Detail: "Auth is enabled on only one side"}, nil
 	}
 	ours, err := source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
@@ -75,7 +75,7 @@ func (c *comparer) accessDifference(ctx context.Context, auth source.Auth, their
 		if err != nil {
 			return err
 		}
-		return c.r.queryCopy(ctx, mvccwire.Request(mvccwire.OpAuth, authQueries[method].Message(message)), into)
+		return r.queryCopy(ctx, mvccwire.Request(mvccwire.OpAuth, authQueries[method].Message(message)), into)
 	})
 	if err != nil {
 		return nil, err

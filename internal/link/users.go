@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"flotilla/internal/link/source"
@@ -10,15 +11,18 @@ import (
 )
 
 // userMirror decides when users and roles are copied. Password hashes are only in snapshots, so each copy costs the source one.
-// The Auth revision tells when one is due. The other fields stand in for it with etcd 3.4, and belong to the holder of gate.
+// The Auth revision tells when one is due. The other fields stand in for it where it is not known, as with etcd 3.4.
 type userMirror struct {
 	gate *fair.Gate
-	// access is what the source listed before the last copy.
-	access         source.Access
-	listed, copied time.Time
+	// differing is the list for which the users were last copied, and listed is when the source was last asked for one. Both belong to
+	// the holder of gate.
+	differing source.Access
+	listed    time.Time
+	// copied is when this runner last took the users from a snapshot, in Unix milliseconds.
+	copied atomic.Int64
 }
 
-// reconcileUsers gives the copy the source's users and roles. If an etcd 3.4 has any, that always takes a snapshot.
+// reconcileUsers gives the copy the source's users and roles. If it has users and no Auth revision, that always takes a snapshot.
 func (r *runner) reconcileUsers(ctx context.Context) error {
 	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error { return r.refreshUsers(ctx, member, 0, 0) })
 }
@@ -27,40 +31,46 @@ func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
 	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
 
-// refreshUsers copies the users if they have changed. With etcd 3.4 it relies on a list and a copy of up to the given ages.
+// refreshUsers copies the users if they have changed. Without an Auth revision it relies on a list and a copy of up to the given ages.
 func (r *runner) refreshUsers(ctx context.Context, member *source.Client, listAge, copyAge time.Duration) error {
 	u := &r.users
 	if err := u.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer u.gate.Release(1)
-	if time.Since(u.listed) < listAge {
+	enabled, listed := r.machine.Summary().AuthEnabled, time.Since(u.listed) < listAge
+	if enabled && listed { // to see that Auth is still on may take a failed login, which etcd logs
 		return nil
 	}
 	auth, err := member.Auth(ctx)
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	ours := r.machine.Summary()
-	if auth.Known {
-		if auth.Enabled == ours.AuthEnabled && max(auth.Revision, 1) == max(r.link().AuthRevision, 1) { // etcd begins at 1
-			return nil
-		}
+	case auth.Enabled != enabled, auth.Known && max(auth.Revision, 1) != max(r.link().AuthRevision, 1): // etcd begins at 1
 		return r.copyUsers(ctx, member, auth)
+	case auth.Known, listed:
+		return nil
 	}
 	access, err := member.Access(ctx)
 	if err != nil {
 		return err
 	}
-	neverUsed := len(access.Users)+len(access.Roles) == 0 && ours.AuthRevision <= 1
-	stale := len(access.Users) > 0 && time.Since(u.copied) >= copyAge
-	if !neverUsed && (stale || u.copied.IsZero() || auth.Enabled != ours.AuthEnabled || !reflect.DeepEqual(access, u.access)) {
+	d, err := r.accessDifference(ctx, auth, access)
+	if err != nil {
+		return err
+	}
+	// The link begins with a snapshot. Another node may have noted that time, so it can lie in the future.
+	age := time.Since(time.UnixMilli(max(u.copied.Load(), r.link().Since)))
+	stale := len(access.Users) > 0 && (age >= copyAge || age < 0)
+	if d == nil {
+		access = source.Access{}
+	}
+	if stale || d != nil && !reflect.DeepEqual(access, u.differing) { // a difference that a copy did not mend gets no second one
 		if err := r.copyUsers(ctx, member, auth); err != nil {
 			return err
 		}
-		u.access, u.copied = access, time.Now()
 	}
-	u.listed = time.Now()
+	u.differing, u.listed = access, time.Now()
 	return nil
 }
 
@@ -78,5 +88,14 @@ func (r *runner) copyUsers(ctx context.Context, member *source.Client, before so
 	if err != nil {
 		return err
 	}
-	return r.replayCommands(ctx, commands...)
+	return r.replayUsers(ctx, commands)
+}
+
+// replayUsers commits the users and roles of a snapshot.
+func (r *runner) replayUsers(ctx context.Context, commands [][]byte) error {
+	err := r.replayCommands(ctx, commands...)
+	if err == nil {
+		r.users.copied.Store(time.Now().UnixMilli())
+	}
+	return err
 }

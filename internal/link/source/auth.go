@@ -14,44 +14,87 @@ import (
 // Auth is the state of the source's RBAC.
 type Auth struct {
 	Enabled bool
-	// Revision rises with each change of users or roles. Known is false for etcd 3.4, which does not report it.
+	// Revision rises with each change of users or roles. Known is false if the source cannot safely be asked for it.
 	Revision uint64
 	Known    bool
 }
 
-// Auth returns the state of RBAC. etcd answers through its log, at the cost of a write.
-func (c *Client) Auth(ctx context.Context) (Auth, error) { return doValue(ctx, c, (*session).auth) }
+// Auth returns the state of RBAC. It costs etcd a log entry, unless its log has not moved since the last call.
+func (c *Client) Auth(ctx context.Context) (Auth, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (Auth, error) {
+		if s.conn.isFlotilla {
+			return authStatus(ctx, s.call)
+		}
+		return cachedAuthRead(ctx, s, &s.conn.authCache.auth, (*authReader).auth)
+	})
+}
 
-func (s *session) auth(ctx context.Context) (Auth, error) {
-	var r pb.AuthStatusResponse
-	if err := s.call(ctx, pb.Auth_AuthStatus_FullMethodName, &pb.AuthStatusRequest{}, &r); KindOf(err) != Unsupported {
-		return Auth{Enabled: r.Enabled, Revision: r.AuthRevision, Known: true}, err
+// auth sends AuthStatus only if no member of etcd 3.4 can come to apply it. That version panics at the log entry, and again at each
+// start. A cluster of 3.5 gives no notice before a member is rolled back to 3.4, but that procedure needs Auth to be off.
+func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
+	minor, err := r.clusterMinor(ctx, r.before)
+	if err != nil {
+		return a, err
 	}
-	// etcd 3.4 shows that Auth is on by refusing a read without a token. If the certificate may read, only a login tells. That comes
-	// second, because etcd logs its failure.
-	_, err := s.anonymous().revision(ctx)
-	if err == nil && s.conn.secrets.certificate != nil {
-		err = s.anonymous().call(ctx, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{}, &pb.AuthenticateResponse{})
+	cache := &r.conn.authCache
+	safe := minor > 5 || minor == 5 && cache.wasEnabled
+	if !safe {
+		if a.Enabled, err = r.isEnabled(ctx); err != nil {
+			return a, err
+		}
+		safe = minor == 5 && a.Enabled
+	}
+	if safe {
+		a, err = authStatus(ctx, r.logged)
+	}
+	cache.wasEnabled = a.Enabled
+	return a, err
+}
+
+func authStatus(ctx context.Context, call func(context.Context, string, proto.Message, response) error) (Auth, error) {
+	var r pb.AuthStatusResponse
+	err := call(ctx, pb.Auth_AuthStatus_FullMethodName, &pb.AuthStatusRequest{}, &r)
+	return Auth{Enabled: r.Enabled, Revision: r.AuthRevision, Known: true}, err
+}
+
+// isEnabled finds out whether Auth is on, with calls that etcd 3.4 knows. Auth needs the user root, and then refuses a read without
+// a token. If the certificate may read, only a login tells. That comes last, because etcd logs its failure and counts it for its alerts.
+func (r *authReader) isEnabled(ctx context.Context) (bool, error) {
+	var users pb.AuthUserListResponse
+	if err := r.logged(ctx, pb.Auth_UserList_FullMethodName, &pb.AuthUserListRequest{}, &users); err != nil || !slices.Contains(users.Users, "root") {
+		return false, err
+	}
+	_, err := r.anonymous().revision(ctx)
+	if err == nil && r.conn.secrets.certificate != nil {
+		err = r.anonymous().call(ctx, pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{}, &pb.AuthenticateResponse{})
 	}
 	if KindOf(err) == Credentials || errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
-		return Auth{Enabled: KindOf(err) == Credentials}, nil
+		return KindOf(err) == Credentials, nil
 	}
-	return Auth{}, err
+	return false, err
 }
 
 // Access has the roles of each user and the permissions of each role, as sorted texts. The API does not show passwords.
 type Access struct{ Users, Roles map[string][]string }
 
-// Access reads all users and roles. That takes a call for each, so the result may mix states from before and after a change.
+// Access reads all users and roles. That takes a call for each, so the result may mix states from before and after a change. Each
+// call costs etcd a log entry, unless its log has not moved since the last time. The caller must not change the result.
 func (c *Client) Access(ctx context.Context) (Access, error) {
+	return doValue(ctx, c, func(s *session, ctx context.Context) (Access, error) {
+		if s.conn.isFlotilla {
+			return (&authReader{session: s}).access(ctx)
+		}
+		return cachedAuthRead(ctx, s, &s.conn.authCache.access, (*authReader).access)
+	})
+}
+
+func (r *authReader) access(ctx context.Context) (Access, error) {
 	return ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
-		return c.do(ctx, func(s *session) error {
-			err := s.call(ctx, method, request, into.(response))
-			if method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound) || errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
-				return nil // it was deleted after it was listed
-			}
-			return err
-		})
+		err := r.logged(ctx, method, request, into.(response))
+		if method == pb.Auth_UserGet_FullMethodName && errors.Is(err, rpctypes.ErrGRPCUserNotFound) || errors.Is(err, rpctypes.ErrGRPCRoleNotFound) {
+			return nil // it was deleted after it was listed
+		}
+		return err
 	})
 }
 

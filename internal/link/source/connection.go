@@ -30,6 +30,9 @@ type connection struct {
 	secrets *secrets
 	// answered is the time of the last answer, or nil if the member has failed since.
 	answered atomic.Pointer[time.Time]
+	// compacted is the last compact revision that a member of etcd has told.
+	compacted atomic.Int64
+	authCache authCache
 
 	// handshakeMu guards the fields below. isFlotilla does not change once identified is set.
 	handshakeMu            ctxMutex
@@ -60,7 +63,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		}
 		sock.Conn, security = secured, establishedTLS{credentials.NewTLS(nil)}
 	}
-	c := &connection{tcp: tcp, secrets: s, handshakeMu: newCtxMutex()}
+	c := &connection{tcp: tcp, secrets: s, handshakeMu: newCtxMutex(), authCache: authCache{mu: newCtxMutex()}}
 	c.grpc, err = grpc.NewClient("passthrough:///source",
 		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security), grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
 		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),

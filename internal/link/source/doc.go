@@ -5,11 +5,12 @@
 //	revision, err := c.Revision(ctx)
 //	w, err := c.Watch(ctx, revision+1)
 //
-// It guarantees four things that etcd's own client does not:
+// It guarantees five things that etcd's own client does not:
 //
 //   - It dials only the endpoints that it was given, without a proxy, and never an address that the source advertises.
 //   - It checks the cluster id of every answer, and of every connection before it sends a request with an effect.
 //   - A forwarded request takes effect at most once, and its Result says whether it certainly had none.
+//   - It puts nothing into etcd's log that the oldest member cannot apply, also during an upgrade or a downgrade.
 //   - Every failure is an *Error of a named Kind. No error contains a user name, a password, a token or a key.
 //
 // A call tries each member once, beginning with the one that is in use. Waiting and trying again is left to the caller.
@@ -27,11 +28,13 @@
 //	limits.go       timeouts and sizes
 //	identify.go     which kind of server the source is
 //	probe.go        Prober: what one node sees of each member, shared among its links
+//	version.go      the version of etcd's oldest member
 //	kv.go           revisions, ranges and hashes
 //	watch.go        the stream of revisions
 //	snapshot.go     the stream of a snapshot
 //	leases.go       listing and renewing leases
 //	auth.go         users and roles
+//	authcache.go    not asking for those again while etcd's log stands still
 //	alarms.go       the fence, and trying its effect
 //	settings.go     the source's limits, quota and API v2
 //	forward.go      requests that must not be repeated

@@ -33,10 +33,11 @@ func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
 }
 
 // compactRevision learns the revision from a watch that is refused. A read goes first, because a watch that is accepted would make
-// the member load its whole history.
+// the member load its whole history. Even one that is refused takes etcd's write lock, so it is opened only after a new compaction.
 func (s *session) compactRevision(ctx context.Context) (int64, error) {
-	if _, err := s.readAt(ctx, 1); KindOf(err) != Compacted {
-		return 0, err
+	known := s.conn.compacted.Load()
+	if _, err := s.readAt(ctx, max(known, 1)); KindOf(err) != Compacted {
+		return known, err
 	}
 	st, err := s.openWatch(ctx, &pb.WatchCreateRequest{Key: []byte(firstKey), StartRevision: 1})
 	if err == nil {
@@ -46,6 +47,9 @@ func (s *session) compactRevision(ctx context.Context) (int64, error) {
 		err = st.expectWatching()
 	}
 	if e, ok := errors.AsType[*Error](err); ok && e.Compacted > 0 {
+		if !s.conn.isFlotilla { // there a restore can put another history behind the same connection
+			s.conn.compacted.Store(e.Compacted)
+		}
 		return e.Compacted, nil
 	}
 	return 0, err

@@ -32,6 +32,12 @@ func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
 	})
 }
 
+// DatabaseSize returns the bytes of a member's database, which a snapshot sends in full, and how many of them are in use.
+func (c *Client) DatabaseSize(ctx context.Context) (total, inUse int64, _ error) {
+	status, err := doValue(ctx, c, (*session).status)
+	return status.GetDbSize(), status.GetDbSizeInUse(), err
+}
+
 type snapshotReader struct {
 	stream *stream
 	unread []byte

@@ -1,0 +1,66 @@
+package source
+
+import (
+	"context"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// authCache has a connection's last answers about users and roles. etcd answers those reads through its log, so each costs every member
+// an fsync. The answers hold while the log gains no entries but these reads, so polling an idle etcd writes nothing.
+type authCache struct {
+	// mu guards the fields below. It is held during the reads, so that each entry is counted in the call that has made it.
+	mu ctxMutex
+	// index is the commit index up to which auth and access are known to hold. Either is nil if it has not been read.
+	index  uint64
+	auth   *Auth
+	access *Access
+	// wasEnabled is the last answer to whether Auth is on, however old.
+	wasEnabled bool
+}
+
+// authReader reads users and roles of etcd, and counts the entries that it adds to the log.
+type authReader struct {
+	*session
+	before  *pb.StatusResponse // the status of the member before the reads
+	entries atomic.Uint64
+}
+
+// logged is session.call for a request that goes through etcd's log.
+func (r *authReader) logged(ctx context.Context, method string, request proto.Message, into response) error {
+	err := r.call(ctx, method, request, into)
+	if err == nil {
+		r.entries.Add(1)
+	}
+	return err
+}
+
+// cachedAuthRead returns the answer in slot, a field of the connection's authCache. If that is out of date, it calls read.
+func cachedAuthRead[T any](ctx context.Context, s *session, slot **T, read func(*authReader, context.Context) (T, error)) (answer T, err error) {
+	cache := &s.conn.authCache
+	if err := cache.mu.lock(ctx); err != nil {
+		return answer, s.wrapError(ctx, err)
+	}
+	defer cache.mu.unlock()
+	if _, err := s.revision(ctx); err != nil { // after this, the member's commit index includes every acknowledged change
+		return answer, err
+	}
+	r := &authReader{session: s}
+	if r.before, err = s.status(ctx); err != nil {
+		return answer, err
+	}
+	if r.before.RaftIndex != cache.index {
+		cache.index, cache.auth, cache.access = r.before.RaftIndex, nil, nil
+	} else if *slot != nil {
+		return **slot, nil
+	}
+	if answer, err = read(r, ctx); err != nil {
+		return answer, err
+	}
+	if after, err := s.status(ctx); err == nil && after.RaftIndex == cache.index+r.entries.Load() {
+		cache.index, *slot = after.RaftIndex, &answer
+	}
+	return answer, nil
+}

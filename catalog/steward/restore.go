@@ -218,12 +218,14 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	if id == 0 {
 		return 0, "", err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
-	defer cancel()
 	var old wire.GroupID
 	if err == nil {
-		old, err = holder(ctx, id)
+		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+		defer cancel()
+		old, err = holder(asking, id)
 	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout) // the holder may have read the whole successor meanwhile
+	defer cancel()
 	if g, _ := a.s.cfg.Meta.View().FindGroup(old); err == nil && old != 0 && g.Tenant == 0 { // the Swap passes on only a stored id
 		err = a.SetTenant(ctx, old, a.s.cfg.Meta.View().TenantOf(old))
 	}

@@ -21,15 +21,26 @@ type copyProgress struct {
 	bytes  atomic.Int64
 }
 
-// copyOrWait replaces the keyspace by a snapshot of the source. cause is why the stream cannot go on, or nil if there is no good copy
-// to lose. It returns the errors that came before the snapshot. After a later one it waits, and returns nil.
+// copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the stream cannot go on, or nil if there is no
+// good copy to lose. It returns the errors that came before the snapshot, and those for which step waits by itself: a restored source,
+// and a quota that has filled. After any other it waits, and returns nil.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
-	quota := f.machine.Summary().Quota
-	if _, _, caughtUp := f.lag.read(time.Now(), f.revision()); cause != nil && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
+	quota, replays := f.machine.Summary().Quota, errors.Is(cause, errLongBacklog)
+	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
+	if cause != nil && !replays && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
 		f.setProblem(replaying, fmt.Errorf("a new copy is out of date already, so the source may keep less history than a copy takes: %w", cause))
 	}
-	err := f.copySnapshot(ctx, cause)
-	if fetched := f.copying.bytes.Swap(0); ctx.Err() != nil || err != nil && fetched == 0 {
+	var err error
+	if replays {
+		err = f.replayBacklog(ctx)
+	} else {
+		err = f.copySnapshot(ctx, cause)
+	}
+	switch fetched := f.copying.bytes.Swap(0); {
+	case ctx.Err() != nil, err != nil && (fetched == 0 || problemFromError(err).Kind == Restored):
+		return err
+	case replays && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
+		f.recopy = 0
 		return err
 	}
 	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
@@ -50,10 +61,33 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	return nil
 }
 
+// copySnapshot replaces the keyspace by a new copy. If there is an old one to lose, the keys of the new one must descend from it.
+// They are read here and not at the source, where that would cost several times as much as the snapshot.
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
 	}
+	var check func(*flotilla.Group, mvccwire.Summary) error
+	if cause != nil {
+		check = func(successor *flotilla.Group, s mvccwire.Summary) error {
+			return r.checkLineage(ctx, keysOfGroup(successor), s.Revision, s.Compacted)
+		}
+	}
+	return r.withSnapshot(ctx, func(snapshot io.Reader, revision int64) error {
+		if cause != nil {
+			r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)
+		}
+		imported, err := r.m.node.CopyAgainIf(ctx, r.id, snapshot, r.link().ClusterID, check)
+		if err != nil {
+			return fmt.Errorf("copy the source's snapshot: %w", err)
+		}
+		r.log.Info("a keyspace has copied its source", "new_group", imported.Group, "revision", imported.Revision, "bytes", r.copying.bytes.Load(), "notes", imported.Notes)
+		return nil
+	})
+}
+
+// withSnapshot waits for this node's turn, and calls use with a snapshot of the source that has at least the given revision.
+func (r *runner) withSnapshot(ctx context.Context, use func(snapshot io.Reader, revision int64) error) error {
 	r.copying.active.Store(true)
 	defer r.copying.active.Store(false)
 	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {
@@ -61,9 +95,6 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	}
 	defer r.m.snapshots.Release(1)
 	member, revision, err := r.pinMember(ctx)
-	if err == nil && cause != nil {
-		err = r.checkLineage(ctx, member, revision)
-	}
 	if err != nil {
 		return err
 	}
@@ -74,15 +105,7 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	defer snapshot.Close()
 	r.setProblem(connecting, nil)
 	r.lag.observe(time.Now(), revision, 0)
-	if cause != nil {
-		r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)
-	}
-	imported, err := r.m.node.CopyAgain(ctx, r.id, progressReader{snapshot, r}, r.link().ClusterID)
-	if err != nil {
-		return fmt.Errorf("copy the source's snapshot: %w", err)
-	}
-	r.log.Info("a keyspace has copied its source", "new_group", imported.Group, "revision", imported.Revision, "bytes", r.copying.bytes.Load(), "notes", imported.Notes)
-	return nil
+	return use(progressReader{snapshot, r}, revision)
 }
 
 // discardReplaced keeps the replaced copies from piling up.

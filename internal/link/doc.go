@@ -4,7 +4,7 @@
 // I/O. Each node has a Manager, which has one runner for each linked keyspace that the node leads. A runner keeps nothing that its
 // successor needs, and its commands count only in its own term.
 //
-// While it follows, a runner only reads from the source. It takes nothing from a source before it has checked that the source
+// While it follows, a runner changes nothing at the source. It takes nothing from a source before it has checked that the source
 // continues the history of the copy, so a source that was restored or replaced leaves a standby as it is.
 //
 // # Files
@@ -29,6 +29,7 @@
 //	session.go  one connection to one member, and the probes of that member
 //	stream.go   receiving revisions, and replaying them in batches
 //	queue.go    the revisions between those two steps
+//	backlog.go  catching up from a snapshot where a watch would cost etcd more
 //	history.go  whether the source continues the history of the copy
 //	lineage.go  checking that by the keys alone
 //	mirror.go   polling for what no watch shows; compactions
@@ -64,6 +65,7 @@
 //
 //	switch.go        Switch: its options and result, and what a caller learns if the leader fails
 //	switchchecks.go  the checks before the pause
+//	costs.go         what the dry run says of the load on the source
 //	attempt.go       the steps of the pause, and the abort
 //	fence.go         watching the fence
 //	lift.go          lifting the fences of aborted attempts

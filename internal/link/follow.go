@@ -71,7 +71,7 @@ func (f *follower) step(ctx context.Context) {
 		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
-	if err == nil || errors.Is(err, errNeedsSnapshot) || source.KindOf(err) == source.TooLarge {
+	if err == nil || errors.Is(err, errNeedsSnapshot) || errors.Is(err, errLongBacklog) || source.KindOf(err) == source.TooLarge {
 		err = f.copyOrWait(ctx, err)
 	}
 	if err == nil || ctx.Err() != nil {

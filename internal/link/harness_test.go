@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -165,6 +166,8 @@ const (
 // proxy is the network between the runners and one member of the source.
 type proxy struct {
 	listener net.Listener
+	// received counts the bytes from the source.
+	received atomic.Int64
 
 	mu    sync.Mutex
 	dial  func() (net.Conn, error)
@@ -204,8 +207,8 @@ func (p *proxy) serve() {
 		p.mu.Unlock()
 		if mode != refuse {
 			if far, err := dial(); err == nil {
-				go p.pump(near, far)
-				go p.pump(far, near)
+				go p.pump(near, far, &p.received)
+				go p.pump(far, near, new(atomic.Int64))
 				continue
 			}
 		}
@@ -213,7 +216,7 @@ func (p *proxy) serve() {
 	}
 }
 
-func (p *proxy) pump(to, from net.Conn) {
+func (p *proxy) pump(to, from net.Conn, count *atomic.Int64) {
 	defer to.Close()
 	for buffer := make([]byte, 16<<10); ; {
 		n, err := from.Read(buffer)
@@ -224,6 +227,7 @@ func (p *proxy) pump(to, from net.Conn) {
 		mode := p.mode
 		p.mu.Unlock()
 		if mode == pass {
+			count.Add(int64(n))
 			_, _ = to.Write(buffer[:n])
 		}
 	}

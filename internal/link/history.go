@@ -3,11 +3,15 @@ package link
 import (
 	"bytes"
 	"context"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 
+	"flotilla"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -53,12 +57,12 @@ func (s *session) checkOverlap(ctx context.Context, watch *source.Watch, known [
 			if err := s.checkUncompacted(ctx, known[0].Revision); err != nil {
 				return nil, err
 			}
-			return nil, restoredf("its revision %d is not the one that was copied", min(ours.Revision, events[0].Kv.ModRevision))
+			return nil, errOtherRevision(min(ours.Revision, events[0].Kv.ModRevision))
 		}
 		events = events[1:]
 	}
 	if last := known[len(known)-1].Revision; len(events) > 0 && events[0].Kv.ModRevision == last {
-		return nil, restoredf("its revision %d is not the one that was copied", last)
+		return nil, errOtherRevision(last)
 	}
 	return events, nil
 }
@@ -71,15 +75,73 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), keyValueOf(theirs.Kv).Append(nil))
 }
 
-// checkLineage reads the keys of both sides without their values. revision is the source's. This is weaker evidence than an
-// overlap, so it never clears a source that was found restored.
-func (r *runner) checkLineage(ctx context.Context, member *source.Client, revision int64) error {
+// checkLastPut looks at the source for the newest put among known. That takes one read, so a source that was found restored can be
+// asked again and again, whereas each watch would make it read its whole backlog.
+func (s *session) checkLastPut(ctx context.Context, known []mvcc.Event) error {
+	for _, ours := range slices.Backward(known) {
+		if ours.Deleted {
+			continue
+		}
+		theirs, err := s.member.Range(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision, Serializable: true})
+		if err != nil {
+			return err
+		}
+		mine, err := s.r.rangeOfCopy(ctx, &pb.RangeRequest{Key: ours.Key, Revision: ours.Revision}) // its revision may have changed the key again
+		if err == nil && firstDifference(mine.Kvs, theirs.Kvs) != nil {
+			return errOtherRevision(ours.Revision)
+		}
+		return err
+	}
+	return nil
+}
+
+func errOtherRevision(revision int64) error {
+	return restoredf("its revision %d is not the one that was copied", revision)
+}
+
+// keyReader reads the keys of the source, or of a new copy of it.
+type keyReader func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
+
+func keysOfGroup(g *flotilla.Group) keyReader {
+	return func(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, replayTimeout)
+		defer cancel()
+		message, err := proto.Marshal(request)
+		if err != nil {
+			return nil, err
+		}
+		encoded, err := g.Query(ctx, linkwire.Inspect(mvccwire.Request(mvccwire.OpRange, message)))
+		if err != nil {
+			return nil, err
+		}
+		answer, err := mvccwire.ReadAnswer(encoded)
+		if err != nil {
+			return nil, err
+		}
+		response := new(pb.RangeResponse)
+		return response, proto.Unmarshal(answer.Message, response)
+	}
+}
+
+// readKeys is a keyReader that gives the member as much rest as work.
+func (s *session) readKeys(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	asked := time.Now()
+	response, err := s.member.Range(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	s.r.lag.recordContact(time.Now())
+	if len(response.Kvs) >= lineagePage {
+		err = throttleSource(ctx, asked)
+	}
+	return response, err
+}
+
+// checkLineage reads the keys of both sides without their values. revision and compacted are the source's. This is weaker evidence
+// than an overlap, so it never clears a source that was found restored.
+func (r *runner) checkLineage(ctx context.Context, read keyReader, revision, compacted int64) error {
 	if reason := leaderStateOf(r.link()).Restored; reason != "" {
 		return &Problem{Restored, reason}
-	}
-	compacted, err := member.CompactRevision(ctx)
-	if err != nil {
-		return err
 	}
 	l := lineage{copied: r.revision(), compacted: compacted}
 	var at int64 // the latest, which no compaction can take away during the check
@@ -96,7 +158,7 @@ func (r *runner) checkLineage(ctx context.Context, member *source.Client, revisi
 			end = keyAfter(ours.Kvs)
 		}
 		page := &pb.RangeRequest{Key: from, RangeEnd: end, Limit: 4 * lineagePage, KeysOnly: true, Serializable: true, Revision: at}
-		if err := r.checkPage(ctx, member, &l, ours.Kvs, page); err != nil {
+		if err := r.checkPage(ctx, read, &l, ours.Kvs, page); err != nil {
 			return err
 		}
 		from = end
@@ -104,21 +166,20 @@ func (r *runner) checkLineage(ctx context.Context, member *source.Client, revisi
 	if err := l.result(); err != nil || l.newest == nil {
 		return err
 	}
-	return r.checkValue(ctx, member, l.newest)
+	return r.checkValue(ctx, read, l.newest)
 }
 
 // checkPage shows l the keys of both sides in one range.
-func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineage, ours []*mvccpb.KeyValue, page *pb.RangeRequest) error {
+func (r *runner) checkPage(ctx context.Context, read keyReader, l *lineage, ours []*mvccpb.KeyValue, page *pb.RangeRequest) error {
 	unmatched := make(map[string]*mvccpb.KeyValue, len(ours))
 	for _, kv := range ours {
 		unmatched[string(kv.Key)] = kv
 	}
 	for {
-		theirs, err := member.Range(ctx, page)
+		theirs, err := read(ctx, page)
 		if err != nil {
 			return err
 		}
-		r.lag.recordContact(time.Now())
 		for _, kv := range theirs.Kvs {
 			if err := l.present(unmatched[string(kv.Key)], kv); err != nil {
 				return err
@@ -148,15 +209,15 @@ func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineag
 }
 
 // checkValue compares the value of a key that has the same revisions on both sides.
-func (r *runner) checkValue(ctx context.Context, member *source.Client, kv *mvccpb.KeyValue) error {
+func (r *runner) checkValue(ctx context.Context, read keyReader, kv *mvccpb.KeyValue) error {
 	request := &pb.RangeRequest{Key: kv.Key, Serializable: true, MaxModRevision: kv.ModRevision}
 	ours, err := r.rangeOfCopy(ctx, request)
 	if err != nil {
 		return err
 	}
-	theirs, err := member.Range(ctx, request)
+	theirs, err := read(ctx, request)
 	if err == nil && len(ours.Kvs) == 1 && len(theirs.Kvs) == 1 && !bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
-		return restoredf("its revision %d is not the one that was copied", kv.ModRevision)
+		return errOtherRevision(kv.ModRevision)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ const (
 	maxMirrorBackoff    = 5 * time.Minute
 	// backoffPerLease bounds the sleep after a list of leases by its length.
 	backoffPerLease = maxMirrorBackoff / 1_000_000
-	// etcd 3.4 has no Auth revision. Its users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
+	// Without an Auth revision, users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
 	listUsersInterval = 30 * time.Second
 	copyUsersInterval = time.Hour
 	// leaseBatch is the number of leases that are read from the copy, or granted, in one step.
@@ -52,6 +52,17 @@ const (
 	replayInterval = 10 * time.Millisecond
 	// replayTimeout bounds one command.
 	replayTimeout = 30 * time.Second
+
+	// watchBatch is the number of revisions that etcd sends to a watch that is behind, each time it has read the whole backlog.
+	watchBatch = 1000
+	// Reading an event for a watch costs etcd as much CPU time as sending eventCost bytes of a snapshot, and half the event's own size.
+	// Sending the event costs as much as sendPasses readings. TestCatchingUpCostsOneSnapshot in integration/etcd/moving checks both.
+	eventCost  = 1500
+	sendPasses = 2
+	// minSnapshotCost is what a snapshot counts at least, in bytes, so that a short burst at a small source does not end the watch.
+	minSnapshotCost = 16 << 20
+	// watchStall is the time between two responses of a watch after which the last probe may be out of date.
+	watchStall = idleProbeInterval + time.Second
 
 	// A new watch repeats up to overlapRevisions of the copy's last revisions, as long as those fit in overlapBytes.
 	overlapRevisions = 64

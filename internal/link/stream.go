@@ -28,6 +28,17 @@ func (s *session) receive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if leaderStateOf(s.r.link()).Restored != "" {
+		if err := s.checkLastPut(ctx, known); err != nil {
+			return err
+		}
+	}
+	if err := s.checkBacklog(ctx, s.first-last, sampleOfCopy(known)); err != nil {
+		if errors.Is(err, errLongBacklog) && len(known) == 0 { // with no revision in common, the history is checked on a new copy
+			return errNeedsSnapshot
+		}
+		return err
+	}
 	from := last + 1
 	if len(known) > 0 {
 		from = known[0].Revision
@@ -42,7 +53,7 @@ func (s *session) receive(ctx context.Context) error {
 	if len(known) > 0 {
 		events, err = s.checkOverlap(ctx, watch, known)
 	} else {
-		err = s.r.checkLineage(ctx, s.member, s.first)
+		err = s.r.checkLineage(ctx, s.readKeys, s.first, compacted)
 	}
 	if err == nil {
 		err = s.r.compactTo(ctx, compacted) // first, because the quota may be full
@@ -56,7 +67,7 @@ func (s *session) receive(ctx context.Context) error {
 
 // relay queues events, and then all that the watch delivers. last is the revision before them.
 func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
-	for wasBehind := true; err == nil; events, err = s.next(watch) {
+	for wasBehind, pushed := true, time.Now(); err == nil; events, err = s.next(watch) {
 		if len(events) == 0 {
 			continue
 		}
@@ -76,7 +87,12 @@ func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, ev
 		if err := s.queue.push(ctx, events); err != nil {
 			return err
 		}
-		last, wasBehind = through, behind
+		if stalled := time.Since(pushed) > watchStall; behind || stalled {
+			if err := s.checkLiveBacklog(ctx, events, stalled); err != nil {
+				return err
+			}
+		}
+		last, wasBehind, pushed = through, behind, time.Now()
 	}
 	return err
 }
@@ -145,14 +161,22 @@ func (s *session) replayBatch(ctx context.Context, batch []queuedEvents) error {
 	defer s.queue.release(batch)
 	var encoder linkwire.Encoder
 	for _, response := range batch {
-		for _, e := range response.events {
-			encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
-			if err := s.r.replayCommands(ctx, encoder.Take()...); err != nil {
-				return err
-			}
+		if err := s.r.replayEvents(ctx, &encoder, response.events); err != nil {
+			return err
 		}
 	}
 	return s.r.replayCommands(ctx, encoder.Flush()...)
+}
+
+// replayEvents adds events to encoder, and commits the commands that become complete.
+func (r *runner) replayEvents(ctx context.Context, encoder *linkwire.Encoder, events []*mvccpb.Event) error {
+	for _, e := range events {
+		encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
+		if err := r.replayCommands(ctx, encoder.Take()...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {

@@ -18,6 +18,9 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
+// sealTimeout bounds the commit that seals a copy for its successor.
+const sealTimeout = 30 * time.Second
+
 // ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of the keyspace's first state.
 // Without a snapshot the keyspace is empty, and in the state linkwire.Copying until CopyAgain replaces it.
 func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader, quota int64, source linkwire.Source, clusterID uint64) (flotilla.Imported, error) {
@@ -54,6 +57,14 @@ func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 // The name moves in group 0, and a switch is committed in g. If both happened, the writes after the switch would be lost. So g is
 // sealed through its own log just before the name moves, and is unsealed only after group 0 has deleted the new group.
 func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64) (flotilla.Imported, error) {
+	return n.CopyAgainIf(ctx, g, snapshot, clusterID, nil)
+}
+
+// CopyAgainIf is CopyAgain, but lets check read the new group before that gets the name. If check fails, g stays and the new group
+// is deleted. check may be nil.
+func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64,
+	check func(successor *flotilla.Group, s mvccwire.Summary) error,
+) (flotilla.Imported, error) {
 	old, _, err := n.ReadLink(ctx, g)
 	if err != nil {
 		return flotilla.Imported{}, err
@@ -72,6 +83,17 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 		return next
 	}
 	seal := func(ctx context.Context, successor flotilla.GroupID) error {
+		if check != nil {
+			s, err := dryrun.Summary(ctx, n.host.Group(successor))
+			if err == nil {
+				err = check(n.host.Group(successor), s)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), sealTimeout) // a long check has used up the time of ctx
+		defer cancel()
 		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
 		if err == nil && !bytes.Equal(kept(now).Append(nil), kept(old).Append(nil)) {
 			return mvccwire.ErrLinkChanged
@@ -123,6 +145,14 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
 // revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so has no such revision.
 func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64) (commands [][]byte, err error) {
+	return n.ReadSnapshot(ctx, g, snapshot, revision, func(state.Head, state.Record) error { return io.EOF })
+}
+
+// ReadSnapshot is UsersOf, and also passes the snapshot's records to use, by rising revision, until that returns an error. io.EOF
+// only ends the reading. A record is valid during the call. The whole snapshot has arrived and is verified before the first one.
+func (n *Node) ReadSnapshot(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64,
+	use func(state.Head, state.Record) error,
+) (users [][]byte, err error) {
 	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
 		return nil, err
 	}
@@ -132,11 +162,11 @@ func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Read
 		if err != nil {
 			return err
 		}
-		var users, roles [][]byte
+		var listed, roles [][]byte
 		if err := saved.Visit(state.Visitor{
-			User:   func(u state.User) error { users = append(users, u.Append(nil)); return nil },
+			User:   func(u state.User) error { listed = append(listed, u.Append(nil)); return nil },
 			Role:   func(r state.Role) error { roles = append(roles, r.Append(nil)); return nil },
-			Record: func(state.Record) error { return io.EOF }, // the rest is of no use
+			Record: func(r state.Record) error { return use(saved.Head(), r) },
 		}); err != nil && err != io.EOF {
 			return err
 		}
@@ -144,8 +174,8 @@ func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Read
 		if auth.Revision != 0 {
 			revision = auth.Revision
 		}
-		commands = linkwire.Users(revision, auth.Enabled, users, roles)
+		users = linkwire.Users(revision, auth.Enabled, listed, roles)
 		return nil
 	})
-	return commands, fileError(err)
+	return users, fileError(err)
 }

@@ -1,0 +1,193 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/link/linkwire"
+	"flotilla/mvcc"
+	"flotilla/mvcc/state"
+)
+
+// For each watchBatch revisions that etcd sends to a watch that is behind, it reads the whole backlog again, and applies no writes
+// meanwhile. So the cost of a watch grows with the square of the backlog. A snapshot has the same revisions, blocks no writes, and costs
+// the same for any backlog. Where it is cheaper, the runner replays the backlog out of a snapshot. The keyspace stays the same group, so
+// the watches of its clients go on. What the source has written meanwhile is the next, shorter backlog.
+
+// errLongBacklog ends a session, so that the runner can call replayBacklog.
+var errLongBacklog = errors.New("the copy is so far behind that a snapshot costs the source less than a watch")
+
+// sample describes some revisions, from which the size of those in a backlog is estimated.
+type sample struct{ revisions, events, bytes int64 }
+
+func sampleOfCopy(events []mvcc.Event) (s sample) {
+	for _, e := range events {
+		s = sample{e.Revision - events[0].Revision + 1, s.events + 1, s.bytes + int64(len(e.KV))}
+	}
+	return s
+}
+
+func sampleOfWatch(events []*mvccpb.Event) (s sample) {
+	for _, e := range events {
+		s = sample{e.Kv.ModRevision - events[0].Kv.ModRevision + 1, s.events + 1, s.bytes + int64(len(e.Kv.Key)+len(e.Kv.Value))}
+	}
+	return s
+}
+
+// watchCost estimates what etcd spends on sending a backlog of revisions through a watch, as the size of a snapshot that costs as
+// much. The backlog is known to have at least minBytes.
+func watchCost(backlog int64, like sample, minBytes int64) float64 {
+	scale := float64(backlog) / float64(max(like.revisions, 1))
+	events, bytes := scale*float64(max(like.events, 1)), max(scale*float64(like.bytes), float64(minBytes))
+	passes := (float64(backlog)/watchBatch + 1) / 2 // the first revisions are read once, and the last for every batch
+	return (events*eventCost + bytes/2) * (passes + sendPasses)
+}
+
+// checkBacklog returns errLongBacklog if so many revisions should not come through a watch. A keyspace reads only what it sends.
+func (s *session) checkBacklog(ctx context.Context, backlog int64, like sample) error {
+	if backlog <= watchBatch || leaderStateOf(s.r.link()).Flotilla {
+		return nil
+	}
+	size, inUse, err := s.member.DatabaseSize(ctx)
+	if err != nil {
+		return err
+	}
+	// etcd's pages are at least half full, so what its database has beyond twice the copy's size is part of the backlog.
+	if watchCost(backlog, like, inUse-2*s.r.machine.Summary().Size) > float64(max(size, minSnapshotCost)) {
+		return errLongBacklog
+	}
+	return nil
+}
+
+// checkLiveBacklog is checkBacklog for a watch that has just delivered events. If this node has stalled, it asks for the source's
+// revision before it reads on, because etcd spends nothing on a watch that is not read.
+func (s *session) checkLiveBacklog(ctx context.Context, events []*mvccpb.Event, stalled bool) error {
+	if stalled && !leaderStateOf(s.r.link()).Flotilla {
+		limited, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		_, _ = s.r.probe(limited, s.member) // probeLoop deals with a member that fails
+	}
+	_, revision, _ := s.r.lag.read(time.Now(), s.r.revision())
+	if err := s.checkBacklog(ctx, revision-s.through.Load(), sampleOfWatch(events)); errors.Is(err, errLongBacklog) {
+		return err
+	}
+	return nil // on a slow network, the size of the database may be stuck behind many events
+}
+
+// replayBacklog replays the revisions that the copy lacks out of a snapshot, and takes the users and roles from it too. It checks
+// the source's history as a session does.
+func (r *runner) replayBacklog(ctx context.Context) error {
+	return r.withSnapshot(ctx, func(snapshot io.Reader, revision int64) error {
+		reservation := r.tenant.Memory.Reservation()
+		defer reservation.Close()
+		reservation.Count(maxQueuedBytes)
+		b := &backlogReplay{r: r}
+		r.log.Info("a keyspace catches up from a snapshot of its source", "revision", r.revision(), "source_revision", revision)
+		users, err := r.m.node.ReadSnapshot(ctx, r.id, snapshot, 0, func(head state.Head, record state.Record) error { return b.add(ctx, head, record) })
+		if err == nil {
+			err = b.finish(ctx, revision)
+		}
+		if err == nil {
+			err = r.replayUsers(ctx, users)
+		}
+		if err != nil {
+			return fmt.Errorf("catch up from the source's snapshot: %w", err)
+		}
+		return nil
+	})
+}
+
+// backlogReplay takes the records of a snapshot by rising revision.
+type backlogReplay struct {
+	r *runner
+	// copied is the revision of the copy at the start. Records before revision from are skipped, and through is the last one taken.
+	copied, from, through int64
+	// compacted is the source's compact revision.
+	compacted int64
+	// known has the copy's last events that the snapshot has yet to repeat.
+	known []mvcc.Event
+
+	events  []*mvccpb.Event
+	bytes   int
+	encoder linkwire.Encoder
+}
+
+// begin fails with errNeedsSnapshot if a compaction has taken away what the history could be checked by.
+func (b *backlogReplay) begin(head state.Head) (err error) {
+	b.copied, b.compacted = b.r.revision(), head.Compacted
+	if b.known, err = b.r.lastEvents(b.copied, head.Compacted); err != nil {
+		return err
+	}
+	if len(b.known) == 0 {
+		return errNeedsSnapshot
+	}
+	b.from, b.through = b.known[0].Revision, b.copied
+	return nil
+}
+
+func (b *backlogReplay) add(ctx context.Context, head state.Head, record state.Record) error {
+	if b.from == 0 {
+		if err := b.begin(head); err != nil {
+			return err
+		}
+	}
+	if record.Revision < b.from {
+		return nil
+	}
+	e := &mvccpb.Event{Kv: new(mvccpb.KeyValue)}
+	if err := proto.Unmarshal(record.KV, e.Kv); err != nil {
+		return fmt.Errorf("decode revision %d: %w", record.Revision, err)
+	}
+	if record.Deleted {
+		e.Type, e.Kv.ModRevision = mvccpb.DELETE, record.Revision
+	}
+	switch {
+	case len(b.known) > 0 && sameEvent(b.known[0], e):
+		b.known = b.known[1:]
+		return nil
+	case len(b.known) > 0:
+		return errOtherRevision(min(b.known[0].Revision, record.Revision))
+	case record.Revision <= b.copied:
+		return errOtherRevision(record.Revision)
+	case record.Revision > b.through+1:
+		return restoredf("its revision %d comes right after %d", record.Revision, b.through)
+	}
+	if between := record.Revision > b.through; between && b.bytes >= maxQueuedBytes/2 || b.bytes >= maxQueuedBytes {
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
+	}
+	b.events, b.bytes, b.through = append(b.events, e), b.bytes+eventBytes+len(record.KV), record.Revision
+	return nil
+}
+
+// flush replays the events so far. The history has been checked by then.
+func (b *backlogReplay) flush(ctx context.Context) error {
+	if err := b.r.compactTo(ctx, b.compacted); err != nil { // first, because the quota may be full
+		return err
+	}
+	b.r.received(b.events)
+	err := b.r.replayEvents(ctx, &b.encoder, b.events)
+	b.events, b.bytes = nil, 0
+	return err
+}
+
+// finish replays the rest. revision is one that the source had before the snapshot.
+func (b *backlogReplay) finish(ctx context.Context, revision int64) error {
+	if b.from == 0 { // a compaction has left no record at all
+		return errNeedsSnapshot
+	}
+	if len(b.known) > 0 || b.through < revision {
+		return restoredf("it has revision %d, but its history ends before that", revision)
+	}
+	if err := b.flush(ctx); err != nil {
+		return err
+	}
+	return b.r.replayCommands(ctx, b.encoder.Flush()...)
+}

@@ -82,8 +82,12 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil {
 		return err
 	}
+	mixtures := mixtureSearch{reader: readerOf(t.bucket, t.cluster)}
 	err = t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
+		if _, exists := view.Keyspace(e.Name); exists {
+			mixtures.add(ctx, l)
+		}
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
 			l.pieces = slices.DeleteFunc(l.pieces, s.audits.isDamaged)
 			results[e.Group] = l.compareWith(at, t)
@@ -94,6 +98,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil || s.followSeries() != t.settings.Series {
 		return err
 	}
+	s.audits.setMixed(mixtures.result(ctx))
 	var incomplete []string
 	var list []auditResult
 	for g, r := range results {

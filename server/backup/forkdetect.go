@@ -197,7 +197,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
-		if l.checkRevisions() != nil {
+		if readerOf(t.bucket, t.cluster).checkRevisions(ctx, l) != nil {
 			state.Fork = "it is mixed in keyspace " + last.Name
 		}
 		return nil

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -61,4 +62,28 @@ func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspa
 		}
 	}
 	return results
+}
+
+// mixtureSearch finds the names whose latest state a restore would refuse as mixed. It holds the histories of one name at a time.
+type mixtureSearch struct {
+	reader    *Reader
+	histories []*keyspaceHistory
+	names     []string
+}
+
+// add takes the histories in the order of a listing. Those of one name follow each other there, once their packs are sorted.
+func (m *mixtureSearch) add(ctx context.Context, l *keyspaceHistory) {
+	if len(m.histories) > 0 && m.histories[0].pieces[0].Name != l.pieces[0].Name {
+		m.result(ctx)
+	}
+	m.histories = append(m.histories, &keyspaceHistory{slices.Clone(l.pieces)})
+}
+
+func (m *mixtureSearch) result(ctx context.Context) []string {
+	slices.SortFunc(m.histories, compareHistories)
+	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) && !slices.Contains(m.names, m.histories[0].pieces[0].Name) {
+		m.names = append(m.names, m.histories[0].pieces[0].Name)
+	}
+	m.histories = nil
+	return m.names
 }

@@ -76,6 +76,7 @@ func (s *Shipper) runMaintenance() {
 			s.workErrors.record(workAuditing, nil)
 			s.workErrors.record(workLeftBehind, nil)
 			s.audits.setIncomplete(nil)
+			s.audits.setMixed(nil)
 			s.leftBehind.forget()
 			audits = auditSchedule{periodicTask: retention}
 			continue

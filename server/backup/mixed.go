@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/tenant/revisions"
 )
 
@@ -64,15 +65,57 @@ func (l *keyspaceHistory) history() []piece {
 
 // checkRevisions looks for mixed histories in the names of the objects. Within one group the revision never falls, and jumps only
 // where the keyspace was recovered in place or promoted.
-func (l *keyspaceHistory) checkRevisions() error {
+func (r *Reader) checkRevisions(ctx context.Context, l *keyspaceHistory) error {
 	pieces := l.history()
-	for i := 1; i < len(pieces); i++ {
-		p, q := pieces[i-1], pieces[i]
-		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > minBump || rise/minBump > int64(q.To-p.To)>>10 && !revisions.Bumped(p.Revision, q.Revision) {
+	// The name of a piece of changes may have an earlier revision than its last command has made. So around a jump it may have one from
+	// before it, which is at least jumpedFrom. tooLow is the last such revision, which later pieces may repeat.
+	var p, jumpedTo piece
+	var jumpedFrom, tooLow int64
+	for i, q := range pieces {
+		switch rise := q.Revision - p.Revision; {
+		case i == 0:
+		case -rise > minBump && q.Kind == kindChanges && q.Revision >= jumpedFrom && (q.From < jumpedTo.To || q.Revision == tooLow):
+			tooLow = q.Revision
+			continue
+		case rise < 0 && q.Kind == kindBase || -rise > minBump:
+			return mixedError(q, p)
+		case rise/minBump <= int64(q.To-p.To)>>10:
+		case revisions.Bumped(p.Revision, q.Revision) || r.mayHaveBumped(ctx, l, p, q):
+			jumpedFrom, jumpedTo = p.Revision, q
+		default:
 			return mixedError(q, p)
 		}
+		p = q
 	}
 	return nil
+}
+
+// mayHaveBumped reports whether a command may have raised the revision from that of p to that of q. A long revision can also be that
+// of a second history, which version 0.3 has restored, so only the commands tell.
+func (r *Reader) mayHaveBumped(ctx context.Context, l *keyspaceHistory, p, q piece) bool {
+	reached := q.To
+	for _, c := range slices.Backward(l.ofKind(kindChanges)) {
+		if c.From >= reached || c.To < reached {
+			continue
+		}
+		var found bool
+		err := r.readPieces(ctx, []piece{c}, func(_ extent, content io.Reader) error {
+			return readChanges(content, func(next change) error {
+				found = found || next.Index <= q.To && linkwire.MayBump(next.Data)
+				return nil
+			})
+		})
+		if found || err != nil { // a piece that cannot be read matters only to a replay that needs it
+			return true
+		}
+		if reached = c.From; reached < p.To && (p.Kind == kindBase || c.Revision < p.Revision) { // changes may name too low a revision
+			return false
+		}
+	}
+	// The command may be in a gap. But only a long revision is bumped to the time in microseconds, which is where version 0.3 restores to.
+	const decade = 3650 * dayMillis
+	nearClock := q.Last-decade < q.Revision/1000 && q.Revision/1000 < q.Last+dayMillis
+	return reached > p.To && p.Last <= q.Last && (revisions.Long(p.Revision) || !nearClock)
 }
 
 // unmixed returns the histories of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
@@ -94,7 +137,7 @@ func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory
 	var before []piece
 	for _, l := range histories {
 		pieces := l.history()
-		if err := l.checkRevisions(); err != nil {
+		if err := r.checkRevisions(ctx, l); err != nil {
 			return err
 		}
 		if err := r.checkOverlaps(ctx, l); err != nil {

@@ -31,6 +31,8 @@ type audits struct {
 	failed map[flotilla.GroupID]time.Time
 	// incomplete names the groups that this node's last audit has found incomplete, sorted.
 	incomplete []string
+	// mixed names the keyspaces of which it has found two histories. Shipping again does not mend those.
+	mixed []string
 }
 
 func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
@@ -114,6 +116,18 @@ func (a *audits) incompleteGroups() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.incomplete
+}
+
+func (a *audits) setMixed(names []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mixed = names
+}
+
+func (a *audits) mixedKeyspaces() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mixed
 }
 
 func abbreviateNames(names []string) string {

@@ -81,6 +81,10 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+abbreviateNames(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
+	if names := s.audits.mixedKeyspaces(); len(names) > 0 {
+		warn(findings.BackupIncomplete, "the backup mixes two histories, so it cannot restore the latest state of "+survey.Names("keyspace", names),
+			"go on in another directory or prefix with `flotilla backup configure --to`, and keep this one for earlier moments")
+	}
 	if text, next := s.leftBehind.describe(s.host.View()); text != "" {
 		warn(findings.BackupLeftBehind, text, next)
 	}
@@ -107,7 +111,7 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 		}),
 		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.workErrors.any()] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
-			func() float64 { return float64(len(s.audits.incompleteGroups())) }),
+			func() float64 { return float64(len(s.audits.incompleteGroups()) + len(s.audits.mixedKeyspaces())) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_losses_total", Help: "How often a group was found incomplete in the bucket."},
 			func() float64 { return float64(s.audits.losses.Load()) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},

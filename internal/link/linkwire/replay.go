@@ -181,6 +181,15 @@ func MayJumpRevision(command []byte) bool {
 	return len(command) > 0 && slices.Contains([]mvccwire.Op{mvccwire.OpReplay, mvccwire.OpLink, mvccwire.OpRecover}, mvccwire.Op(command[0]))
 }
 
+// MayBump reports whether a command may raise the revision without writing a key, as a promotion and a recovery do.
+func MayBump(command []byte) bool {
+	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLink {
+		c, _ := ReadChange(command[1:])
+		return c.Step == Promote
+	}
+	return len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover
+}
+
 // TruncateAfter returns a command without the revisions after last that it replays, and whether it had any.
 func TruncateAfter(command []byte, last int64) (_ []byte, shortened bool) {
 	f := items(command)

@@ -15,13 +15,13 @@ import (
 // the new settings. If handled is false, neither case applies.
 //
 // URLs that cannot be checked do no harm, because the link goes on checking the cluster id of every answer.
-func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.Source, quota int64, info source.Info, unidentified error) (
+func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.Source, o Options, info source.Info, unidentified error) (
 	_ flotilla.Imported, handled bool, _ error,
 ) {
 	var none flotilla.Imported
 	id, exists := m.host.View().Keyspace(name)
 	down := slices.Contains([]source.Kind{source.Unreachable, source.NoLeader, source.Suspended}, source.KindOf(unidentified))
-	if !exists || unidentified != nil && !down {
+	if !exists || o.Anew || unidentified != nil && !down {
 		return none, false, nil
 	}
 	l, revision, err := m.node.ReadLink(ctx, id)
@@ -29,7 +29,8 @@ func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.So
 		s.Forward = l.Forward
 	}
 	unchanged := slices.Equal(s.Endpoints, l.Endpoints) && s.Credentials == l.Credentials && s.Forward == l.Forward
-	if err != nil || l.State == linkwire.None || unchanged || !down && (l.Follows() || info.ClusterID != l.ClusterID) {
+	known := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
+	if err != nil || l.State == linkwire.None || unchanged || !down && (l.Follows() || !known) {
 		return none, false, nil
 	}
 	note := "only the link's options were set"
@@ -40,8 +41,8 @@ func (m *Manager) correctAddress(ctx context.Context, name string, s linkwire.So
 		}
 		note += ", and they could not be checked: " + unidentified.Error()
 	}
-	if _, err = addressService.call(ctx, m, id, s); err == nil && quota > 0 {
-		err = m.host.Admin().SetKeyspaceQuota(ctx, name, quota)
+	if _, err = addressService.call(ctx, m, id, s); err == nil && o.Quota > 0 {
+		err = m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota)
 	}
 	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
 }

@@ -48,13 +48,13 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 	host := a.Keyspaces.Host()
 	_, exists := host.View().Keyspace(q.Keyspace)
 	reused := !exists && host.View().HadTenant(q.Keyspace)
-	options := Options{Endpoints: q.Source.Endpoints, Credentials: q.Source.Credentials, Forward: q.Source.Forward, Quota: q.Quota}
+	options := Options{Endpoints: q.Source.Endpoints, Credentials: q.Source.Credentials, Forward: q.Source.Forward, Quota: q.Quota, Anew: q.Anew}
 	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
 	if err == nil {
 		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
 	}
 	if err == nil && reused {
-		made.Notes = append(made.Notes, host.Admin().NameWarning(q.Keyspace))
+		made.Notes = append(made.Notes, ops.ForReturningClients(host.Admin().NameWarning(q.Keyspace)))
 	}
 	return ops.Followed{Group: made.Group, Revision: made.Revision, Notes: made.Notes}, err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"reflect"
 	"time"
 
@@ -39,9 +38,6 @@ type attempt struct {
 	final int64
 	pause time.Duration
 }
-
-// newAttemptID never returns 0, which stands for no attempt.
-func newAttemptID() uint64 { return rand.Uint64()>>1 | 1 }
 
 // run returns nil if the keyspace has switched.
 func (a *attempt) run(ctx context.Context) error {

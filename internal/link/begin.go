@@ -3,10 +3,9 @@ package link
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla"
@@ -28,27 +27,23 @@ type Options struct {
 	Forward bool
 	// Quota is in bytes. With 0, a new keyspace gets one that fits the source, and an existing one keeps its own.
 	Quota int64
+	// Anew replaces a follower by a new copy of whatever answers at Endpoints, and a fenced keyspace whoever has fenced it.
+	Anew bool
 }
 
 var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.configure")
 
-// ClusterID returns the cluster id that etcd's clients see for keyspace id.
-func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
-	cluster := view.Identity.ClusterID
-	sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
-	return binary.BigEndian.Uint64(sum[:]) | 1
-}
-
 // Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before that, the copy goes on.
 //
-// If the keyspace follows that source already, Follow changes the link's options, and has a diverged copy replaced.
+// If the keyspace follows that source already, Follow changes the link's options, and has a diverged copy replaced. If the source has
+// taken over from the keyspace and fenced it, the keyspace becomes its standby (wayback.go).
 func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flotilla.Imported, _ error) {
 	settings, err := o.settings()
 	if err = cmp.Or(catalog.CheckKeyspaceName(name), err); err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
 	info, err := m.identify(ctx, settings)
-	if corrected, handled, err := m.correctAddress(ctx, name, settings, o.Quota, info, err); handled {
+	if corrected, handled, err := m.correctAddress(ctx, name, settings, o, info, err); handled {
 		return corrected, err
 	}
 	if err != nil {
@@ -58,11 +53,11 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 		return none, err
 	}
 	if g, err := m.host.Keyspace(ctx, name); err == nil {
-		return m.followAgain(ctx, name, g.ID(), settings, info, o.Quota)
+		return m.followAgain(ctx, name, g.ID(), settings, info, o)
 	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
 		return none, err
 	}
-	settings.Options = leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla, Coverage: m.firstCoverage(ctx, settings, info.ClusterID)})
+	settings.Options = m.firstState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
@@ -98,7 +93,9 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	}
 	s.Credentials, s.Forward = o.Credentials, o.Forward
 	withState := s
-	withState.Options = leaderStateCodec.Marshal(&leaderState{Restored: string(make([]byte, maxReasonBytes)), Discard: 1 << 32})
+	withState.Options = leaderStateCodec.Marshal(&leaderState{
+		Restored: string(make([]byte, maxReasonBytes)), Discard: 1 << 32, Coverage: coverage{1 << 63, 1 << 63, 1 << 8, 1 << 8}, Tenant: 1 << 63,
+	})
 	return s, withState.Check()
 }
 
@@ -121,7 +118,7 @@ func fittingQuota(info source.Info) int64 {
 }
 
 // refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster. No cycle can form through other
-// clusters either: a link is pinned permanently to a source that existed before its keyspace.
+// clusters either: a follower refuses to be a source.
 func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64) error {
 	view := m.host.View()
 	for g := range view.Live() {
@@ -141,40 +138,62 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 }
 
 // followAgain is Follow for a keyspace that exists.
-func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, quota int64) (none flotilla.Imported, _ error) {
+func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, o Options) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
+	tenant := leaderStateOf(l).Tenant
+	same := l.ClusterID == info.ClusterID && (tenant == 0 || info.Tenant == 0 || tenant == info.Tenant)
 	switch {
 	case err != nil:
 		return none, err
 	case !l.Follows():
-		return none, &flotilla.Error{
-			Code: flotilla.CodeConflict, Group: id, Cause: flotilla.ErrKeyspaceExists,
-			Detail: name + " has data of its own, so follow under another name, or delete it first",
-		}
-	case l.ClusterID != info.ClusterID:
-		return none, conflictf("keyspace %s is a copy of cluster %x, and this source is cluster %x: follow it under another name, or delete the keyspace first",
-			name, l.ClusterID, info.ClusterID)
+		return m.turnAround(ctx, name, id, s, info, o)
+	case !same && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
+		return none, conflictf("keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
+			"another name, or add --anew to give up the copy", name, l.ClusterID, info.ClusterID)
 	}
-	if _, err := configureService.call(ctx, m, id, s); err != nil {
-		return none, err
-	}
-	if quota > 0 {
-		if err := m.host.Admin().SetKeyspaceQuota(ctx, name, quota); err != nil {
+	if !o.Anew {
+		if _, err := configureService.call(ctx, m, id, s); err != nil {
 			return none, err
 		}
 	}
-	if l.Replays() {
+	if o.Quota > 0 {
+		if err := m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota); err != nil {
+			return none, err
+		}
+	}
+	if o.Anew {
+		return m.copyAnew(ctx, name, id, s, info)
+	}
+	if same && l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
 		if reason := leaderStateOf(l).Restored; reason != "" {
-			notes = append(notes, reason+"; to give up this copy, delete the keyspace and follow again")
+			notes = append(notes, reason+"; to give up this copy, add --anew")
 		}
 		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
 	}
-	imported, err := m.awaitCopy(ctx, name, id)
+	var passing []Kind
+	if !same { // the runner finds the source's successor by itself
+		passing = []Kind{Restored, Replaced, Moved}
+	}
+	imported, err := m.awaitCopy(ctx, name, id, passing...)
 	if err != nil {
 		return none, unfinishedCopy(name, err)
 	}
 	return imported, nil
+}
+
+// copyAnew sets the follower id aside, for a keyspace that copies the source in info from the beginning.
+func (m *Manager) copyAnew(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info) (flotilla.Imported, error) {
+	s.Options = m.firstState(ctx, s, info)
+	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) { l.Source, l.ClusterID, l.Cause = s, info.ClusterID, "" })
+	if errors.Is(err, mvccwire.ErrLinkChanged) {
+		err = conflictf("a switch or another copy is under way: try again")
+	}
+	if err != nil {
+		return flotilla.Imported{}, err
+	}
+	m.log.Warn("an administrator has given up a copy for a new one", "keyspace", name, "source", s.Endpoints)
+	return m.awaitReplacement(ctx, name, id, empty.Group, "for a day")
 }
 
 func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
@@ -190,15 +209,18 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed.
-func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID) (none flotilla.Imported, _ error) {
+// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Problem of a try that has failed,
+// unless that is of a passing kind.
+func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID, passing ...Kind) (none flotilla.Imported, _ error) {
 	var troubled time.Time // since when the leader has been about to hand over
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)
 		if !found {
 			return none, flotilla.ErrNoKeyspace
 		}
-		switch report, err := m.Report(ctx, id); {
+		report, err := m.Report(ctx, id)
+		report.Troubles = slices.DeleteFunc(report.Troubles, func(p Problem) bool { return slices.Contains(passing, p.Kind) })
+		switch {
 		case id != old && err == nil:
 			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
 		case errors.Is(err, ErrNoLink):

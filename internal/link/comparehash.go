@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/link/source"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -47,6 +48,9 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 	case !sameCompaction(theirs.Compacted, ours.CompactRevision):
 		return nil, errRaced
 	case theirs.Hash != ours.Hash:
+		if same, err := c.compareWithSnapshot(ctx, revision); same || err != nil {
+			return nil, err
+		}
 		return &Difference{Kind: "hash", Detail: fmt.Sprintf("the keys are equal, but the history up to revision %d has the hash %d in the keyspace, and %d at %s",
 			revision, ours.Hash, theirs.Hash, theirs.Member)}, nil
 	}
@@ -57,6 +61,33 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 		c.notef("no follower of the source answered, so its leader %s computed the hash", theirs.Member)
 	}
 	return nil, nil
+}
+
+// compareWithSnapshot decides whether histories with different hashes differ. etcd also hashes records that are no keys, and that
+// no client can read, such as the one that a restore with --bump-revision leaves for good.
+func (c *comparer) compareWithSnapshot(ctx context.Context, revision int64) (same bool, _ error) {
+	if err := c.r.m.snapshots.Acquire(ctx, 1); err != nil {
+		return false, err
+	}
+	defer c.r.m.snapshots.Release(1)
+	var after int64
+	err := c.withSource(ctx, func(ctx context.Context, member *source.Client) error {
+		snapshot, err := member.Snapshot(ctx)
+		if err != nil {
+			return err
+		}
+		defer snapshot.Close()
+		same, after, err = c.r.m.node.SameHistory(ctx, c.r.id, snapshot, revision)
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	if same {
+		c.notef("the source's hash is another, as it is for good after a restore with --bump-revision; "+
+			"a snapshot shows that the revisions %d to %d are equal", after+1, revision)
+	}
+	return same, nil
 }
 
 // whyNotComparable returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.

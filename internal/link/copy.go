@@ -43,10 +43,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 		f.recopy = 0
 		return err
 	}
-	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
-		err = &Problem{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
-	}
-	f.setProblem(copyingSnapshot, err)
+	f.setProblem(copyingSnapshot, quotaProblem(err))
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
@@ -59,6 +56,14 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 		_, _ = f.probe(ctx, f.source) // for the report
 	}
 	return nil
+}
+
+// quotaProblem returns the error of a copy, as a *Problem if the quota has caused it.
+func quotaProblem(err error) error {
+	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
+		return &Problem{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
+	}
+	return err
 }
 
 // copySnapshot replaces the keyspace by a new copy. If there is an old one to lose, the keys of the new one must descend from it.

@@ -5,7 +5,8 @@
 // successor needs, and its commands count only in its own term.
 //
 // While it follows, a runner changes nothing at the source. It takes nothing from a source before it has checked that the source
-// continues the history of the copy, so a source that was restored or replaced leaves a standby as it is.
+// continues the history of the copy, so a source that has lost data or was replaced leaves a standby as it is. Only a keyspace
+// that shows the source's tenant id after a restore is copied again.
 //
 // # Files
 //
@@ -24,6 +25,7 @@
 //
 //	begin.go    checking a source, and making or changing a link
 //	address.go  correcting a link while its source is down, or after the switch
+//	wayback.go  turning a fenced keyspace into the standby of the one that has taken over
 //	follow.go   the loop that connects, copies or waits
 //	copy.go     copying a snapshot
 //	session.go  one connection to one member, and the probes of that member
@@ -43,6 +45,12 @@
 //	coverage.go    whether the URLs name enough of the source's members
 //	leadership.go  handing over to a voter that reaches the source
 //	lost.go        whether the source counts as lost
+//
+// Which source it is:
+//
+//	tenant.go     the ids by which a link knows its source, and a fence its owner
+//	successor.go  copying or fencing what a restore has put in the place of the source
+//	current.go    whether the tenant's clients still write at the source
 //
 // Comparing:
 //

@@ -21,6 +21,8 @@ type lagMeter struct {
 	lastContact time.Time
 	// connected says that no connection has failed since latest. confirmed says that the copy has reached some probe's revision.
 	connected, confirmed bool
+	// doubted, unless it is zero, is the time since which the tenant's clients may have written elsewhere than at the source.
+	doubted time.Time
 }
 
 type observation struct {
@@ -67,6 +69,21 @@ func (m *lagMeter) disconnect() {
 	m.connected = false
 }
 
+// doubt has the lag count from since at the latest, whatever the probes show, until endDoubt.
+func (m *lagMeter) doubt(since time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.doubted.IsZero() {
+		m.doubted = since
+	}
+}
+
+func (m *lagMeter) endDoubt() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.doubted = time.Time{}
+}
+
 func (m *lagMeter) recordContact(now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,6 +104,9 @@ func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revisi
 		lag = now.Sub(m.pending[0].at)
 	} else if m.probesMissing(now) {
 		lag = now.Sub(m.latest.at)
+	}
+	if !m.doubted.IsZero() {
+		lag = max(lag, now.Sub(m.doubted))
 	}
 	return max(lag, 0), max(m.latest.revision, applied), m.confirmed
 }

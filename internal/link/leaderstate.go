@@ -6,6 +6,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/record"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 )
 
 // leaderState is what a runner's successors must know, though the machine need not. It is stored in linkwire.Source.Options.
@@ -18,6 +19,8 @@ type leaderState struct {
 	Flotilla bool
 	// Coverage is stored from level.Version05 on, because version 0.4 refuses a further field.
 	Coverage coverage `record:",optional"`
+	// Tenant is the tenant id of that keyspace, if it has told one. It is stored from upgrade level 5 on.
+	Tenant uint64 `record:",optional"`
 }
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
@@ -27,6 +30,11 @@ func leaderStateOf(l linkwire.Link) (n leaderState) {
 		return leaderState{Restored: "what earlier leaders knew of the source cannot be read"}
 	}
 	return n
+}
+
+// firstState returns the encoded leaderState with which a link begins.
+func (m *Manager) firstState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
+	return leaderStateCodec.Marshal(&leaderState{Flotilla: info.Flotilla, Coverage: m.firstCoverage(ctx, s, info.ClusterID), Tenant: m.storableTenant(info.Tenant)})
 }
 
 // configure commits what edit makes of the link's settings and its leaderState.

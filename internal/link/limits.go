@@ -31,6 +31,8 @@ const (
 
 	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbeInterval, so both share a wake-up.
 	mirrorInterval = 3 * idleProbeInterval
+	// membersInterval is how often the members that the link does not follow are asked for their revisions.
+	membersInterval = 15 * idleProbeInterval
 	// mirrorBackoffFactor is how many times its own duration a poll then sleeps, up to maxMirrorBackoff. So a million leases are listed
 	// less often.
 	mirrorBackoffFactor = 10

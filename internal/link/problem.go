@@ -29,7 +29,7 @@ var (
 )
 
 // bySeverity has the most severe first. Kinds that it lacks concern the fence or a difference, and come before all of these.
-var bySeverity = []Kind{Restored, Replaced, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
+var bySeverity = []Kind{Restored, Replaced, Moved, Suspended, Credentials, QuotaFull, Unreachable, Stalled}
 
 // Problem is something wrong with a link that an operator should know.
 type Problem struct {

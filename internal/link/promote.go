@@ -44,7 +44,7 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 	if o.DryRun {
 		return result, nil
 	}
-	if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Promote, Attempt: newAttemptID(), Bump: bump}); err != nil {
+	if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Promote, Attempt: r.newAttemptID(), Bump: bump}); err != nil {
 		return result, err
 	}
 	result.setSwitched(r.link(), r.revision())
@@ -58,6 +58,9 @@ func (r *runner) checkPromotable() Check {
 		return failed("the first copy is not complete, so the keyspace has no data: restore a backup of the source")
 	case linkwire.Diverged:
 		return warned("the keyspace had diverged from its source: %s", l.Reason)
+	}
+	if err := r.movedProblem(); err != nil {
+		return warned("the tenant may have a writer elsewhere, which this switch does not fence: %v", err)
 	}
 	return passed("the keyspace has the source's data up to revision %d", r.revision())
 }

@@ -85,13 +85,17 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 
 // sourceConfig describes a link's source. The memory of its answers counts as the keyspace's.
 func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Config {
-	return source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: m.node.Tenant(id).Memory, Dial: m.dial}
+	return source.Config{
+		Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Tenant: leaderStateOf(l).Tenant,
+		Account: m.node.Tenant(id).Memory, Dial: m.dial,
+	}
 }
 
 func (r *runner) tasks() []task {
 	return []task{
 		{"following the source", r.follow},
 		{"observing the source's writers", r.observeWriters},
+		{"watching the source's identity", r.watchSource},
 		{"deleting replaced copies", r.discardReplaced},
 		{"watching the link's settings", r.watchSettings},
 		{"watching the fence", r.watchFence},

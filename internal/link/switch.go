@@ -145,7 +145,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	if o.DryRun {
 		return result, nil
 	}
-	a := attempt{runner: r, id: newAttemptID(), users: checks.users}
+	a := attempt{runner: r, id: r.newAttemptID(), users: checks.users}
 	if err := a.run(ctx); err != nil {
 		return result, err
 	}

@@ -1,12 +1,14 @@
 package etcd
 
 import (
+	"context"
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -52,6 +54,15 @@ func (c *call) status([]byte) (encoded, error) {
 	}
 	if l := c.knownLink(); l.Follows() && link.Refusal(l) != nil {
 		response.Errors = append(response.Errors, link.Refusal(l).Error())
+	}
+	if c.isLink() {
+		identity, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (linkwire.Identity, error) {
+			return link.IdentityOf(ctx, c.server.node, c.keyspace.id)
+		})
+		if err != nil {
+			return nil, err
+		}
+		response.ProtoReflect().SetUnknown(identity.Append(nil))
 	}
 	return encode(response)
 }

@@ -103,6 +103,8 @@
 //
 //	link.go           reading and changing a keyspace's link, and proposing replays
 //	linkleader.go     starting the work for each linked keyspace that this node leads
+//	linkinplace.go    turning a keyspace with data of its own into a linked one
+//	linkhistory.go    comparing a linked keyspace's history with a snapshot of its source
 //	linkcopy.go       making a linked keyspace from a snapshot, and replacing it by a newer copy
 //
 // Backups:

@@ -32,11 +32,15 @@ func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader
 	}
 	l, produce := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}, n.etcdSnapshotProducer(n.tenants.scheduler.Share(), snapshot, quota)
 	if snapshot == nil {
-		l.State, produce = linkwire.Copying, func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
-			return etcdfile.Summary{}, state.NewWriter(w, state.Head{Revision: 1, Compacted: -1, Quota: quota}).Close()
-		}
+		l.State, produce = linkwire.Copying, emptyState(quota)
 	}
 	return n.create(ctx, name, false, withLink(produce, l, 0))
+}
+
+func emptyState(quota int64) producer {
+	return func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return etcdfile.Summary{}, state.NewWriter(w, state.Head{Revision: 1, Compacted: -1, Quota: quota}).Close()
+	}
 }
 
 // withLink adds a link to the state that produce writes, and refuses a state whose revision is below minRevision.
@@ -65,6 +69,22 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64,
 	check func(successor *flotilla.Group, s mvccwire.Summary) error,
 ) (flotilla.Imported, error) {
+	summary, err := dryrun.Summary(ctx, n.host.Group(g))
+	if err != nil {
+		return flotilla.Imported{}, err
+	}
+	return n.replaceCopy(ctx, g, snapshot, summary.Revision, func(l *linkwire.Link) { l.ClusterID = clusterID }, check)
+}
+
+// CopyAnew is CopyAgain for a source that need not continue the history of g. The snapshot must have the revision minRevision, and edit
+// gives the new group its link. Without a snapshot that group is empty, and waits for its first copy.
+func (n *Node) CopyAnew(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, minRevision int64, edit func(*linkwire.Link)) (flotilla.Imported, error) {
+	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil)
+}
+
+func (n *Node) replaceCopy(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, minRevision int64, edit func(*linkwire.Link),
+	check func(*flotilla.Group, mvccwire.Summary) error,
+) (flotilla.Imported, error) {
 	old, _, err := n.ReadLink(ctx, g)
 	if err != nil {
 		return flotilla.Imported{}, err
@@ -76,7 +96,7 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return flotilla.Imported{}, err
 	}
 	kept := func(l linkwire.Link) linkwire.Link {
-		next := linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: clusterID, Unlifted: l.Unlifted}
+		next := linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: l.ClusterID, Unlifted: l.Unlifted}
 		if l.Cause == linkwire.CauseInherited && l.State != linkwire.Diverged { // no operator has asked for this copy
 			next.Cause = l.Cause
 		}
@@ -101,8 +121,11 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return err
 	}
 	name, share := n.nameOf(g), n.Tenant(g).Share
-	produce := withLink(n.etcdSnapshotProducer(share, snapshot, summary.Quota), kept(old), summary.Revision)
-	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
+	next, produce := kept(old), n.etcdSnapshotProducer(share, snapshot, summary.Quota)
+	if edit(&next); snapshot == nil {
+		next.State, produce = linkwire.Copying, emptyState(summary.Quota)
+	}
+	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		if imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
 			n.retireCopy(g, old.State)
 		}

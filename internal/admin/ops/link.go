@@ -189,3 +189,15 @@ type FinishRequest struct {
 type Finished struct {
 	Notes []string `json:"notes,omitzero"`
 }
+
+// ForReturningClients returns a NameWarning without its advice to revoke the name's certificates. A keyspace that follows a source under
+// an old name is on its way back to a site, and its clients need those certificates.
+func ForReturningClients(warning string) string {
+	sentences := strings.Split(warning, "; ")
+	for i, sentence := range sentences {
+		if fact, _, advises := strings.Cut(sentence, ": to end them"); advises {
+			sentences[i] = fact + ", so clients that return need no new ones"
+		}
+	}
+	return strings.Join(sentences, "; ")
+}

@@ -7,5 +7,6 @@
 //	change.go   Change: the transitions between a link's states
 //	replay.go   the items of a replay command, and the commands for leases, users and compactions
 //	encoder.go  Encoder: from watch events to replay commands
+//	identity.go Identity: what a keyspace tells a link about itself
 //	query.go    the queries, and the fields that let a read pass
 package linkwire

@@ -24,6 +24,8 @@ type Config struct {
 	Credentials string
 	// ClusterID is the id that every answer must have. If it is 0, the first answer sets it.
 	ClusterID uint64
+	// Tenant is the tenant id that a keyspace must have, if it tells one. With 0 any will do.
+	Tenant uint64
 	// Account pays for the events of watches, and bounds the size of all answers. If it is nil, nothing is counted.
 	Account *budget.Account
 	// Dial opens a connection to HOST:PORT. The default is TCP.
@@ -40,7 +42,7 @@ type Client struct {
 type cluster struct {
 	cfg         Config
 	credentials credentialDir
-	id          atomic.Uint64
+	id, tenant  atomic.Uint64
 	members     []*member
 	preferred   atomic.Int32 // the index of the member that is tried first
 }
@@ -61,6 +63,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &cluster{cfg: cfg, credentials: credentialDir{path: cfg.Credentials}}
 	c.id.Store(cfg.ClusterID)
+	c.tenant.Store(cfg.Tenant)
 	for i, endpoint := range endpoints {
 		u, err := url.Parse(endpoint)
 		if err != nil {

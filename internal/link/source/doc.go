@@ -29,6 +29,7 @@
 //	identify.go     which kind of server the source is
 //	probe.go        Prober: what one node sees of each member, shared among its links
 //	version.go      the version of etcd's oldest member
+//	tenant.go       which tenant it serves, and whether it is fenced
 //	kv.go           revisions, ranges and hashes
 //	watch.go        the stream of revisions
 //	snapshot.go     the stream of a snapshot

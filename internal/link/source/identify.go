@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/link/linkwire"
 )
 
 // Info describes a source.
@@ -19,6 +21,9 @@ type Info struct {
 	Revision  int64
 	// Size is that of the database, in bytes. Quota is 0 before etcd 3.6.
 	Size, Quota int64
+	// Fenced says that it has an alarm CORRUPT.
+	Fenced bool
+	linkwire.Identity
 }
 
 // String names the server, as in "etcd 3.4.23".
@@ -67,7 +72,7 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 	revision, err := s.revision(ctx)
 	return Info{
 		Flotilla: s.conn.isFlotilla, Version: fmt.Sprintf("%d.%d.%d", major, minor, patch), ClusterID: s.member.cluster.id.Load(),
-		Revision: revision, Size: status.DbSize, Quota: max(status.DbSizeQuota, 0),
+		Revision: revision, Size: status.DbSize, Quota: max(status.DbSizeQuota, 0), Fenced: len(fencesIn(status)) > 0, Identity: identityIn(status),
 	}, err
 }
 
@@ -94,6 +99,9 @@ func (s *session) identifyServer(ctx context.Context) error {
 			return err
 		}
 		return s.member.errorf(Unsupported, "it has no cluster id, so it only emulates etcd's API, as kine does")
+	}
+	if err := s.checkTenant(ctx); err != nil {
+		return err
 	}
 	s.conn.identified = true
 	s.conn.isFlotilla = slices.ContainsFunc(list.Members, func(m *pb.Member) bool {

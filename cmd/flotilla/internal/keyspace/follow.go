@@ -37,7 +37,9 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
 				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
 				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
-				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"), shell.YesFlag()),
+				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"),
+				cmdline.Toggle("anew", "replace the keyspace by a new copy, although the source was restored or is another one; the old content is set aside"),
+				shell.YesFlag()),
 			Action: sh.Action(keyspaceFollow),
 		},
 		{
@@ -78,28 +80,38 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
-		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota}
 		switched := was.State == linkwire.Switched.String()
+		was.Source.Forward = was.Source.Forward && !switched // it has no meaning after the switch
+		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota, Anew: s.On("anew")}
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
-		case err == nil && (was.State == "" || switched && !s.Given("from") && !s.Given("credentials")):
+		case err == nil && !s.Given("from") && (was.State == "" || switched && !s.Given("credentials")):
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
-				"this command creates the keyspace: choose another name, or delete that keyspace first")
+				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
 		case len(q.Source.Endpoints) == 0:
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",
 				name)("there is no keyspace %s yet, and --from is missing", name)
 		}
 		var followed ops.Followed
-		l := shell.Loss{Question: "Go on?", Rights: append(c.ReusedNames(sh, yes, name), effectsOfForwarding(name, was, q.Source)...), Yes: yes}
+		l := shell.Loss{Question: "Go on?", Rights: effectsOfForwarding(name, was, q.Source), Yes: yes}
+		for _, warning := range c.ReusedNames(sh, yes, name) {
+			l.Rights = append(l.Rights, ops.ForReturningClients(warning))
+		}
 		if was.State == linkwire.Diverged.String() {
 			l.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
+		} else if q.Anew && err == nil {
+			l.Costs = []string{"this replaces the data of keyspace " + name + " by a new copy of the source, and sets it aside under another name"}
 		}
 		if err := sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
 			followed, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
 			return err
 		}); err != nil {
 			return err
+		}
+		if switched { // a fenced keyspace has become a standby instead
+			now, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
+			switched = err != nil || now.State == was.State
 		}
 		sh.PrintNotes(followed.Notes)
 		return sh.ShowDone(c.Mode, followedText(q, followed, switched), struct {

@@ -1,0 +1,172 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/revisions"
+)
+
+// After a restore at a flotilla source, or of its whole cluster, the tenant goes on in a successor with another history. A link that
+// follows then copies the successor, and a link that has switched fences it. Anything else at those URLs is a stranger. It is reported,
+// and neither copied nor fenced.
+
+const copyingSuccessor = "copying the source's successor"
+
+// urlAnswer is what answers at one of the source's URLs, whichever cluster that is.
+type urlAnswer struct {
+	source.Standing
+	url string
+	// revision is that of a linearizable read, or 0 if that has failed, as it does at a follower or without a quorum.
+	revision int64
+}
+
+func (a urlAnswer) serves() bool { return a.revision > 0 && !a.Retired }
+
+// dialOne returns a client of one of the source's URLs, with other ids pinned than the link's.
+func (r *runner) dialOne(url string, clusterID, tenant uint64) (*source.Client, error) {
+	cfg := r.m.sourceConfig(r.id, r.link())
+	cfg.Endpoints, cfg.ClusterID, cfg.Tenant = []string{url}, clusterID, tenant
+	return source.New(cfg)
+}
+
+func (r *runner) askUnpinned(ctx context.Context, url string) urlAnswer {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	a := urlAnswer{url: url}
+	client, err := r.dialOne(url, 0, 0)
+	if err != nil {
+		return a
+	}
+	defer client.Close()
+	if a.Standing, err = client.Standing(ctx); err == nil {
+		a.revision, _ = client.Revision(ctx)
+	}
+	return a
+}
+
+func (r *runner) askAllUnpinned(ctx context.Context) []urlAnswer {
+	answers := make([]urlAnswer, len(r.dialed.Endpoints))
+	var asking sync.WaitGroup
+	for i, url := range r.dialed.Endpoints {
+		asking.Go(func() {
+			defer r.m.node.Guard().Recover(r.id, "seeking the source's successor", nil)
+			answers[i] = r.askUnpinned(ctx, url)
+		})
+	}
+	asking.Wait()
+	return answers
+}
+
+// seekSuccessor looks for what has taken the place of the source, unless it has just done so.
+func (w *sourceWatch) seekSuccessor(ctx context.Context) {
+	if time.Now().Before(w.nextSearch) || !leaderStateOf(w.link()).Flotilla {
+		return
+	}
+	standing, err := w.source.Standing(ctx)
+	var found urlAnswer
+	switch {
+	case source.KindOf(err) == source.Replaced || standing.Retired:
+		answers := w.askAllUnpinned(ctx)
+		if slices.ContainsFunc(answers, w.followsThisKeyspace) && w.link().State == linkwire.Switched {
+			w.endLink(ctx)
+			return
+		}
+		found = soleSuccessor(answers, w.source.Tenant(), w.source.ClusterID())
+	case err == nil && leaderStateOf(w.link()).Restored != "" && w.link().Follows():
+		found = w.recoveredInPlace(ctx, standing)
+	default:
+		w.searchDelay = 0
+		return
+	}
+	if found.serves() && w.link().State == linkwire.Switched {
+		w.log.Warn("the source was restored, so its successor is fenced in its place", "url", found.url)
+		w.source.Accept(found.ClusterID, found.Tenant)
+		return
+	}
+	w.searchDelay = min(max(2*w.searchDelay, time.Second), recheckRestored)
+	delay := w.searchDelay
+	if found.serves() {
+		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found)) // after a success the runner is about to end with its group
+		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
+		delay = w.copyDelay
+	} else {
+		w.setProblem(copyingSuccessor, nil)
+	}
+	w.nextSearch = time.Now().Add(delay)
+}
+
+// soleSuccessor returns an answer of the keyspace that succeeds the source with these ids. It returns none if several clusters take
+// writes, because only an operator knows which one the clients use.
+func soleSuccessor(answers []urlAnswer, tenant, clusterID uint64) urlAnswer {
+	answers = slices.DeleteFunc(slices.Clone(answers), func(a urlAnswer) bool { return !a.serves() })
+	if len(answers) == 0 || slices.ContainsFunc(answers, func(a urlAnswer) bool {
+		return a.ClusterID != answers[0].ClusterID || a.ClusterID == clusterID || !sameTenant(a.Tenant, tenant, clusterID)
+	}) {
+		return urlAnswer{}
+	}
+	return answers[0]
+}
+
+// recoveredInPlace returns an answer of the source if a recovery has raised its revision. That keeps the cluster id. A source whose
+// disks were reverted has its old ids too, but nobody has chosen its state, and its revision has not jumped.
+func (r *runner) recoveredInPlace(ctx context.Context, s source.Standing) urlAnswer {
+	if !sameTenant(s.Tenant, r.source.Tenant(), s.ClusterID) {
+		return urlAnswer{}
+	}
+	member, revision, err := r.source.Pin(ctx)
+	if err != nil {
+		return urlAnswer{}
+	}
+	if compacted, err := member.CompactRevision(ctx); err != nil || compacted-r.revision() < minBump || !revisions.Bumped(r.revision(), compacted) {
+		return urlAnswer{}
+	}
+	return urlAnswer{s, member.String(), revision}
+}
+
+// copySuccessor replaces the keyspace by a snapshot of its source's successor. The old copy stays for a day.
+func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
+	r.copying.active.Store(true)
+	defer r.copying.active.Store(false)
+	defer r.copying.bytes.Store(0)
+	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.m.snapshots.Release(1)
+	client, err := r.dialOne(a.url, a.ClusterID, a.Tenant)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	snapshot, err := client.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+	imported, err := r.m.node.CopyAnew(ctx, r.id, progressReader{snapshot, r}, a.revision, func(l *linkwire.Link) {
+		next := leaderState{Flotilla: true, Coverage: leaderStateOf(*l).Coverage, Tenant: r.m.storableTenant(a.Tenant)}
+		l.ClusterID, l.Options = a.ClusterID, leaderStateCodec.Marshal(&next)
+	})
+	if err != nil {
+		return quotaProblem(fmt.Errorf("copy the source after its restore: %w", err))
+	}
+	r.log.Warn("the source was restored, and a new copy has replaced the keyspace; the old one stays for a day",
+		"old_revision", r.revision(), "new_group", imported.Group, "revision", imported.Revision)
+	return nil
+}
+
+func (r *runner) followsThisKeyspace(a urlAnswer) bool {
+	view := r.m.host.View()
+	return sameTenant(a.Source, view.TenantOf(r.id), ClusterID(view, r.id))
+}
+
+// endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to fence there.
+func (r *runner) endLink(ctx context.Context) {
+	r.log.Info("the link ends, because its source follows the keyspace")
+	_, _ = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: r.link().Attempt}) // the next search tries again
+}

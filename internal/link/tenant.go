@@ -1,0 +1,73 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/server/keyspaces"
+)
+
+// A link pins two ids of its source. etcd's cluster id stands for one history, and every answer must have it. The tenant id, which only
+// a keyspace has, stays the same when a restore begins another history. A keyspace that is deleted and created again has another.
+
+// ClusterID returns the cluster id that etcd's clients see for keyspace id.
+func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
+	return catalog.EtcdClusterID(view.Identity.ClusterID, id)
+}
+
+// IdentityOf returns what keyspace id tells the links that ask for its status. It needs the keyspace's quorum.
+func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (linkwire.Identity, error) {
+	l, _, err := n.ReadLink(ctx, id)
+	if err != nil {
+		return linkwire.Identity{}, err
+	}
+	view := n.Host().View()
+	g, _ := view.FindGroup(id)
+	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: g.Until == 0 && n.Retired(ctx, id)}
+	if l.Follows() {
+		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
+	} else {
+		i.Attempt, i.Final, i.AuthRevision = l.Attempt, l.Final, l.AuthRevision
+	}
+	return i, nil
+}
+
+// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or its successor. A keyspace that has
+// stored no tenant id passes on its cluster id instead.
+func sameTenant(got, tenant, clusterID uint64) bool {
+	return got != 0 && (got == tenant || got == clusterID)
+}
+
+// storableTenant returns tenant, or 0 while a node of version 0.4 may come to lead, which could not read a leaderState with it.
+func (m *Manager) storableTenant(tenant uint64) uint64 {
+	if m.host.View().Level() < level.Version05 {
+		return 0
+	}
+	return tenant
+}
+
+// learnTenant pins the tenant id of a source that is known to continue the copy. The link lacks it if either side was at version 0.4.
+func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
+	if s.Tenant == 0 {
+		return nil
+	}
+	r.source.Accept(s.ClusterID, s.Tenant)
+	if tenant := r.m.storableTenant(s.Tenant); tenant != leaderStateOf(r.link()).Tenant {
+		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = tenant })
+	}
+	return nil
+}
+
+// fenceTag returns the upper half of the ids of a tenant's attempts. So a fence names who has raised it, also after the link has ended.
+func fenceTag(tenant uint64) uint64 { return tenant >> 33 }
+
+// newAttemptID never returns 0, which stands for no attempt.
+func (r *runner) newAttemptID() uint64 {
+	return fenceTag(r.m.host.View().TenantOf(r.id))<<32 | uint64(rand.Uint32()) | 1
+}

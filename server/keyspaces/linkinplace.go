@@ -1,0 +1,59 @@
+package keyspaces
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// decideTimeout bounds the decision whether a keyspace that was set aside may expire, which may have to read all its keys.
+const decideTimeout = time.Minute
+
+// FollowInPlace gives the name, the access and the settings of keyspace g to an empty keyspace that waits for its first copy of the
+// source in l. It calls confirm just before the name moves, and expires afterwards. If that returns true, g is deleted after a day.
+// Otherwise, or if this node fails in between, g stays until an operator deletes it, and status says so.
+func (n *Node) FollowInPlace(ctx context.Context, g flotilla.GroupID, quota int64, l linkwire.Link,
+	confirm func(context.Context) error, expires func(context.Context) bool,
+) (flotilla.Imported, error) {
+	if err := n.host.Admin().RequireLevel(ctx, level.Numbered, "following a source"); err != nil {
+		return flotilla.Imported{}, err
+	}
+	name := n.nameOf(g)
+	l.State = linkwire.Copying
+	return n.createWith(ctx, name, n.Tenant(g).Share, withLink(emptyState(quota), l, 0), func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+		id, err := n.host.Admin().SucceedKeyspace(ctx, name, g, r, func(ctx context.Context, _ flotilla.GroupID) error { return confirm(ctx) })
+		if err != nil {
+			return flotilla.Imported{}, err
+		}
+		ctx, cancel := context.WithTimeout(n.ctx, swapTimeout)
+		defer cancel()
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
+		if ctx, cancel = context.WithTimeout(n.ctx, decideTimeout); expires(ctx) {
+			n.retire(ctx, g)
+		}
+		cancel()
+		return flotilla.Imported{Group: id}, nil
+	})
+}
+
+// ReadHead returns the head of keyspace g with every command that was committed before the call.
+func (n *Node) ReadHead(ctx context.Context, g flotilla.GroupID) (state.Head, error) {
+	barrier, err := n.host.Group(g).ProposeWait(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
+	if err != nil {
+		return state.Head{}, err
+	}
+	for a := range headService.Each(ctx, n.host, n.membersOf(g), g) {
+		if a.Err == nil && a.Reply.Index >= barrier.Index {
+			return state.ReadHead(a.Reply.Head)
+		}
+	}
+	return state.Head{}, &flotilla.Error{Code: flotilla.CodeConflict, Group: g, Detail: "the keyspace exists, and its leader does not say " +
+		"whether it is fenced: try again, or finish the upgrade of the nodes"}
+}

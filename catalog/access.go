@@ -18,12 +18,15 @@ type Access struct {
 	// Suspended keeps every client of the keyspace out, whatever its certificate.
 	Suspended bool `record:",optional"`
 
-	// Group 0 has only the fields below, and no other group has them.
+	// Group 0 has only the next two fields, and no other group has them.
 
 	// Revoked is sorted by kind and name.
 	Revoked []Revocation `max:"revocations" record:",optional"`
 	// Former are the names of deleted keyspaces whose certificates have not been revoked, the latest last.
 	Former []string `max:"former" binary:"name" record:",optional"`
+
+	// Issuers are the other clusters whose certificates for its name a keyspace accepts. Group 0 has none.
+	Issuers []Issuer `max:"authorities" record:",optional"`
 }
 
 // Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that were built with different
@@ -39,7 +42,7 @@ func (a Access) IsZero() bool { return a.Equal(Access{}) }
 // Equal reports whether a and b let the same callers in.
 func (a Access) Equal(b Access) bool {
 	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities) && a.Suspended == b.Suspended &&
-		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former)
+		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former) && equalLists(a.Issuers, b.Issuers)
 }
 
 // IsOpen reports whether group id is a keyspace that is marked as open.
@@ -57,7 +60,7 @@ type Trust struct {
 	Authorities []Authority `max:"authorities" binary:"authority"`
 }
 
-// Distrust removes the CAs with these fingerprints from a keyspace. Without a fingerprint it removes all.
+// Distrust removes the CAs with these fingerprints from a keyspace, also from its issuers. Without a fingerprint it removes all.
 type Distrust struct {
 	ID           wire.GroupID
 	Fingerprints [][32]byte `max:"authorities"`
@@ -86,13 +89,10 @@ func (c Trust) apply(s *pendingView, _ wire.Term) Result {
 
 func (c Distrust) apply(s *pendingView, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) {
-		var kept []Authority
-		for _, ca := range a.Authorities {
-			if len(c.Fingerprints) > 0 && !slices.Contains(c.Fingerprints, ca.Fingerprint()) {
-				kept = append(kept, ca)
-			}
+		named := func(ca Authority) bool {
+			return len(c.Fingerprints) == 0 || slices.Contains(c.Fingerprints, ca.Fingerprint())
 		}
-		a.Authorities = kept
+		a.Authorities, a.Issuers = without(a.Authorities, named), without(a.Issuers, func(i Issuer) bool { return named(i.CA) })
 	})
 }
 
@@ -125,6 +125,9 @@ func (s *pendingView) changeAccess(id wire.GroupID, edit func(*Access)) Result {
 func (a Access) bytes() (n int) {
 	for _, ca := range a.Authorities {
 		n += len(ca)
+	}
+	for _, issuer := range a.Issuers {
+		n += len(issuer.Cluster) + len(issuer.CA)
 	}
 	return n
 }

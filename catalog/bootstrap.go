@@ -49,7 +49,7 @@ func (s *View) validate() error {
 // validateShared is validate for what all nodes share.
 func (s *View) validateShared() error {
 	return errors.Join(validSettings(s.Settings), validTopology(&s.Topology), validGroups(s.Groups), validRouting(s), validTokens(s.Tokens), validImports(s), validNames(s),
-		validAccess(s), validZonesAndSettings(s), validSwaps(s), validBackup(s), validMissing(s), validTenants(s))
+		validAccess(s), validZonesAndSettings(s), validSwaps(s), validBackup(s), validMissing(s), validTenants(s), validStandby(s))
 }
 
 // view is the state right after bootstrap. It shares nothing with b.

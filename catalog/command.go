@@ -62,6 +62,8 @@ const (
 	kindShutOut    = 38
 	kindSetMissing = 45
 	kindSetTenant  = 46
+	kindSetStandby = 48
+	kindSetIssuers = 49
 )
 
 // readers has the function that decodes each kind.
@@ -78,7 +80,8 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
 	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover], kindShutOut: read[ShutOut], kindSetMissing: read[SetMissing],
-	kindSetTenant: read[SetTenant],
+	kindSetTenant:  read[SetTenant],
+	kindSetStandby: read[SetStandby], kindSetIssuers: read[SetIssuers],
 }
 
 // Change is one metadata command, a type of this package.

@@ -37,6 +37,7 @@
 //	keyspace.go            names; import.go: imports; swap.go: replacing a keyspace by its successor
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
+//	standby.go             the cluster that this one follows, and whose certificates a keyspace accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
 //	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
 //

@@ -52,6 +52,8 @@ type Group struct {
 	Missing []Missing `max:"missing" record:",optional"`
 	// Tenant identifies a keyspace across restores, from level 5 on. See Group.TenantID.
 	Tenant uint64 `record:",optional"`
+	// Standby is set only in group 0.
+	Standby Standby `record:",optional"`
 }
 
 // Since is a join index or a removal index: Node became a member (or, in Group.Left, was removed) not after Index.

@@ -54,6 +54,9 @@ const (
 	// maxMissing bounds Group.Missing, and maxHint the Value of each, so that they take less than 3 MiB.
 	maxMissing = 4096
 	maxHint    = maxText
+	// maxURLs and maxPatterns bound the lists of a Standby.
+	maxURLs     = 16
+	maxPatterns = 64
 	// MaxLeaderZones bounds Wishes.LeaderZones.
 	MaxLeaderZones = 4
 	// MaxRecipients bounds Backup.Recipients, and maxRecipient each of them. A key that resists quantum computers has 2,000 characters.
@@ -89,6 +92,6 @@ var codec = record.Codec{Limits: record.Limits{
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxAssignments, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
 	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames,
-	"missing": maxMissing, "hint": maxHint,
+	"missing": maxMissing, "hint": maxHint, "urls": maxURLs, "patterns": maxPatterns,
 	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

@@ -79,7 +79,8 @@ func (g *Group) equal(o *Group) bool {
 		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
 		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left) &&
 		g.Access.Equal(o.Access) && g.Wishes.Equal(o.Wishes) && g.Until == o.Until && g.Backup.Equal(o.Backup) &&
-		g.FormerName == o.FormerName && g.Recovery.equal(&o.Recovery) && equalLists(g.Missing, o.Missing) && g.Tenant == o.Tenant
+		g.FormerName == o.FormerName && g.Recovery.equal(&o.Recovery) && equalLists(g.Missing, o.Missing) && g.Tenant == o.Tenant &&
+		g.Standby.Equal(o.Standby)
 }
 
 // equalMembers compares memberships that are not joint.

@@ -31,6 +31,8 @@ type Revocation struct {
 	Node wire.NodeID
 	// Note is free text that says whose certificate it is. It may be empty.
 	Note string `max:"note"`
+	// Origin is 0 unless a standby has copied the revocation. It is then the View.Life of the cluster that has made it.
+	Origin uint64 `record:",optional"`
 }
 
 // String returns KIND:NAME.
@@ -122,6 +124,9 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 		old := &a.Revoked[i]
 		if old.Until = max(old.Until, r.Until); r.Kind == RevokedKeyspace {
 			old.At = max(old.At, r.At)
+		}
+		if old.Origin != 0 { // what an operator has revoked here stays this cluster's own
+			old.Origin = r.Origin
 		}
 	case len(a.Revoked) >= MaxRevocations:
 		return Result{RefusedInvalid, MaxRevocations}

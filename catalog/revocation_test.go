@@ -54,7 +54,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 	v := *c.View()
 	var a Access
 	for i := range MaxRevocations {
-		a.Revoked = append(a.Revoked, Revocation{RevokedForeign, fmt.Sprintf("%064x", i), 1 << 33, 1 << 33, 0, strings.Repeat("x", MaxRevocationNote)})
+		a.Revoked = append(a.Revoked, Revocation{RevokedForeign, fmt.Sprintf("%064x", i), 1 << 33, 1 << 33, 0, strings.Repeat("x", MaxRevocationNote), 1 << 63})
 	}
 	for i := range maxFormerNames {
 		a.Former = append(a.Former, fmt.Sprintf("%063d", i))
@@ -74,7 +74,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 
 func TestStoredRevocations(t *testing.T) {
 	for stored, want := range map[string]Change{
-		"\x93\x01\x1c\x96\xa6serial\xa21f\x01\x02\x03\xa1n": Revoke{Revocation{RevokedSerial, "1f", 1, 2, 3, "n"}},
+		"\x93\x01\x1c\x96\xa6serial\xa21f\x01\x02\x03\xa1n": Revoke{Revocation{RevokedSerial, "1f", 1, 2, 3, "n", 0}},
 		"\x94\x01\x1d\xa8keyspace\xa1a":                     Unrevoke{RevokedKeyspace, "a"},
 		"\x94\x01\x1e\x03\xc3":                              SetSuspended{3, true},
 	} {

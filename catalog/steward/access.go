@@ -68,7 +68,7 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 		return badRequest("%d authorities: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		if len(g.Access.Authorities) == 0 {
+		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
 			return nil, nil
 		}
 		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)

@@ -23,6 +23,7 @@
 //	admin.go               Admin; nodes, placement and join tokens
 //	create.go, delete.go   groups; import.go, found.go: groups from an existing state
 //	missing.go             what a restore has not brought back
+//	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
 //	access.go, revoke.go   trust and revocations; binding.go: keeping clients with their keyspace when those change
 //	settings.go            settings; dryrun.go: the checks of a change alone

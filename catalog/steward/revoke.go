@@ -40,7 +40,7 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 		return err
 	}
 	now := time.Now()
-	if r.At = uint64(now.Unix()); r.Until == 0 {
+	if r.At, r.Origin = uint64(now.Unix()), 0; r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
 			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
 		}
@@ -107,9 +107,13 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 		return nil, err
 	}
 	now := uint64(time.Now().Unix())
-	return slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool {
+	list := slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool {
 		return r.Until < now || certauth.IsRecord(r)
-	}), nil
+	})
+	for i := range list {
+		list[i].Origin = 0 // a client of version 0.4 could not read the list otherwise
+	}
+	return list, nil
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do

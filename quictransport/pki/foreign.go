@@ -56,6 +56,15 @@ func CheckAuthority(c *x509.Certificate) error {
 	return fmt.Errorf("the certificate of %q is no authority's: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
+// VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster. Unlike package x509, it accepts the key usage
+// of a restricted certificate. The caller must check the name and enforce the rights that RightsOf returns.
+func VerifyClient(chain []*x509.Certificate, ca *x509.Certificate) error {
+	other := Credentials{pool: x509.NewCertPool()}
+	other.pool.AddCert(ca)
+	_, err := other.verifyChain(chain, x509.ExtKeyUsageClientAuth)
+	return err
+}
+
 // ServerCertificate is a server's certificate of any CA, with its key. It is safe for concurrent use.
 type ServerCertificate struct {
 	certFile, keyFile string

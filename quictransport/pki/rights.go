@@ -26,6 +26,9 @@ const (
 	// ScopeProxy is one keyspace, for a holder that passes on the calls of others, such as etcd grpc-proxy. While the keyspace has
 	// Auth on, a call has only the rights of its login. MayRead and MayWrite know of no login, so they report false.
 	ScopeProxy Scope = 4
+	// ScopeStandby is what the standby of a cluster needs, all over etcd's API: it reads every keyspace and what the catalog has of it,
+	// raises and lifts alarms, and renews leases. It is always ReadOnly otherwise. MayRead reports false, as for any other port.
+	ScopeStandby Scope = 5
 )
 
 // Rights say what the holder of a certificate may do. The zero value allows nothing.
@@ -41,6 +44,9 @@ type Rights struct {
 // AllRights are those of nodes, and of certificates from IssueClient.
 func AllRights() Rights { return Rights{Scope: ScopeCluster} }
 
+// StandbyRights are those of the certificate with which another cluster follows this one.
+func StandbyRights() Rights { return Rights{Scope: ScopeStandby, ReadOnly: true} }
+
 // All reports whether r allows everything.
 func (r Rights) All() bool { return r == AllRights() }
 
@@ -52,7 +58,7 @@ func (r Rights) MayRead(keyspace string) bool {
 // MayWrite reports whether r allows changing the keyspace of this name.
 func (r Rights) MayWrite(keyspace string) bool { return r.MayRead(keyspace) && !r.ReadOnly }
 
-// String returns "all", "read-only", "metrics", "keyspace NAME", "keyspace NAME, read-only" or "none". For a proxy, ", proxy" follows.
+// String returns "all", "read-only", "metrics", "standby", "keyspace NAME", "keyspace NAME, read-only" or "none". For a proxy, ", proxy" follows.
 func (r Rights) String() string {
 	switch {
 	case r.Validate() != nil:
@@ -62,6 +68,8 @@ func (r Rights) String() string {
 		return r.String() + ", proxy"
 	case r.Scope == ScopeMetrics:
 		return "metrics"
+	case r.Scope == ScopeStandby:
+		return "standby"
 	case r.Scope == ScopeKeyspace && r.ReadOnly:
 		return "keyspace " + r.Keyspace + ", read-only"
 	case r.Scope == ScopeKeyspace:
@@ -80,7 +88,7 @@ func (r Rights) Refusal(action string) string {
 // Validate returns an error if no certificate can have r.
 func (r Rights) Validate() error {
 	switch r {
-	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}:
+	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}, StandbyRights():
 		return nil
 	}
 	if r.Scope != ScopeKeyspace && r.Scope != ScopeProxy {
@@ -100,6 +108,9 @@ func (r Rights) uri(name Name) *url.URL {
 		u.Path += "/keyspace/" + r.Keyspace
 	case ScopeMetrics:
 		u.Path += "/metrics"
+	case ScopeStandby:
+		u.Path += "/standby"
+		return u
 	}
 	if r.ReadOnly {
 		u.Path += "/read-only"
@@ -137,6 +148,8 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 		r.Keyspace, r.ReadOnly = strings.CutSuffix(rest, "/read-only")
 	} else if role == "metrics" {
 		r = Rights{Scope: ScopeMetrics}
+	} else if role == "standby" {
+		r = StandbyRights()
 	}
 	if err := errors.Join(name.Validate(), r.Validate()); err != nil {
 		return Name{}, Rights{}, fmt.Errorf("parse name %q: %w", u, err)

@@ -105,5 +105,11 @@ func intersectAccess(a, b catalog.Access) catalog.Access {
 			both.Authorities = append(both.Authorities, ca)
 		}
 	}
+	both.Issuers = nil
+	for _, issuer := range a.Issuers {
+		if slices.Contains(b.Issuers, issuer) {
+			both.Issuers = append(both.Issuers, issuer)
+		}
+	}
 	return both
 }

@@ -112,6 +112,9 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			if saved.Backup.Life, saved.Backup.Series = g.Backup.Life, g.Backup.Series; !saved.Backup.Equal(g.Backup) {
 				name("a change of the backup's settings")
 			}
+			if saved.Standby.Life = g.Standby.Life; !saved.Standby.Equal(g.Standby) {
+				name("a change of the standby declaration")
+			}
 		case g.Name == "" || g.Until != 0:
 		case exists:
 			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
@@ -146,6 +149,15 @@ func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (cha
 	for _, ca := range live.Authorities {
 		add(!slices.Contains(later.Authorities, ca), fmt.Sprintf("the end of the trust in the CA %.8x by", ca.Fingerprint()),
 			func(ctx context.Context) error { return b.cluster.DistrustAuthorities(ctx, name, ca.Fingerprint()) })
+	}
+	for _, issuer := range live.Issuers {
+		add(!slices.Contains(later.Issuers, issuer), fmt.Sprintf("the end of the trust in cluster %s by", issuer.Cluster),
+			func(ctx context.Context) error {
+				return b.cluster.DistrustAuthorities(ctx, name, issuer.CA.Fingerprint())
+			})
+	}
+	for _, issuer := range later.Issuers {
+		add(!slices.Contains(live.Issuers, issuer), fmt.Sprintf("the trust in cluster %s by", issuer.Cluster), nil)
 	}
 	for _, ca := range later.Authorities {
 		add(!slices.Contains(live.Authorities, ca), fmt.Sprintf("the trust in the CA %.8x by", ca.Fingerprint()), nil)

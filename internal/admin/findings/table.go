@@ -103,6 +103,9 @@ var (
 	SourceStillFenced = warning("source_still_fenced", "An aborted switch may have left its source read-only.", "FlotillaSourceStillFenced")
 	SourceDisarmed    = warning("source_disarmed",
 		"The fence of a source was lifted after the switch, so both sides take writes.", "FlotillaSourceDisarmed")
-	SourceUnfenced = warning("source_unfenced", "A standby was promoted, and its lost source has not been fenced.")
-	SourceWritten  = warning("source_written", "After a switch, the source has changes that the keyspace lacks.")
+	SourceUnfenced    = warning("source_unfenced", "A standby was promoted, and its lost source has not been fenced.")
+	StandbyIncomplete = warning("standby_incomplete", "The cluster is declared a standby, and lacks keyspaces or access rules of its source.", "FlotillaStandbyUnmet")
+	StandbyConflict   = warning("standby_conflict", "A keyspace of the standby's source cannot be copied, because both sites or neither take its writes.")
+	StandbyOrphan     = warning("standby_orphan", "The standby keeps the copy of a keyspace that its source no longer has.")
+	SourceWritten     = warning("source_written", "After a switch, the source has changes that the keyspace lacks.")
 )

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
@@ -47,6 +48,9 @@ type Description struct {
 	More      bool
 	// FreeGroups is set if a keyspace is missing, and FreeTrustBytes if a CA is.
 	FreeGroups, FreeTrustBytes uint64
+	// Standby is the cluster's declaration. StandbyMissing says that a restore has dropped one.
+	Standby        catalog.Standby `record:",optional"`
+	StandbyMissing bool            `record:",optional"`
 }
 
 // Trial is the result of trying a value that differs from the present one. Trials are listed in an order in which they succeed.
@@ -72,4 +76,5 @@ type DescribedKeyspace struct {
 	NameRefusal, TrustRefusal string `cut:"text"`
 	// Warnings say whose rights change as a side effect.
 	Warnings []string
+	Issuers  []catalog.Issuer `record:",optional"`
 }

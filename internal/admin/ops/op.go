@@ -15,6 +15,7 @@
 //	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them
 //	missing.go  those with which a restore records what it has not brought back
 //	link.go     those with which a keyspace follows a source and takes over from it
+//	standby.go  those that make a cluster the standby of another, and what it reads of that one
 package ops
 
 import (

@@ -129,7 +129,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 	} else if err != nil {
 		return err
 	}
-	if a.terms = terms; terms.Access.Open || len(terms.Access.Authorities) > 0 {
+	if a.terms = terms; terms.Access.Open || len(terms.Access.Authorities)+len(terms.Access.Issuers) > 0 {
 		a.denied = q.ConfirmAccess(terms)
 	}
 	return a.revoke(ctx)

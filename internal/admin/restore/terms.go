@@ -136,6 +136,13 @@ func (a *applier) items() (items []item) {
 			for _, der := range saved.Access.Authorities {
 				items = append(items, a.trustItem(der))
 			}
+			if q := (ops.IssuersRequest{Keyspace: a.name, Issuers: saved.Access.Issuers}); len(q.Issuers) > 0 {
+				what := "trust in its certificates of cluster " + q.Issuers[0].Cluster
+				items = append(items, item{property: p.Name, what: what, widens: true, request: func(ctx context.Context) error {
+					_, err := ops.SetIssuers.Call(ctx, a.cluster, q)
+					return err
+				}})
+			}
 		case property.Open:
 			items = append(items, item{property: p.Name, what: "access without a certificate", widens: true, request: func(ctx context.Context) error {
 				return a.cluster.SetKeyspaceOpen(ctx, a.name, true)

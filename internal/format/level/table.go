@@ -66,9 +66,9 @@ var table = [Top + 1]additions{
 		formats:     map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1, "keyspace state": 3},
 	},
 	Version05: {
-		release: "0.5", summary: "keyspaces that are recovered in place",
-		commands:    []string{"ShutOut", "SetMissing", "SetTenant"},
-		fields:      []string{"Group.Missing", "Group.Tenant"},
+		release: "0.5", summary: "keyspaces that are recovered in place, a cluster that is the standby of another",
+		commands:    []string{"ShutOut", "SetMissing", "SetTenant", "SetStandby", "SetIssuers"},
+		fields:      []string{"Group.Missing", "Group.Tenant", "Group.Standby", "Access.Issuers", "Revocation.Origin"},
 		keyspaceOps: map[byte]string{29: "Recover"},
 		formats:     map[string]uint64{"catalog": 7},
 	},

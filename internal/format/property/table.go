@@ -12,6 +12,7 @@ const (
 	Open        = "open access"
 	TenantID    = "tenant id"
 	Backup      = "backup"
+	Standby     = "standby declaration"
 	Zones       = "zones of nodes"
 	Tokens      = "join tokens"
 	Revocations = "revocations"
@@ -84,7 +85,7 @@ var Tenant = Table{
 	setting("read-replicas", "0", "Group.Wishes.ReadReplicas"),
 	setting("leader-zones", "default", "Group.Wishes.LeaderZones"),
 	{
-		Name: Trust, Fields: []string{"Group.Access.Authorities"}, Rules: withTheName,
+		Name: Trust, Fields: []string{"Group.Access.Authorities", "Group.Access.Issuers"}, Rules: withTheName,
 		Back: "flotilla keyspace trust NAME FILE", Dismiss: "flotilla keyspace distrust NAME all",
 		Remark: "A free name gets them [only if you confirm](backup.md#trust-and-settings)",
 	},
@@ -116,6 +117,11 @@ var Cluster = Table{
 			"Group.Backup.KeepSeconds", "Group.Backup.EverySeconds",
 		},
 		Remark: "The restore may be a drill, whose nodes must not write to the real cluster's bucket",
+	},
+	{
+		Name: Standby, Rules: notInANewCluster, Back: "flotilla apply with `standby: VALUE`", Dismiss: "flotilla apply with `standby: none`",
+		Fields: []string{"Group.Standby.Of", "Group.Standby.Credentials", "Group.Standby.Keyspaces", "Group.Standby.Except", "Group.Standby.Life"},
+		Remark: "The restore may be a drill, whose new links could fence the real source",
 	},
 	{Name: "history of the backup", Fields: []string{"Group.Backup.Series", "Group.Backup.Life"}, Rules: Rules{Own, Own, Live, Live, Live, Dropped}, Bookkeeping: true},
 	{

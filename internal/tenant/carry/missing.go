@@ -30,10 +30,32 @@ func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Miss
 
 // hint returns the value with which an operator brings back a property of the cluster v.
 func hint(p *property.Property, v *catalog.View) string {
-	if p.Name != property.Backup {
-		return ""
+	switch p.Name {
+	case property.Backup:
+		return backupHint(v.Backup())
+	case property.Standby:
+		return standbyHint(v.Standby())
 	}
-	b := v.Backup()
+	return ""
+}
+
+// standbyHint returns a declaration as one line of YAML.
+func standbyHint(s catalog.Standby) string {
+	list := func(items []string) string { return `["` + strings.Join(items, `", "`) + `"]` }
+	text := "{of: " + list(s.Of)
+	if s.Credentials != "" {
+		text += fmt.Sprintf(", credentials: %q", s.Credentials)
+	}
+	if len(s.Keyspaces) > 0 {
+		text += ", keyspaces: " + list(s.Keyspaces)
+	}
+	if len(s.Except) > 0 {
+		text += ", except: " + list(s.Except)
+	}
+	return text + "}"
+}
+
+func backupHint(b catalog.Backup) string {
 	keys := strings.Join(b.Recipients, ",")
 	if len(keys) > maxKeyBytes { // without the flag, the advice would lead to a backup that is not encrypted
 		keys = "KEYS"

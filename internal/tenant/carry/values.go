@@ -24,6 +24,9 @@ func TenantValues(g catalog.Group, h state.Head) map[string]string {
 		for _, ca := range g.Access.Authorities {
 			fingerprints = append(fingerprints, fmt.Sprintf("%.8x", ca.Fingerprint()))
 		}
+		for _, issuer := range g.Access.Issuers {
+			fingerprints = append(fingerprints, fmt.Sprintf("%s:%.8x", issuer.Cluster, issuer.CA.Fingerprint()))
+		}
 		return strings.Join(fingerprints, " ")
 	})
 }

@@ -54,6 +54,9 @@ func (x *restorer) confirmAccess(terms backup.Terms) error {
 	for _, der := range terms.Access.Authorities {
 		who = append(who, fmt.Sprintf("the clients of the authority %.8x", der.Fingerprint()))
 	}
+	for _, issuer := range terms.Access.Issuers {
+		who = append(who, "the holders of its certificates from cluster "+issuer.Cluster)
+	}
 	if terms.Access.Open {
 		who = append(who, "callers without a certificate")
 	}

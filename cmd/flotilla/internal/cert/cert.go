@@ -47,7 +47,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
-					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy` (default: all that the next two flags leave)"),
+					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy|standby` (default: all that the next two flags leave)"),
 					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
 					cluster, validity, out, force, shell.YesFlag(), shell.OutputFlag(),
 				},

@@ -47,17 +47,21 @@ func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*oldCertificat
 func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 	role, rights := "", was
 	if s.Given("role") {
-		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy")
+		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy", "standby")
 	}
 	restricts := s.Given("keyspace") || s.On("read-only")
 	switch {
-	case (role == "all" || role == "metrics") && restricts:
+	case (role == "all" || role == "metrics" || role == "standby") && restricts:
 		s.Invalid(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
 	case role == "all":
 		return pki.AllRights()
 	case role == "metrics":
 		return pki.Rights{Scope: pki.ScopeMetrics}
-	case was.Scope == pki.ScopeMetrics && role != "":
+	case role == "standby":
+		return pki.StandbyRights()
+	case was.Scope == pki.ScopeStandby && role == "" && (s.Given("keyspace") || s.Given("read-only")):
+		s.Refuse("the certificate in --out has the role standby: to change that, name another with --role")
+	case (was.Scope == pki.ScopeMetrics || was.Scope == pki.ScopeStandby) && role != "":
 		rights = pki.AllRights()
 	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
 		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")

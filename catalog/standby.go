@@ -1,0 +1,157 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// Standby declares the cluster the standby of another one, its source (ADR 0048). The zero value declares nothing. The catalog only
+// keeps it: package internal/link/standby checks and follows it. It holds no secret.
+type Standby struct {
+	// Of has the URLs of the source's etcd ports.
+	Of []string `max:"urls" binary:"text"`
+	// Credentials is a directory that every node has, or empty.
+	Credentials string `max:"text"`
+	// Keyspaces and Except are patterns of names, in which * stands for any characters and ? for one. No Keyspaces stands for all.
+	Keyspaces []string `max:"patterns" binary:"name"`
+	Except    []string `max:"patterns" binary:"name"`
+	// Life is the View.Life of the source that was last accepted. A source with another one was rebuilt or restored.
+	Life uint64
+}
+
+// IsZero reports whether s declares nothing.
+func (s Standby) IsZero() bool { return s.Equal(Standby{}) }
+
+// Equal reports whether s and o are alike.
+func (s Standby) Equal(o Standby) bool {
+	return equalLists(s.Of, o.Of) && s.Credentials == o.Credentials && equalLists(s.Keyspaces, o.Keyspaces) && equalLists(s.Except, o.Except) && s.Life == o.Life
+}
+
+// Covers reports whether the source's keyspace of this name is to be followed.
+func (s Standby) Covers(name string) bool {
+	matches := func(pattern string) bool {
+		matched, _ := path.Match(pattern, name) // Check allows no malformed pattern
+		return matched
+	}
+	return len(s.Of) > 0 && (len(s.Keyspaces) == 0 || slices.ContainsFunc(s.Keyspaces, matches)) && !slices.ContainsFunc(s.Except, matches)
+}
+
+// Check returns why s cannot be stored, or nil.
+func (s Standby) Check() error {
+	switch {
+	case s.IsZero():
+		return nil
+	case len(s.Of) == 0 || len(s.Of) > maxURLs:
+		return fmt.Errorf("name 1 to %d etcd ports of the source", maxURLs)
+	case len(s.Keyspaces) > maxPatterns || len(s.Except) > maxPatterns:
+		return fmt.Errorf("a list has %d patterns at most", maxPatterns)
+	case len(s.Credentials) > maxText || slices.ContainsFunc(s.Of, func(url string) bool { return url == "" || len(url) > maxText }):
+		return fmt.Errorf("a URL or a path has 1 to %d bytes", maxText)
+	}
+	for _, pattern := range slices.Concat(s.Keyspaces, s.Except) {
+		if CheckKeyspaceName(strings.NewReplacer("*", "x", "?", "x").Replace(pattern)) != nil {
+			return fmt.Errorf("the pattern %+.64q can match no keyspace: use a name, with * for any characters and ? for one", pattern)
+		}
+	}
+	return nil
+}
+
+// Standby returns the cluster's declaration.
+func (s *View) Standby() Standby {
+	if i, found := s.searchGroup(wire.MetadataGroup); found {
+		return s.Groups[i].Standby
+	}
+	return Standby{}
+}
+
+// Life identifies the history of this catalog, and is never 0. It changes whenever the catalog may have lost changes. A restored cluster
+// has another id, and a recovery of group 0 leaves its epoch. A cluster that is bootstrapped again with the same flags has the same id,
+// but its nodes have other generations. So the life also changes if the first node gets a new disk, which errs on the safe side.
+func (s *View) Life() uint64 {
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	id := s.Identity.ClusterID
+	b := binary.BigEndian.AppendUint64(id[:], uint64(meta.Recovery.Epoch))
+	if i := slices.IndexFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 }); i >= 0 {
+		b = binary.BigEndian.AppendUint64(b, uint64(s.Topology.Nodes[i].Generation))
+	}
+	return hashedID(b)
+}
+
+// PausesLink reports whether a suspension stops the link of keyspace id. It does not if the declaration covers the keyspace. That
+// copies the source's suspension, and a suspended tenant must stay protected and take part in a failover.
+func (s *View) PausesLink(id wire.GroupID) bool {
+	return s.IsSuspended(id) && !s.Standby().Covers(s.NameOf(id))
+}
+
+// SetStandby replaces View.Standby. If that is no longer Was, the outcome is RefusedVersion.
+type SetStandby struct{ Was, Standby Standby }
+
+// Append implements Change.
+func (c SetStandby) Append(dst []byte) []byte { return appendChange(dst, kindSetStandby, &c) }
+
+func (c SetStandby) apply(s *pendingView, _ wire.Term) Result {
+	g, found := s.FindGroup(wire.MetadataGroup)
+	switch {
+	case !found || s.Level() < level.Version05 || c.Standby.Check() != nil:
+		return Result{RefusedInvalid, 0}
+	case g.Standby.Equal(c.Standby):
+		return Result{Unchanged, s.Topology.Version}
+	case !g.Standby.Equal(c.Was):
+		return Result{RefusedVersion, s.Topology.Version}
+	}
+	g.Standby = c.Standby
+	s.putGroup(g)
+	return Result{Done, s.Topology.Version}
+}
+
+// Issuer is a CA of another flotilla cluster. A keyspace that has it accepts the certificates which that cluster has issued for the
+// keyspace's name, with the role that each names. It accepts no other certificate of the CA, so none of an administrator or a node.
+type Issuer struct {
+	// Cluster is the name in those certificates. One CA may sign for several clusters.
+	Cluster string    `max:"text"`
+	CA      Authority `max:"authority"`
+}
+
+// Issuers returns those of the keyspace with this name. The slice is part of the view and must not be changed.
+func (s *View) Issuers(keyspace string) []Issuer {
+	id, _ := s.Keyspace(keyspace) // group 0 has none
+	return slices.Clip(s.accessOf(id).Issuers)
+}
+
+// SetIssuers replaces Access.Issuers of a keyspace. It has the limits of Trust.
+type SetIssuers struct {
+	ID      wire.GroupID
+	Issuers []Issuer `max:"authorities"`
+}
+
+// Append implements Change.
+func (c SetIssuers) Append(dst []byte) []byte { return appendChange(dst, kindSetIssuers, &c) }
+
+func (c SetIssuers) apply(s *pendingView, _ wire.Term) Result {
+	if s.Level() < level.Version05 {
+		return Result{RefusedInvalid, 0}
+	}
+	return s.changeAccess(c.ID, func(a *Access) { a.Issuers = c.Issuers })
+}
+
+func validStandby(s *View) error {
+	for i := range s.Groups {
+		switch g := &s.Groups[i]; {
+		case g.Standby.IsZero() && len(g.Access.Issuers) == 0:
+		case s.Level() < level.Version05:
+			return fmt.Errorf("group %d has a standby or issuers in a cluster below level 5", g.ID)
+		case g.ID == wire.MetadataGroup && len(g.Access.Issuers) > 0:
+			return errors.New("group 0 has issuers")
+		case g.ID != wire.MetadataGroup && !g.Standby.IsZero():
+			return fmt.Errorf("group %d has a standby, which only group 0 has", g.ID)
+		}
+	}
+	return nil
+}

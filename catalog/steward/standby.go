@@ -1,0 +1,48 @@
+package steward
+
+import (
+	"context"
+	"crypto/x509"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/quictransport/pki"
+)
+
+// The methods of this file serve a cluster that is the standby of another. They are exported for flotilla's own packages, and need
+// upgrade level 5.
+
+// ChangeStandby replaces the cluster's declaration by what edit makes of it. edit may be called several times.
+func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) catalog.Standby) error {
+	if err := a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
+		next := edit(v.Standby())
+		if err := next.Check(); err != nil {
+			return nil, badRequest("standby: %v", err)
+		} else if next.Equal(v.Standby()) {
+			return nil, nil
+		}
+		return catalog.SetStandby{Was: v.Standby(), Standby: next}, nil
+	}); err != nil {
+		return err
+	}
+	return a.SettleMissing(ctx, "", property.Standby)
+}
+
+// SetIssuers says which other clusters' certificates for its name a keyspace accepts.
+func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.Issuer) error {
+	for _, issuer := range issuers {
+		if _, err := x509.ParseCertificate([]byte(issuer.CA)); err != nil || pki.ValidateCluster(issuer.Cluster) != nil {
+			return badRequest("the issuer %.64q is not the name of a cluster with the certificate of a CA", issuer.Cluster)
+		}
+	}
+	if len(issuers) > catalog.MaxAuthorities {
+		return badRequest("%d authorities of other clusters: a keyspace has %d at most", len(issuers), catalog.MaxAuthorities)
+	}
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+		return catalog.SetIssuers{ID: g.ID, Issuers: issuers}, nil
+	}, property.Trust)
+}
+
+// Mirror copies revocations and bindings of another cluster. The call is safe to repeat.
+func (a *Admin) Mirror(ctx context.Context, m certauth.Mirror) error { return a.bind(ctx, m.Changes) }

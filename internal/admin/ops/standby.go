@@ -1,0 +1,130 @@
+package ops
+
+import (
+	"context"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/record"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+)
+
+// The commands about the declaration that makes a cluster the standby of another (ADR 0048).
+var (
+	// ShowStandby compares the cluster with its declared source.
+	ShowStandby = NewCommand[StandbyRequest, StandbyPlan](Op{
+		Name: "standby show", Action: "compare the standby with its source", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+		Traits: LongTimeout,
+	})
+	// PlanStandby does so for a declaration that is not stored. It has a node show credentials to any address, so it needs all rights.
+	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
+		Name: "standby declare --dry-run", Action: "check the standby", Level: level.Version05, Rights: Admins, Retry: Read, Audit: Quiet,
+		Traits: LongTimeout,
+	})
+	// SetStandby stores a declaration. The zero value takes it away.
+	SetStandby = NewCommand[catalog.Standby, None](Op{
+		Name: "standby declare", Action: "declare the standby", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+	// SetIssuers gives a restored keyspace its catalog.Access.Issuers back.
+	SetIssuers = NewCommand[IssuersRequest, None](Op{
+		Name: "keyspace issuers", Action: "trust other clusters in keyspace", Level: level.Version05, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+)
+
+// Standbys carries out the first three of those at a node. Package internal/link/standby implements it. The methods block, and are
+// called concurrently.
+type Standbys interface {
+	Show(context.Context, StandbyRequest) (StandbyPlan, error)
+	Plan(context.Context, catalog.Standby) (StandbyPlan, error)
+	Declare(context.Context, catalog.Standby) (None, error)
+}
+
+// StandbyRequest has the source read at this moment, unless Cached is set. The reply then is what the leader of group 0 has found when
+// it last could, and has only the declaration if it never could. That needs no source, and no wait for one that is lost.
+type StandbyRequest struct{ Cached bool }
+
+// IssuersRequest has the arguments of steward.Admin.SetIssuers.
+type IssuersRequest struct {
+	Keyspace string           `max:"text"`
+	Issuers  []catalog.Issuer `max:"replicas"`
+}
+
+// StandbyPlan says how far a cluster is from a declaration.
+type StandbyPlan struct {
+	// Declared is the declaration as it would be stored, with the present Life of the source. It is zero if there is none.
+	Declared catalog.Standby
+	// Failure says why the source cannot be read. All below is empty then.
+	Failure string
+	// These name the keyspaces that the declaration covers. Those in Copy have no complete copy here yet. Those in Update have one,
+	// whose quota, settings or access differ. Current has the other copies, and Primary the keyspaces that take their writes here.
+	Copy, Update, Current, Primary []string
+	// Orphans are copies of keyspaces that the source says it has deleted. Conflicts will get no copy unless an operator acts.
+	Orphans, Conflicts []string
+	// Problems say what keeps the declaration from becoming true. Warnings say what clients would notice after a failover.
+	Problems, Warnings []string
+}
+
+// SiteMethod is the gRPC method of the etcd port with which a standby reads a Site. The request is the Digest that it knows, if any.
+const SiteMethod = "/flotilla.Site/Describe"
+
+// Site is all that a standby needs to know of a cluster, from one state of its catalog.
+type Site struct {
+	// Digest changes with all that follows, except for the sizes of keyspaces. If the caller knows it already, nothing else is set.
+	Digest  []byte
+	Cluster wire.ClusterID
+	// Life is catalog.View.Life.
+	Life uint64
+	// Description has the settings and all keyspaces, sorted by name. Tenants has more about each of those, in the same order.
+	Description Description
+	Tenants     []Tenant
+	// Issuers are the cluster's own CAs.
+	Issuers     []catalog.Issuer
+	Revocations []catalog.Revocation
+	Bindings    []certauth.Bound
+	// Former are the names of deleted keyspaces.
+	Former []string
+	// Nodes and Zones are those that take replicas.
+	Nodes uint64
+	Zones []string
+	Port  Port
+}
+
+// Tenant is what the replicas of a keyspace know from memory, so it may be a moment old.
+type Tenant struct {
+	// ID is catalog.Group.TenantID.
+	ID uint64
+	// Known is false if no replica has answered.
+	Known bool
+	// Link is an encoded linkwire.Link.
+	Link []byte
+	// Fenced says that the keyspace has the alarm CORRUPT of a switch, and Empty that nothing was ever written to it.
+	Fenced, Empty bool
+}
+
+// Port describes the etcd port of the node that has made a Site.
+type Port struct {
+	Serves, TLS, Passwords bool
+	// Chain is the server certificate that clients are shown, with its intermediates, in DER. Names are all host names that it covers.
+	Chain [][]byte
+	Names []string
+	// OwnCertificates are the keyspaces that have a server certificate of their own.
+	OwnCertificates []string
+}
+
+// siteCodec lets clusters of different versions follow each other.
+var siteCodec = record.Codec{Limits: limits, SkipUnknown: true}
+
+// Encode returns the reply of SiteMethod.
+func (s *Site) Encode() []byte { return siteCodec.Marshal(s) }
+
+// DecodeSite reads what Site.Encode returns.
+func DecodeSite(encoded []byte) (*Site, error) {
+	s := new(Site)
+	if err := siteCodec.Unmarshal(encoded, s); err != nil {
+		return nil, err
+	} else if len(s.Tenants) != len(s.Description.Keyspaces) {
+		return nil, wire.ErrInvalid
+	}
+	return s, nil
+}

@@ -1,0 +1,105 @@
+package certauth
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+)
+
+// Bound is the binding of one CA, as a cluster tells it to its standby.
+type Bound struct {
+	CA   ID
+	Home string `max:"note"`
+	Rank uint64 `max:"number"`
+}
+
+// Bindings returns those of all CAs, stored or inherited, in the order of their IDs.
+func Bindings(v *catalog.View) (all []Bound) {
+	ids, bindings := map[catalog.Authority]ID{}, map[ID]Binding{}
+	for g := range v.Live() {
+		for _, der := range g.Access.Authorities {
+			if _, parsed := ids[der]; !parsed {
+				ids[der] = idOfDER(der)
+			}
+			bindings[ids[der]] = bindings[ids[der]].Merge(Inherited([]string{g.Name}))
+		}
+	}
+	delete(bindings, "")
+	for _, r := range records(v, caPrefix) {
+		id := ID(r.Name[len(caPrefix):generationAt])
+		bindings[id], _ = Find(v, id)
+	}
+	for _, id := range slices.Sorted(maps.Keys(bindings)) {
+		all = append(all, Bound{id, bindings[id].home, bindings[id].rank})
+	}
+	return all
+}
+
+// Compare orders bindings as Bindings does.
+func (b Bound) Compare(o Bound) int { return cmp.Compare(b.CA, o.CA) }
+
+// LeadsTo reports whether the keyspace of this name is the home.
+func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.LeadsTo(keyspace) }
+
+// Mirror is what a standby copies from the catalog of its source, besides the access of each keyspace (ADR 0048).
+//
+// Both clusters may be each other's standby. So a copied revocation names the cluster that has made it. That one does not take it
+// back from the other, and only that one can end it. A source that was rebuilt has another name, and so ends none.
+type Mirror struct {
+	// Source and Self identify the two clusters, as in catalog.Revocation.Origin.
+	Source, Self uint64
+	// Revocations are all that the source has, without the records of this package.
+	Revocations []catalog.Revocation
+	// Copies reports whether the revocation of all certificates of a keyspace's name holds here too. It does not if the name belongs
+	// to another tenant here.
+	Copies func(keyspace string) bool
+	// Bindings replace those here.
+	Bindings []Bound
+	// Reserved are the names of keyspaces that have no copy, and whose clients a copy may accept. Without a record, their host
+	// names would count for nothing here, and those clients would land in that copy.
+	Reserved []string
+}
+
+// Changes returns what makes v agree with m. What takes access away comes first.
+func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
+	concerns := func(r catalog.Revocation) bool { return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name) }
+	listed, now := map[string]bool{}, uint64(time.Now().Unix())
+	for _, r := range m.Revocations {
+		listed[r.String()] = true
+		if r.Origin == m.Self || r.Until < now || r.Validate() != nil || IsRecord(r) || !concerns(r) {
+			continue
+		}
+		madeThere := r.Origin == 0
+		if madeThere {
+			r.Origin = m.Source
+		}
+		old, found := v.FindRevocation(r.Kind, r.Name)
+		adopted := madeThere && old.Origin != 0 && old.Origin != m.Source
+		if !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At {
+			changes = append(changes, catalog.Revoke{Revocation: r})
+		}
+	}
+	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
+	for _, name := range m.Reserved {
+		if b, found := find(v, deletedKey(name)); room > 0 && !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
+			room--
+			b.home, b.rank = shorten(name), inheritedRank+v.Topology.Version
+			changes = append(changes, store(v, deletedKey(name), b)...)
+		}
+	}
+	for _, want := range m.Bindings {
+		if b, found := Find(v, want.CA); !found || b.home != want.Home || b.rank != want.Rank {
+			b.home, b.rank = want.Home, want.Rank
+			changes = append(changes, store(v, caPrefix+string(want.CA), b)...)
+		}
+	}
+	for _, r := range v.Revocations() {
+		if r.Origin == m.Source && !listed[r.String()] && concerns(r) {
+			changes = append(append(changes, BeforeUnrevoke(v, r)...), catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
+		}
+	}
+	return changes
+}

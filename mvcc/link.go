@@ -17,6 +17,9 @@ import (
 // Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
 func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
 
+// Fenced reports from memory whether another keyspace has taken over from this one. It is exported for flotilla's own packages.
+func (m *Machine) Fenced() bool { return m.view.Load().Fenced() }
+
 func (h *head) currentLink() linkwire.Link {
 	if h.link == nil {
 		return linkwire.Link{}

@@ -46,6 +46,17 @@ func trustingText(q ops.TrustRequest) (keyspace, target string) {
 	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
 }
 
+func setIssuers(ctx context.Context, t *task, q ops.IssuersRequest) (ops.None, error) {
+	return ops.None{}, t.host().Admin().SetIssuers(ctx, q.Keyspace, q.Issuers)
+}
+
+func issuersText(q ops.IssuersRequest) (keyspace, target string) {
+	for _, issuer := range q.Issuers {
+		target += fmt.Sprintf(" %.64s:%.8x", issuer.Cluster, issuer.CA.Fingerprint())
+	}
+	return q.Keyspace, target
+}
+
 func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, error) {
 	if err := t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace); err != nil {
 		return ops.None{}, err

@@ -88,6 +88,11 @@ var handlers = byRow(
 	command(ops.Promote, withSourceLost(ops.Links.Switch), switchText),
 	command(ops.Finish, onLinks(ops.Links.Finish), finishText),
 	command(ops.ShowLink, onLinks(ops.Links.Show), nil),
+
+	command(ops.ShowStandby, onStandby(ops.Standbys.Show), nil),
+	command(ops.PlanStandby, onStandby(ops.Standbys.Plan), nil),
+	command(ops.SetStandby, onStandby(ops.Standbys.Declare), standbyText),
+	command(ops.SetIssuers, setIssuers, issuersText),
 )
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/bundle"
 	"flotilla/internal/admin/ops"
 )
@@ -27,6 +28,16 @@ func withSourceLost(
 	return func(ctx context.Context, t *task, q ops.SwitchRequest) (ops.Switchover, error) {
 		q.SourceLost = true
 		return onLinks(do)(ctx, t, q)
+	}
+}
+
+// onStandby makes a handler of a method of Config.Standby.
+func onStandby[Request, Reply any](do func(ops.Standbys, context.Context, Request) (Reply, error)) func(context.Context, *task, Request) (Reply, error) {
+	return func(ctx context.Context, t *task, q Request) (none Reply, _ error) {
+		if standby := t.conn.server.cfg.Standby; standby != nil {
+			return do(standby, ctx, q)
+		}
+		return none, badRequest("this program cannot be a standby: ask a node of `flotilla serve`")
 	}
 }
 
@@ -60,6 +71,14 @@ func followText(q ops.FollowRequest) (keyspace, target string) {
 	target = fmt.Sprintf("from %.1024s", bundle.Redact(from[strings.LastIndex(from, "@")+1:]))
 	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
 	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+}
+
+func standbyText(q catalog.Standby) (keyspace, target string) {
+	if q.IsZero() {
+		return "", "none"
+	}
+	_, target = followText(ops.FollowRequest{Source: ops.Source{Endpoints: q.Of, Credentials: q.Credentials}})
+	return "", target + textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces)) + textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
 }
 
 func compareText(q ops.CompareRequest) (keyspace, target string) {

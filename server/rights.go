@@ -38,7 +38,8 @@ func permitConn(rights pki.Rights) *closeReason {
 	if rights.Scope == pki.ScopeCluster {
 		return nil
 	}
-	only := map[pki.Scope]string{pki.ScopeKeyspace: ", only the etcd port", pki.ScopeProxy: ", only the etcd port", pki.ScopeMetrics: ", only /metrics"}
+	const etcdPort = ", only the etcd port"
+	only := map[pki.Scope]string{pki.ScopeKeyspace: etcdPort, pki.ScopeProxy: etcdPort, pki.ScopeStandby: etcdPort, pki.ScopeMetrics: ", only /metrics"}
 	return &closeReason{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
 }
 

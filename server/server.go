@@ -64,6 +64,8 @@ type Config struct {
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
 	// Backup compares the backup with the survivors of a lost quorum. Only `flotilla serve` can set it.
 	Backup ops.BackupRecovery
+	// Standby makes the cluster the standby of another. Only `flotilla serve` can set it.
+	Standby ops.Standbys
 	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve` can set it.
 	Links ops.Links
 	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function returns the value for NAME.json, and

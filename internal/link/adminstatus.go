@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/server/survey"
 )
 
@@ -120,17 +121,32 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 // the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
 	if led := a.led(); len(led) > 0 {
-		return findingsOf(a.Keyspaces.Host().NodeID(), led)
+		return findingsOf(a.Keyspaces.Host().NodeID(), led, a.Keyspaces.Host().View().Standby().Of...)
 	}
 	return nil
 }
 
-func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus) (list []protocol.Finding) {
+// SiteUnreachable returns the finding for the declared source of a standby. It names no node and no keyspace, so the status of the
+// cluster has it once, however many nodes and links report it.
+func SiteUnreachable(ports []string) protocol.Finding {
+	return emit.Finding(findings.SourceUnreachable, "the source of this standby does not answer, or lacks a quorum, at "+strings.Join(ports, ","),
+		"check that cluster and the network to it; `flotilla keyspace list` shows each lag; if it is lost, see `flotilla keyspace switch --all --source-lost`")
+}
+
+// findingsOf describes the links in led. declared has the ports of the source whose standby the cluster is.
+func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ...string) (list []protocol.Finding) {
 	for _, f := range problems {
 		var names, texts []string
 		for _, k := range led {
-			if text, found := problemOf(k.Link, f.Code); found {
+			text, found := problemOf(k.Link, f.Code)
+			if !found {
+				continue
+			}
+			ports, keyspace := source.CutKeyspace(k.Link.Source)
+			if Kind(f.Code) != Unreachable || keyspace == "" || !slices.Equal(ports, declared) {
 				names, texts = append(names, k.Name), append(texts, text)
+			} else if site := SiteUnreachable(declared); !slices.Contains(list, site) {
+				list = append(list, site)
 			}
 		}
 		if len(names) == 0 {

@@ -79,6 +79,12 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 	return imported, nil
 }
 
+// Check returns why a link cannot have these options, or nil.
+func (o Options) Check() error {
+	_, err := o.settings()
+	return err
+}
+
 // settings checks o, and returns what the link stores of it.
 func (o Options) settings() (s linkwire.Source, _ error) {
 	if o.Quota < 0 {
@@ -141,7 +147,7 @@ func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64
 func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, o Options) (none flotilla.Imported, _ error) {
 	l, revision, err := m.node.ReadLink(ctx, id)
 	tenant := leaderStateOf(l).Tenant
-	same := l.ClusterID == info.ClusterID && (tenant == 0 || info.Tenant == 0 || tenant == info.Tenant)
+	same := Pins(l, info.ClusterID, info.Tenant)
 	switch {
 	case err != nil:
 		return none, err

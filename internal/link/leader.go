@@ -96,7 +96,7 @@ func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotil
 		}
 		if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
 			return none, conflictf("a newer copy has replaced the keyspace: try again")
-		} else if g.Access.Suspended {
+		} else if m.host.View().PausesLink(id) {
 			return none, conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
 		}
 		if syncutil.Sleep(search, delay) != nil {

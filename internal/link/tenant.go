@@ -44,6 +44,12 @@ func sameTenant(got, tenant, clusterID uint64) bool {
 	return got != 0 && (got == tenant || got == clusterID)
 }
 
+// Pins reports whether l is a link to the keyspace with these ids, and not only to an earlier or later one of its tenant.
+func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
+	pinned := leaderStateOf(l).Tenant
+	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
+}
+
 // storableTenant returns tenant, or 0 while a node of version 0.4 may come to lead, which could not read a leaderState with it.
 func (m *Manager) storableTenant(tenant uint64) uint64 {
 	if m.host.View().Level() < level.Version05 {

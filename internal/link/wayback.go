@@ -130,7 +130,7 @@ func (m *Manager) awaitReplacement(ctx context.Context, name string, old, empty 
 	if oldName := view.NameOf(old); oldName != "" {
 		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s", oldName, kept))
 	}
-	if g, _ := view.FindGroup(empty); g.Access.Suspended {
+	if view.PausesLink(empty) {
 		return flotilla.Imported{Group: empty, Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`")}, nil
 	}
 	if imported, err = m.awaitCopy(ctx, name, empty); err != nil {

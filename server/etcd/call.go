@@ -49,6 +49,8 @@ type call struct {
 	window    *window
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
+	// pathKeyspace is the keyspace that a link has named before the method, or "". It counts in place of the host name.
+	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
@@ -156,7 +158,7 @@ func (c *call) serve(m *method) (err error) {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
 	}
-	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
+	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes && !(c.conn.isStandby() && standbyMayCall(m)) {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
 	if !m.nodeLevel {
@@ -248,7 +250,7 @@ func (c *call) serveLongLived(m *method) error {
 	}
 	defer context.AfterFunc(lifetime, func() { cancel(context.Cause(lifetime)) })()
 	if k.group != nil {
-		defer c.server.endIfDenied(k, cancel)()
+		defer c.endIfDenied(k, cancel)()
 	}
 	if m.waitsForCommits() {
 		defer c.endIfStranded(m, cancel)()

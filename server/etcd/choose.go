@@ -116,8 +116,11 @@ func isMismatch(err error) bool {
 // and may be empty.
 func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	conn := c.conn
-	s := selectors{rights: conn.rights, hostCertified: conn.certifiedFor != "", login: login, foreign: conn.credential.kind == foreignCertificate}
+	s := selectors{rights: conn.rights, hostCertified: conn.certifiedFor != "" || c.pathKeyspace != "", login: login, foreign: conn.credential.kind == foreignCertificate}
 	if s.rights.Keyspace != "" {
+		if c.pathKeyspace != "" && c.pathKeyspace != s.rights.Keyspace {
+			return nil, errOtherPath
+		}
 		c.recordWrongHost()
 	} else if s.rights.Scope != pki.ScopeMetrics { // a call that is refused anyway must not cause a lookup in group 0
 		if s.host, err = c.namedByHost(); err == nil && s.foreign && s.host != "" && login == "" {
@@ -139,6 +142,11 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 		return nil, err
 	case s.foreign:
 		return c.cachedKeyspace(chosen.name, chosen.id)
+	case conn.lostIssuer(view):
+		return nil, errNotTrusted
+	case conn.credential.issuer.CA != "": // the keyspace that has the issuer, and no later one of its name
+		id, _ := view.Keyspace(chosen.name)
+		return c.cachedKeyspace(chosen.name, id)
 	}
 	return c.find(chosen.name)
 }

@@ -75,7 +75,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
 	case c.conn.certifiedFor != "": // the client can verify no other host
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
-	case c.hostKeyspace == "" || c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
+	case c.hostKeyspace == "" || c.pathKeyspace != "" || c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
 	case dialled == c.hostKeyspace+"."+hostOf(own.Host) && !isAddress(u.Hostname()): // each node has a wildcard of its own
 		u.Host = c.hostKeyspace + "." + u.Host
 	case port == "" || port == own.Port():

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
@@ -25,7 +26,7 @@ const (
 	noCertificate credentialKind = iota
 	// foreignCertificate is a certificate of a CA that a keyspace trusts. It has no rights; see conn.trustedBy.
 	foreignCertificate
-	// ownCertificate is a certificate of this cluster. conn.rights are those that it names.
+	// ownCertificate is a certificate of this cluster, or one that an issuer of a keyspace has made for it. conn.rights are those that it names.
 	ownCertificate
 	// plainLoopback is a caller on a plain loopback port. It has all rights.
 	plainLoopback
@@ -37,6 +38,9 @@ type credential struct {
 	// commonName and chain are those of a foreignCertificate. The name may be empty. The chain begins with the holder's certificate.
 	commonName string
 	chain      []*x509.Certificate
+	// issuer is set for an ownCertificate that another cluster has made, and issuerEnds is when its CA expires.
+	issuer     catalog.Issuer
+	issuerEnds time.Time
 }
 
 // maxChain bounds the certificates that a client may present, because each costs checks of signatures.
@@ -78,7 +82,7 @@ func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certifi
 	case c.credential.kind == foreignCertificate:
 		c.expires, c.refusal = l.awaitTrust(ctx, c)
 	case c.credential.kind == ownCertificate:
-		c.expires = certauth.Expiry(chain)
+		c.expires = c.endsWithIssuer(certauth.Expiry(chain))
 	}
 	if c.refusal == nil {
 		c.refusal = certauth.CheckRevoked(l.view(), c.leaf)
@@ -109,7 +113,7 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 
 // identify sets the credential of a client that presents a certificate. An error fails the handshake.
 //
-// Only verifyOwn grants rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
+// Only verifyOwn and the issuers of a keyspace grant rights, so a foreign certificate gains nothing by imitating our names. And a certificate that our
 // CA has issued with a flotilla name is never foreign, so trust in that CA or its parent widens no role.
 func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verifyOwn func(tls.ConnectionState) error) error {
 	chain := state.PeerCertificates
@@ -121,6 +125,9 @@ func (c *conn) identify(state tls.ConnectionState, node *x509.Certificate, verif
 	if err == nil {
 		if err = verifyOwn(state); err == nil {
 			c.credential.kind, c.rights = ownCertificate, rights
+			return nil
+		}
+		if c.identifyByIssuer(chain, name, rights) {
 			return nil
 		}
 		if !errors.Is(err, &pki.Error{Fault: pki.FaultUnknownCA}) {

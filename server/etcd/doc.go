@@ -74,6 +74,7 @@
 //	credential.go     the TLS handshake, and which rights a client's certificate gives
 //	open.go           which connections rely on a keyspace being open
 //	trust.go          which keyspaces accept a certificate of a foreign CA
+//	standby.go        what the standby of this cluster may do, and the certificates of the cluster that this one follows
 //	reject.go         telling a client why its connection is refused
 //	suspend.go        revoked certificates, suspended keyspaces, and a node that gets no updates of either
 //

@@ -58,7 +58,8 @@ func (s *Server) newGRPC() *grpc.Server {
 // serveGRPC serves every method. Unlike a generated handler it can refuse a request before reading it.
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
-	name, _ := grpc.Method(ctx)
+	path, _ := grpc.Method(ctx)
+	keyspace, name := cutKeyspace(path)
 	m := s.methods[name]
 	if m == nil {
 		return unknownMethod(name)
@@ -77,7 +78,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
 	}
 	c := &call{
-		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, hostHeader: incoming(ctx, ":authority"),
+		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, hostHeader: incoming(ctx, ":authority"), pathKeyspace: keyspace,
 		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}

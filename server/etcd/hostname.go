@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -19,8 +20,8 @@ type hostChoice struct{ hostHeader, keyspace string }
 
 // namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace need not exist.
 func (c *call) namedByHost() (string, error) {
-	if c.conn.certifiedFor != "" {
-		return c.conn.certifiedFor, nil
+	if name := cmp.Or(c.pathKeyspace, c.conn.certifiedFor); name != "" {
+		return name, nil
 	}
 	if last := c.conn.lastHost.Load(); last != nil && last.hostHeader == c.hostHeader {
 		return last.keyspace, nil

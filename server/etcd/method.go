@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"flotilla/internal/admin/ops"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -107,6 +108,8 @@ var api = []method{
 		name: pb.Cluster_MemberPromote_FullMethodName, paths: []string{"/v3/cluster/member/promote"},
 		unary: forAdmins(unimplemented(clusterOnly + "learners are promoted by themselves, see `flotilla member list`")),
 	},
+
+	{name: ops.SiteMethod, nodeLevel: true, unary: (*call).describeSite},
 
 	// These report on the node. As in etcd, the only service is "".
 	{name: healthpb.Health_Check_FullMethodName, nodeLevel: true, unary: (*call).checkHealth},

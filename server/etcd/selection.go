@@ -20,6 +20,7 @@ var (
 		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
 	errNoBoundKeyspace = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
 		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
+	errOtherPath    = status.Error(codes.PermissionDenied, "flotilla: the URL and the certificate name different keyspaces")
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
 
@@ -27,7 +28,8 @@ var (
 type selectors struct {
 	// rights are those of the connection. A certificate of this cluster may name a keyspace in them.
 	rights pki.Rights
-	// host is the keyspace that the dialled host names. hostCertified says that the client was shown that keyspace's own certificate.
+	// host is the keyspace that the dialled host names. hostCertified says that the client was shown that keyspace's own certificate,
+	// or has named the keyspace in the path.
 	host          string
 	hostCertified bool
 	// login is the keyspace that a token or a login names.

@@ -28,32 +28,50 @@ func (s *Server) accessDenied(k *keyspace) error {
 		}
 		return errSuspended(k.name)
 	}
+	return s.checkContact()
+}
+
+func (s *Server) checkContact() error {
 	if err := s.contact.Err(); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
 	}
 	return nil
 }
 
+// accessDenied is that of the server, except that a suspension lets a standby in. As with a backup, the data stays protected.
+func (c *call) accessDenied(k *keyspace) error {
+	if err := c.server.accessDenied(k); err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
+		return err
+	}
+	return c.server.checkContact()
+}
+
 // enter is the last check on every path into k.
 func (c *call) enter(k *keyspace) error {
-	if err := c.server.accessDenied(k); err != nil {
+	if err := c.accessDenied(k); err != nil {
 		return err
 	}
 	return c.conn.assignToKeyspace(k)
 }
 
 // endIfDenied has cancel called once accessDenied fails for k. The caller must call stop.
-func (s *Server) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
+func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop func() bool) {
+	s := c.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.accessDenied(k); err != nil { // under the lock, so that endDenied misses nothing
+	if err := c.accessDenied(k); err != nil { // under the lock, so that endDenied misses nothing
 		cancel(err)
 	}
 	if k.accessCtx == nil {
 		k.accessCtx, k.cancelAccess = context.WithCancelCause(context.Background())
 	}
 	access := k.accessCtx
-	return context.AfterFunc(access, func() { cancel(context.Cause(access)) })
+	return context.AfterFunc(access, func() {
+		// The stream of a standby outlasts a suspension. Its link also makes short calls, which fail if the node is cut off later.
+		if !c.conn.isStandby() || c.accessDenied(k) != nil {
+			cancel(context.Cause(access))
+		}
+	})
 }
 
 // endDenied ends the streams and the waiting calls of all keyspaces whose clients are denied access.
@@ -71,13 +89,15 @@ func (s *Server) endDenied() {
 	}
 }
 
-// disconnectIfRevoked closes the connection if its certificate is revoked. One that is being rejected stays open to receive the reason.
+// disconnectIfRevoked closes the connection if its certificate is revoked, or its issuer distrusted. One that is being rejected stays open to receive the reason.
 func (c *conn) disconnectIfRevoked() {
 	if c.refusal != nil || c.ctx.Err() != nil {
 		return
 	}
 	if err := certauth.CheckRevoked(c.listener.view(), c.leaf); err != nil {
 		c.auditRefusal(err)
+		c.disconnect()
+	} else if c.lostIssuer(c.listener.view()) {
 		c.disconnect()
 	}
 }

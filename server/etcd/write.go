@@ -47,7 +47,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 // mayWrite refuses a command of a caller who may only read, and one that is too large.
 func (c *call) mayWrite(command []byte) error {
 	switch {
-	case c.readOnly:
+	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(command)):
 		return rpctypes.ErrGRPCPermissionDenied
 	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
 		return rpctypes.ErrGRPCRequestTooLarge

@@ -99,7 +99,7 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 	for _, g := range linked {
 		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
 			// A keyspace that was replaced must leave the source to its successor, even if somebody resumes it.
-			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !entry.Access.Suspended {
+			if entry, _ := view.FindGroup(g); entry.Name != "" && entry.Until == 0 && !view.PausesLink(g) {
 				terms[g] = s.Term
 			}
 		}

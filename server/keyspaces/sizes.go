@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"flotilla"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/server/internal/dryrun"
 )
 
@@ -14,8 +16,23 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 		if machine := n.store.Lookup(id); here && machine != nil && replica.Err == nil && replica.Condition.HasState() {
 			applied, _ := machine.Latest()
 			s := machine.Summary()
-			sizes = append(sizes, dryrun.Size{Group: id, Applied: applied, Quota: s.Quota, Bytes: s.Size, Leads: replica.Leader == n.host.NodeID()})
+			size := dryrun.Size{Group: id, Applied: applied, Quota: s.Quota, Bytes: s.Size, Leads: replica.Leader == n.host.NodeID()}
+			if n.host.View().Level() >= level.Version05 {
+				empty := s.Revision <= 1 && s.Leases == 0 && s.AuthRevision == 0
+				size.Tenant = ops.Tenant{Known: true, Link: machine.Link().Append(nil), Fenced: machine.Fenced(), Empty: empty}
+			}
+			sizes = append(sizes, size)
 		}
 	}
 	return sizes, nil
+}
+
+// Describe carries out ops.Describe at this node. It is exported for flotilla's own packages, as is Site.
+func (n *Node) Describe(ctx context.Context, q ops.Declaration) (ops.Description, error) {
+	return dryrun.Describe(ctx, n.host, q)
+}
+
+// Site describes this cluster as it would to a standby. If the description has the digest known, the result has nothing else.
+func (n *Node) Site(ctx context.Context, port ops.Port, known []byte) (*ops.Site, error) {
+	return dryrun.Site(ctx, n.host, port, known)
 }

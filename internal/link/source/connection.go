@@ -67,6 +67,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	c.grpc, err = grpc.NewClient("passthrough:///source",
 		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security), grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
 		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),
+		grpc.WithChainUnaryInterceptor(m.prefixUnary), grpc.WithChainStreamInterceptor(m.prefixStream),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{}), grpc.MaxCallRecvMsgSize(m.cluster.maxMessage())),

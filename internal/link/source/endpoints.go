@@ -19,7 +19,8 @@ const defaultPort = "2379"
 var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 
 // ParseEndpoints returns the URLs in typed as SCHEME://HOST:PORT, without duplicates. Commas, semicolons, spaces and quotes separate
-// them. The port defaults to 2379. A missing scheme is that of the other URLs, or else https if withTLS is set.
+// them. The port defaults to 2379. A missing scheme is that of the other URLs, or else https if withTLS is set. A URL may end in
+// KeyspacePath and a name.
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
 	if strings.ContainsAny(all, "@?") { // before splitting, because a password may contain separators
@@ -75,8 +76,10 @@ func parseEndpoint(word, scheme string) (string, error) {
 		return refuse("is not of the form https://HOST:PORT")
 	case u.Scheme != scheme:
 		return refuse("must begin with http:// or https://, because every node has to reach it over TCP")
-	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
-		return refuse("has a path: give only https://HOST:PORT")
+	}
+	path, valid := pathOf(u)
+	if !valid || u.Fragment != "" {
+		return refuse("has a path: give only https://HOST:PORT, or https://HOST:PORT" + KeyspacePath + "NAME for a keyspace of flotilla")
 	}
 	host := strings.ToLower(u.Hostname())
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
@@ -90,5 +93,5 @@ func parseEndpoint(word, scheme string) (string, error) {
 	if err != nil || port == 0 {
 		return refuse("needs a port between 1 and 65535")
 	}
-	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, strconv.FormatUint(port, 10))}).String(), nil
+	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, strconv.FormatUint(port, 10)), Path: path}).String(), nil
 }

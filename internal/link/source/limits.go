@@ -18,6 +18,8 @@ const (
 	writeTimeout = 15 * time.Second
 	// transferTimeout bounds a large answer, or a chunk of a snapshot, on a slow link.
 	transferTimeout = 20 * time.Second
+	// siteTimeout bounds the description of a cluster. It is above the 7 s after which a node without a quorum says so.
+	siteTimeout = 10 * time.Second
 	// scanTimeout bounds work for which a member reads its whole database: a hash, or the file that flotilla builds for a snapshot.
 	scanTimeout = 10 * time.Minute
 

@@ -137,6 +137,25 @@ func (c *Cluster) Beside(o Options) *Cluster {
 	return found(c.t, c.network, c.CA, o)
 }
 
+// OtherSite is Beside for a cluster with a CA of its own.
+func (c *Cluster) OtherSite(o Options) *Cluster {
+	c.t.Helper()
+	ca, err := pki.CreateCA("test")
+	c.check(err)
+	o.Complete = o.Complete || c.options.Complete
+	return found(c.t, c.network, ca, o)
+}
+
+// StandbyCredentials returns a directory with which another cluster can be the standby of c.
+func (c *Cluster) StandbyCredentials() (dir string) {
+	c.t.Helper()
+	b, err := c.CA.IssueClientWithRights("test", pki.StandbyRights(), time.Hour)
+	c.check(err)
+	dir = c.t.TempDir()
+	c.check(b.WriteDir(dir))
+	return dir
+}
+
 // found starts the first nodes of a cluster, and waits until they are ready.
 func found(t testing.TB, on network, ca *pki.Authority, o Options) *Cluster {
 	t.Helper()

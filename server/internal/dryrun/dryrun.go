@@ -4,6 +4,7 @@
 //	dryrun.go  answers ops.Describe, a page at a time
 //	settings.go   tries settings, and finds an order in which they can be set
 //	sizes.go      reads quotas and sizes, which only the replicas of a keyspace know
+//	site.go       describes the whole cluster for its standby
 package dryrun
 
 import (
@@ -16,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -42,7 +44,8 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	}
 	r := dryRun{admin: host.Admin(), now: host.View()}
 	meta, _ := r.now.FindGroup(wire.MetadataGroup)
-	d := ops.Description{Level: r.now.Level(), Settings: settingsOf(r.now, &meta)}
+	d := ops.Description{Level: r.now.Level(), Settings: settingsOf(r.now, &meta), Standby: meta.Standby}
+	d.StandbyMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool { return m.Name == property.Standby })
 	d.Trials, r.after = tryCluster(r.now, q.Settings)
 	if q.All {
 		q.Keyspaces = keyspacesAfter(r.now, q.After)
@@ -90,7 +93,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 			k.Warnings = append(k.Warnings, warning)
 		}
 	}
-	k.Settings, k.Open, k.Suspended = settingsOf(r.now, &g), g.Access.Open, g.Access.Suspended
+	k.Settings, k.Open, k.Suspended, k.Issuers = settingsOf(r.now, &g), g.Access.Open, g.Access.Suspended, g.Access.Issuers
 	for _, der := range g.Access.Authorities {
 		ca, err := x509.ParseCertificate([]byte(der))
 		k.Trust = append(k.Trust, ops.TrustedCA{DER: []byte(der), Home: err == nil && certauth.IsHome(r.now, g.Name, ca)})

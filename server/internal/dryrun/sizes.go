@@ -24,6 +24,8 @@ type Size struct {
 	Applied      wire.Index
 	Quota, Bytes int64
 	Leads        bool
+	// Tenant is set from upgrade level 5 on, because a node of version 0.4 could not read it.
+	Tenant ops.Tenant `record:",optional"`
 }
 
 var codec record.Codec

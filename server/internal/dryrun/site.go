@@ -1,0 +1,67 @@
+package dryrun
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+)
+
+// Site describes the cluster for a standby. If the digest is still known, the result has nothing else, which saves most of the work.
+//
+// It fails without a quorum of group 0. An older catalog would have the standby take back a revocation or a suspension.
+func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte) (*ops.Site, error) {
+	if _, err := host.Admin().Settings(ctx); err != nil {
+		return nil, err
+	}
+	v := host.View()
+	if err := v.Require(level.Version05, "a standby of the whole cluster"); err != nil {
+		return nil, err
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	s := &ops.Site{Cluster: v.Identity.ClusterID, Life: v.Life(), Port: port}
+	own := host.TLS().Current()
+	for _, ca := range own.CAs {
+		s.Issuers = append(s.Issuers, catalog.Issuer{Cluster: own.Name.Cluster, CA: catalog.Authority(ca.Raw)})
+	}
+	var all []ops.DescribedKeyspace
+	for _, k := range v.Keyspaces() {
+		if g, _ := v.FindGroup(k.Group); g.Until == 0 {
+			all = append(all, ops.DescribedKeyspace{Name: k.Name, Group: k.Group})
+		}
+	}
+	sizes := gather(ctx, host, all)
+	figures := binary.BigEndian.AppendUint64(nil, v.Topology.Version) // it rises with every change of a group
+	for _, k := range all {
+		t := sizes[k.Group].Tenant
+		t.ID = v.TenantOf(k.Group)
+		s.Tenants, figures = append(s.Tenants, t), binary.AppendVarint(figures, sizes[k.Group].Quota)
+	}
+	digest := sha256.Sum256(append(figures, s.Encode()...))
+	if s.Digest = digest[:]; bytes.Equal(s.Digest, known) {
+		return &ops.Site{Digest: known}, nil
+	}
+
+	r := dryRun{admin: host.Admin(), now: v, after: v}
+	for i, k := range all {
+		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
+		all[i].Quota, all[i].Size = sizes[k.Group].Quota, sizes[k.Group].Bytes
+	}
+	s.Description = ops.Description{Level: v.Level(), Settings: settingsOf(v, &meta), Keyspaces: all}
+	s.Revocations, s.Bindings = slices.DeleteFunc(slices.Clone(v.Revocations()), certauth.IsRecord), certauth.Bindings(v)
+	s.Former = meta.Access.Former
+	for _, n := range v.Topology.Nodes {
+		if v.Eligible(n) {
+			s.Nodes, s.Zones = s.Nodes+1, append(s.Zones, n.Zone)
+		}
+	}
+	return s, nil
+}

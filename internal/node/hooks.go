@@ -23,6 +23,9 @@ func (n *Node) linkAdmin() link.Admin {
 // findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
 func (n *Node) findings() []protocol.Finding {
 	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
+	if k := n.standby.Load(); k != nil {
+		list = append(list, k.Findings()...)
+	}
 	if s := n.Shipper(); s != nil {
 		list = append(list, s.Findings()...)
 	}
@@ -48,6 +51,13 @@ func (n *Node) findings() []protocol.Finding {
 			"its log says why; correct the files now, because it would not start with them"))
 	}
 	return list
+}
+
+func (n *Node) etcdPort() ops.Port {
+	if s := n.Etcd(); s != nil {
+		return s.Port()
+	}
+	return ops.Port{}
 }
 
 // browse serves the page's browser of keys. A node without an etcd port shows keys to nobody.

@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/bundle"
 	"flotilla/internal/link"
+	"flotilla/internal/link/standby"
 	"flotilla/internal/tenant/diagnose"
 	"flotilla/kv"
 	"flotilla/mvcc"
@@ -48,8 +49,9 @@ type Node struct {
 	audit    *audit.Log
 	stopHTTP func(context.Context) error
 	etcdCert *pki.ServerCertificate
-	// links, shipper and etcd are atomic because the native server already answers requests when they start.
+	// links, standby, shipper and etcd are atomic because the native server already answers requests when they start.
 	links   atomic.Pointer[link.Manager]
+	standby atomic.Pointer[standby.Keeper]
 	shipper atomic.Pointer[backup.Shipper]
 	etcd    atomic.Pointer[etcd.Server]
 
@@ -127,6 +129,8 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	if !cfg.Bare {
 		n.shipper.Store(backup.Start(n.Keyspaces, cfg.Host.Dir, n.log))
 		registry.MustRegister(n.Shipper().Collectors()...)
+		n.standby.Store(standby.Start(standby.Config{Keyspaces: n.Keyspaces, Links: n.Links(), Logger: n.log, Port: n.etcdPort, Dial: cfg.DialSource}))
+		registry.MustRegister(n.standby.Load().Collector())
 	}
 	return nil
 }
@@ -143,7 +147,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
 	c.Keyspaces, c.KeyspaceHistory, c.Links = n.linkAdmin().Figures, n.Keyspaces.Recent, n.linkAdmin()
 	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
-	c.Backup = backupRecovery{n}
+	c.Backup, c.Standby = backupRecovery{n}, standby.Commands(n.standby.Load)
 	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
 	if cfg.Flags != nil {
 		c.BundleDocuments["flags"] = cfg.Flags
@@ -205,7 +209,7 @@ func (n *Node) Close(ctx context.Context) error {
 		defer cancel()
 		errs = append(errs, s.Close(ctx))
 	}
-	n.Links().Close()
+	n.closeLinks()
 	if s := n.Shipper(); s != nil {
 		s.Close()
 	}
@@ -223,6 +227,13 @@ func (n *Node) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+func (n *Node) closeLinks() {
+	if k := n.standby.Load(); k != nil {
+		k.Close()
+	}
+	n.Links().Close()
+}
+
 // Kill stops the node as a crash would: it hands nothing over, notifies no peer and cuts its clients off.
 func (n *Node) Kill() error {
 	ended, cancel := context.WithCancel(context.Background())
@@ -234,7 +245,7 @@ func (n *Node) Kill() error {
 		s.Abandon()
 	}
 	err := n.Host.Kill()
-	n.Links().Close()
+	n.closeLinks()
 	if n.stopHTTP != nil {
 		_ = n.stopHTTP(ended)
 	}

@@ -3,6 +3,7 @@ package declared
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,7 +14,10 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -47,15 +51,31 @@ const (
 	phases
 )
 
+// Target is the cluster on which a plan is carried out. A *client.Client is one, and the methods are as that has them. They are called
+// concurrently.
+type Target interface {
+	ops.Sender
+	CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error)
+	Set(ctx context.Context, name, value string) error
+	SetKeyspace(ctx context.Context, keyspace, name, value string) error
+	SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error
+	SetKeyspaceOpen(ctx context.Context, name string, open bool) error
+	SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error
+	TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error
+	DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error
+}
+
 type step struct {
 	Change
-	do func(context.Context, *client.Client) error
+	do func(context.Context, Target) error
 }
 
 // Options says how a plan is carried out. The zero value is fine.
 type Options struct {
 	// Timeout bounds each change. Zero is 30 seconds.
 	Timeout time.Duration
+	// Before, if set, is called before each change of a keyspace, concurrently. Its error counts as the failure of that change.
+	Before func(ctx context.Context, keyspace string) error
 	// Done is called for each change that was made, by one goroutine at a time.
 	Done func(Change)
 }
@@ -63,7 +83,7 @@ type Options struct {
 // run is one call of Plan.Apply.
 type run struct {
 	Options
-	client *client.Client
+	client Target
 
 	mu       sync.Mutex
 	failed   []string // keyspaces
@@ -72,7 +92,7 @@ type run struct {
 
 // Apply makes the changes. After a failure it leaves that keyspace alone, and goes on with the others unless they depend on it.
 // The error joins those of the client. A new plan has what is left.
-func (p *Plan) Apply(ctx context.Context, c *client.Client, o Options) error {
+func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for when := range phases {
 		steps := p.steps[when]
@@ -109,13 +129,22 @@ func (r *run) inOrder(ctx context.Context, steps []step) bool {
 			return false
 		}
 		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
-		err := s.do(timed, r.client)
+		err := guard.Catch(func() error { return r.carryOut(timed, s) }) // a node runs plans too
 		cancel()
 		if r.recordResult(s, err); err != nil {
 			return false
 		}
 	}
 	return true
+}
+
+func (r *run) carryOut(ctx context.Context, s step) error {
+	if r.Before != nil && s.Keyspace != "" {
+		if err := r.Before(ctx, s.Keyspace); err != nil {
+			return err
+		}
+	}
+	return s.do(ctx, r.client)
 }
 
 func (r *run) skips(ctx context.Context, s step) bool {
@@ -135,7 +164,7 @@ func (r *run) recordResult(s step, err error) {
 }
 
 // create also succeeds if the keyspace was created meanwhile: by a try whose answer was lost, or by another run.
-func create(ctx context.Context, c *client.Client, name string) error {
+func create(ctx context.Context, c Target, name string) error {
 	for {
 		_, err := c.CreateKeyspace(ctx, name)
 		uncertain := errors.Is(err, client.ErrOutcomeUnknown)
@@ -153,7 +182,7 @@ func create(ctx context.Context, c *client.Client, name string) error {
 }
 
 // setUnknownQuota waits until a replica reports the quota, so that a run right after a restart does not set every quota again.
-func setUnknownQuota(c *client.Client, ctx context.Context, name string, quota int64) error {
+func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
 	for {
 		state, err := Read(ctx, c, name)
 		if err == nil {

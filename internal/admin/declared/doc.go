@@ -1,5 +1,5 @@
 // Package declared makes a cluster match a description of its settings and keyspaces. It is the code behind `flotilla apply`,
-// `flotilla cluster dump` and the Kubernetes controller (ADR 0037).
+// `flotilla cluster dump` and the Kubernetes controller (ADR 0037), and gives the copies of a standby the terms of their originals.
 //
 //	file, err := declared.Parse("tenants.yaml", text, ".")
 //	plan, err := declared.Prepare(ctx, c, file)
@@ -14,5 +14,6 @@
 //	parse.go   reads it from YAML or JSON; dump.go writes a cluster's state as one
 //	state.go   asks the cluster for its state, and to check the declared values
 //	plan.go    compares the two, as a pure function; trust.go does that for CAs, and costs.go says what is given up
+//	standby.go adds the declaration of a standby to a plan
 //	apply.go   carries a plan out
 package declared

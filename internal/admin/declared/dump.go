@@ -44,19 +44,31 @@ func (s *State) File() File {
 		if slices.ContainsFunc(a.Trust, MadeByController) {
 			continue
 		}
-		k := Keyspace{Name: name, Settings: a.Settings, Trust: CAs{}, Open: &a.Open}
-		if a.Quota > 0 {
-			k.Quota = textutil.FormatSize(a.Quota)
-		}
-		if a.Suspended {
-			k.Suspended = &a.Suspended
-		}
+		k := a.Declare(name)
 		for i, ca := range a.Trust {
-			k.Trust = append(k.Trust, CA{PEM: encodePEM(ca), Home: a.home[i] && elsewhere[certauth.IDOf(ca)]})
+			k.Trust[i].Home = a.home[i] && elsewhere[certauth.IDOf(ca)]
 		}
 		f.Keyspaces = append(f.Keyspaces, k)
 	}
+	if d := s.Standby; !d.IsZero() {
+		f.Standby = &Standby{Of: d.Of, Credentials: d.Credentials, Keyspaces: d.Keyspaces, Except: d.Except}
+	}
 	return f
+}
+
+// Declare returns the entry of a file for one keyspace. It is the home of no CA.
+func (a Actual) Declare(name string) Keyspace {
+	k := Keyspace{Name: name, Settings: a.Settings, Trust: CAs{}, Open: &a.Open}
+	if a.Quota > 0 {
+		k.Quota = textutil.FormatSize(a.Quota)
+	}
+	if a.Suspended {
+		k.Suspended = &a.Suspended
+	}
+	for _, ca := range a.Trust {
+		k.Trust = append(k.Trust, CA{PEM: encodePEM(ca)})
+	}
+	return k
 }
 
 // WriteYAML writes f as Parse reads it.

@@ -37,7 +37,9 @@ var ErrInvalid = errors.New("the description is not valid")
 
 // File describes a cluster, or a part of it.
 type File struct {
-	Cluster   Cluster    `json:"cluster,omitzero" yaml:"cluster,omitempty"`
+	Cluster Cluster `json:"cluster,omitzero" yaml:"cluster,omitempty"`
+	// Standby stays as it is if it is nil.
+	Standby   *Standby   `json:"standby,omitempty" yaml:"standby,omitempty"`
 	Keyspaces []Keyspace `json:"keyspaces" yaml:"keyspaces"`
 
 	// name and lines say where Parse has found each field.
@@ -157,6 +159,11 @@ func unknown(kind, word string, known []string) string {
 func (f *File) declaration() (ops.Declaration, error) {
 	c, seen := checker{file: f}, map[string]bool{}
 	q := ops.Declaration{Settings: c.settings("", f.Cluster.Settings)}
+	if f.Standby != nil {
+		if err := f.Standby.stored().Check(); err != nil {
+			c.refuse(standbyField, "standby: %v", err)
+		}
+	}
 	for _, k := range f.Keyspaces {
 		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
 			c.mistakes = append(c.mistakes, err.Error())

@@ -73,6 +73,8 @@ func (p *parser) document(n *yaml.Node) {
 		switch name := f.key.Value; {
 		case name == "cluster":
 			p.cluster(f.value)
+		case name == "standby":
+			p.standby(f)
 		case name == "keyspaces":
 			for _, item := range p.items(f) {
 				p.keyspace(item)
@@ -81,7 +83,7 @@ func (p *parser) document(n *yaml.Node) {
 			p.refuse(f.key, "this is a resource of Kubernetes: give it to kubectl apply")
 			return
 		case !strings.HasPrefix(name, "x-"): // a place for anchors
-			p.unknown(f, nil, "cluster", "keyspaces")
+			p.unknown(f, nil, "cluster", "standby", "keyspaces")
 		}
 	}
 }
@@ -94,6 +96,52 @@ func (p *parser) cluster(n *yaml.Node) {
 			p.unknown(f, steward.SettingsOf(new(catalog.View), new(catalog.Group)), "settings")
 		}
 	}
+}
+
+func (p *parser) standby(entry field) {
+	if first := p.file.lines[standbyField]; first > 0 {
+		p.refuse(entry.key, "standby is already declared in line %d, and a cluster has one source", first)
+	}
+	s, before := new(Standby), len(p.mistakes)
+	if p.file.Standby, p.file.lines[standbyField] = s, entry.key.Line; entry.value.Kind == yaml.ScalarNode {
+		if entry.value.Value != "none" {
+			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, or is none to take the declaration away")
+		}
+		return
+	}
+	for _, f := range p.fields(entry.value, "standby", 0) {
+		switch f.key.Value {
+		case "of":
+			s.Of = p.texts(f)
+		case "credentials":
+			s.Credentials = p.text(f)
+		case "keyspaces":
+			if s.Keyspaces = p.texts(f); len(s.Keyspaces) == 0 { // a template that has failed must not widen it to all
+				p.refuse(f.key, "keyspaces is empty: remove the line to follow all, or write `standby: none`")
+			}
+		case "except":
+			s.Except = p.texts(f)
+		default:
+			p.unknown(f, nil, "of", "credentials", "keyspaces", "except")
+		}
+	}
+	if len(s.Of) == 0 && len(p.mistakes) == before {
+		p.refuse(entry.key, "standby needs the etcd ports of its source, like `of: [a1:2379, a2:2379, a3:2379]`")
+	}
+}
+
+// texts returns a list of values. A single value counts as a list of one.
+func (p *parser) texts(f field) (list []string) {
+	items := []*yaml.Node{f.value}
+	if f.value.Kind == yaml.SequenceNode {
+		items = f.value.Content
+	}
+	for _, item := range items {
+		if p.expanded <= maxExpanded {
+			list = append(list, p.text(field{f.key, p.resolve(item)}))
+		}
+	}
+	return list
 }
 
 func (p *parser) keyspace(n *yaml.Node) {
@@ -136,20 +184,10 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 		if _, twice := (*values)[at.field]; twice {
 			p.refuse(f.key, "%.40q is already set in line %d", at.field, p.file.lines[at])
 		}
-		items := []*yaml.Node{f.value}
-		if f.value.Kind == yaml.SequenceNode {
-			items = f.value.Content
-		}
-		var parts []string
-		for _, item := range items {
-			if p.expanded <= maxExpanded {
-				parts = append(parts, p.text(field{f.key, p.resolve(item)}))
-			}
-		}
 		if *values == nil {
 			*values = map[string]string{}
 		}
-		(*values)[at.field], p.file.lines[at] = strings.Join(parts, ","), f.key.Line
+		(*values)[at.field], p.file.lines[at] = strings.Join(p.texts(f), ","), f.key.Line
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/textutil"
 )
@@ -20,6 +19,10 @@ type Plan struct {
 	Changes []Change
 	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each is a sentence.
 	Costs, Rights []string
+	// Unmet says what PrepareWhatFits has left out.
+	Unmet []string
+	// Standby says what the cluster follows, and what keeps it from that. It is nil unless the file declares a standby.
+	Standby *ops.StandbyPlan
 
 	steps [phases][]step
 }
@@ -27,7 +30,7 @@ type Plan struct {
 // Change is one difference. Keyspace is empty for a setting of the cluster.
 type Change struct {
 	Keyspace string `json:"keyspace,omitempty"`
-	// Field is quota, trust, home, open, suspended or the name of a setting. It is keyspace for a creation.
+	// Field is quota, trust, home, open, suspended, standby or the name of a setting. It is keyspace for a creation.
 	Field string `json:"field"`
 	// From is empty for what is added, and To for what is removed.
 	From string `json:"from,omitempty"`
@@ -57,6 +60,29 @@ func (c Change) String() string {
 
 // Prepare checks all of f, and returns what it would change. It is as cheap as Read, and likewise proposes nothing.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	p, err := prepare(ctx, c, &f)
+	if err != nil {
+		return nil, err
+	} else if len(p.mistakes) > 0 {
+		return nil, p.mistakes
+	} else if err := p.plan.addStandby(ctx, c, &f, p.described); err != nil {
+		return nil, err
+	}
+	return &p.plan, nil
+}
+
+// PrepareWhatFits is Prepare for the keyspaces of another cluster. It leaves out the settings that this one cannot meet or does not know,
+// where Prepare would refuse the file.
+func PrepareWhatFits(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	p, err := prepare(ctx, c, &f)
+	if err != nil {
+		return nil, err
+	}
+	p.plan.Unmet = p.unmet.sentences()
+	return &p.plan, nil
+}
+
+func prepare(ctx context.Context, c ops.Sender, f *File) (*planner, error) {
 	q, err := f.declaration()
 	if err != nil {
 		return nil, err
@@ -65,28 +91,29 @@ func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newPlan(&f, &q, &d)
+	return newPlan(f, &q, &d)
 }
 
 // planner builds a Plan.
 type planner struct {
 	checker
-	plan Plan
+	plan      Plan
+	described *ops.Description
 	// cluster has the settings of the cluster as they will be.
-	cluster       map[string]string
-	costs, rights warningSet
-	issuers       issuers
+	cluster              map[string]string
+	costs, rights, unmet warningSet
+	issuers              issuers
 	// created and trustBytes are what the plan adds to the catalog.
 	created, trustBytes int
 }
 
-// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it.
-func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*Plan, error) {
-	state, err := stateOf(d)
+// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it. The result has the mistakes.
+func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) {
+	state, err := StateOf(d)
 	if err != nil {
 		return nil, err
 	}
-	p := planner{checker: checker{file: f}, plan: Plan{State: state}, cluster: maps.Clone(state.Settings)}
+	p := &planner{checker: checker{file: f}, plan: Plan{State: state}, described: d, cluster: maps.Clone(state.Settings)}
 	p.findIssuers(q)
 	p.changeSettings("", state.Settings, d.Trials)
 	for i := range d.Keyspaces {
@@ -98,11 +125,8 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*Plan, error) {
 	if p.trustBytes > int(d.FreeTrustBytes) {
 		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
 	}
-	if len(p.mistakes) > 0 {
-		return nil, p.mistakes
-	}
 	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
-	return &p.plan, nil
+	return p, nil
 }
 
 func (p *planner) exists(keyspace string) bool {
@@ -110,7 +134,7 @@ func (p *planner) exists(keyspace string) bool {
 	return found || keyspace == ""
 }
 
-func (p *planner) add(when phase, c Change, do func(context.Context, *client.Client) error) {
+func (p *planner) add(when phase, c Change, do func(context.Context, Target) error) {
 	if !p.exists(c.Keyspace) {
 		c.From, when = "", max(when, creating)
 	}
@@ -124,7 +148,7 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 	if !p.exists(name) {
 		p.created++
-		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c *client.Client) error { return create(ctx, c, name) })
+		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c Target) error { return create(ctx, c, name) })
 		p.changeQuota(creating, want, DefaultQuota, 0)
 	}
 	p.changeSettings(name, byName(current.Settings), current.Trials)
@@ -133,10 +157,10 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 		p.changeTrust(trust, current)
 	}
 	if want.Open != nil && *want.Open != current.Open {
-		p.toggle(name, "open", *want.Open, (*client.Client).SetKeyspaceOpen)
+		p.toggle(name, "open", *want.Open, Target.SetKeyspaceOpen)
 	}
 	if want.Suspended != nil && *want.Suspended != current.Suspended {
-		p.toggle(name, "suspended", *want.Suspended, (*client.Client).SetKeyspaceSuspended)
+		p.toggle(name, "suspended", *want.Suspended, Target.SetKeyspaceSuspended)
 	}
 	if p.exists(name) {
 		p.changeQuota(resizing, want, current.Quota, current.Size)
@@ -152,13 +176,15 @@ func (p *planner) changeSettings(keyspace string, current map[string]string, tri
 		switch _, known := current[t.Name]; {
 		case !known:
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
+			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it", t.Name))
 		case t.Refusal != "":
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", t.Refusal)
+			p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
 		case keyspace == "":
 			p.cluster[t.Name] = t.Value
-			p.add(defaulting, change, func(ctx context.Context, c *client.Client) error { return c.Set(ctx, t.Name, t.Value) })
+			p.add(defaulting, change, func(ctx context.Context, c Target) error { return c.Set(ctx, t.Name, t.Value) })
 		default:
-			p.add(when, change, func(ctx context.Context, c *client.Client) error {
+			p.add(when, change, func(ctx context.Context, c Target) error {
 				return c.SetKeyspace(ctx, keyspace, t.Name, t.Value)
 			})
 		}
@@ -177,17 +203,17 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	if err != nil {
 		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
 	}
-	change, set := Change{name, "quota", textutil.FormatSize(current), textutil.FormatSize(quota)}, (*client.Client).SetKeyspaceQuota
+	change, set := Change{name, "quota", textutil.FormatSize(current), textutil.FormatSize(quota)}, Target.SetKeyspaceQuota
 	if current == 0 {
 		change.From, set = "unknown", setUnknownQuota
 	}
 	if quota < size {
 		p.costs.add(name, "the quota is below the present size, so puts are refused")
 	}
-	p.add(when, change, func(ctx context.Context, c *client.Client) error { return set(c, ctx, name, quota) })
+	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, quota) })
 }
 
-func (p *planner) toggle(name, field string, to bool, set func(*client.Client, context.Context, string, bool) error) {
+func (p *planner) toggle(name, field string, to bool, set func(Target, context.Context, string, bool) error) {
 	change, when := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}, admitting
 	if change.TakesAccessAway() {
 		when = protecting
@@ -195,5 +221,5 @@ func (p *planner) toggle(name, field string, to bool, set func(*client.Client, c
 	if p.exists(name) || when == admitting {
 		p.rights.add(name, toggleEffects[field+" "+change.To])
 	}
-	p.add(when, change, func(ctx context.Context, c *client.Client) error { return set(c, ctx, name, to) })
+	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, to) })
 }

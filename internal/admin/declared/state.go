@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
@@ -16,6 +17,7 @@ type State struct {
 	Level level.Level
 	// Settings are those of the cluster.
 	Settings map[string]string
+	Standby  catalog.Standby
 	// Keyspaces has those that were asked for and exist.
 	Keyspaces map[string]Actual
 }
@@ -53,7 +55,7 @@ func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) 
 	if err != nil {
 		return nil, err
 	}
-	return stateOf(&d)
+	return StateOf(&d)
 }
 
 // describe sends q in as many requests as it takes, and joins the replies.
@@ -86,8 +88,9 @@ func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 	return list[:n]
 }
 
-func stateOf(d *ops.Description) (*State, error) {
-	s := &State{Level: d.Level, Settings: byName(d.Settings), Keyspaces: map[string]Actual{}}
+// StateOf returns the state in a description, which may be that of another cluster.
+func StateOf(d *ops.Description) (*State, error) {
+	s := &State{Level: d.Level, Settings: byName(d.Settings), Standby: d.Standby, Keyspaces: map[string]Actual{}}
 	for _, k := range d.Keyspaces {
 		if k.Group == 0 {
 			continue

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/certauth"
 )
@@ -79,7 +78,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			p.addTrust(current.Name, parsed(ca))
 		}
 		if ca.Home && (i < 0 || !current.Trust[i].Home) {
-			p.add(bindingCAs, Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
+			p.add(bindingCAs, Change{Keyspace: current.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c Target) error {
 				_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: current.Name, Authority: ca.DER})
 				return err
 			})
@@ -99,7 +98,7 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			p.rights.add(current.Name, "the clients of "+nameOf(cert)+" are locked out")
 		}
 		p.trustBytes -= len(cert.Raw)
-		p.add(when, Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
+		p.add(when, Change{Keyspace: current.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c Target) error {
 			return c.DistrustAuthorities(ctx, current.Name, sha256.Sum256(cert.Raw))
 		})
 	}
@@ -114,7 +113,7 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both", nameOf(cert), use.first))
 	}
 	p.trustBytes += len(cert.Raw)
-	p.add(when, Change{Keyspace: name, Field: "trust", To: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
+	p.add(when, Change{Keyspace: name, Field: "trust", To: nameOf(cert)}, func(ctx context.Context, c Target) error {
 		return c.TrustAuthorities(ctx, name, cert)
 	})
 }

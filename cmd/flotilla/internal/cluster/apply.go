@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
@@ -93,8 +94,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		} else if err != nil {
 			return err
 		}
-		result := newApplyResult(plan, len(file.Keyspaces))
-		if result.DryRun = dryRun; dryRun {
+		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
+		if dryRun {
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
@@ -138,12 +139,32 @@ type applyResult struct {
 	Unchanged int               `json:"unchanged"`
 	Changes   []declared.Change `json:"changes"`
 	Warnings  []string          `json:"warnings,omitempty"`
+	Standby   *standbyResult    `json:"standby,omitempty"`
 
 	clusterSettings int
 }
 
-func newApplyResult(plan *declared.Plan, keyspaces int) applyResult {
-	r := applyResult{Changes: append([]declared.Change{}, plan.Changes...), Warnings: slices.Concat(plan.Costs, plan.Rights)}
+// standbyResult names the keyspaces of an ops.StandbyPlan.
+type standbyResult struct {
+	Copy     []string `json:"to_copy,omitempty"`
+	Update   []string `json:"to_update,omitempty"`
+	Current  []string `json:"current,omitempty"`
+	Primary  []string `json:"primary,omitempty"`
+	Problems []string `json:"problems,omitempty"`
+}
+
+func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult {
+	r := applyResult{DryRun: dryRun, Changes: append([]declared.Change{}, plan.Changes...), Warnings: slices.Concat(plan.Costs, plan.Rights)}
+	if s := plan.Standby; s != nil {
+		r.Standby = &standbyResult{s.Copy, s.Update, s.Current, s.Primary, s.Problems}
+		if s.Failure != "" {
+			r.Standby.Problems = []string{s.Failure}
+		}
+		r.Warnings = append(r.Warnings, r.Standby.Problems...)
+		if dryRun || slices.ContainsFunc(plan.Changes, func(c declared.Change) bool { return c.Field == "standby" }) {
+			r.Warnings = append(r.Warnings, s.Warnings...)
+		}
+	}
 	for i, c := range plan.Changes {
 		switch {
 		case c.Keyspace == "":
@@ -163,6 +184,9 @@ func (r applyResult) summary() string {
 	if r.clusterSettings > 0 {
 		text += "; " + shell.Plural(r.clusterSettings, "setting") + " of the cluster changed"
 	}
+	if s := r.Standby; s != nil {
+		text += fmt.Sprintf("; standby: %d to copy, %d copied", len(s.Copy), len(s.Update)+len(s.Current))
+	}
 	if r.DryRun {
 		text += " (dry run)"
 	}
@@ -177,6 +201,11 @@ func (r applyResult) String() string {
 	for _, c := range r.Changes {
 		lines = append(lines, escape.Line(c.String()))
 	}
+	if s := r.Standby; s != nil && (r.DryRun || len(s.Copy) <= maxListedChanges) {
+		for _, name := range s.Copy {
+			lines = append(lines, escape.Line("+ copy of keyspace "+name))
+		}
+	}
 	return strings.Join(append(lines, r.summary()), "\n")
 }
 
@@ -190,7 +219,7 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
 			sh.Warn([]string{"the file omits " + shell.Plural(n, "keyspace") + " that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`"})
 		}
-		if err := omitFollowers(c, sh, &file); err != nil {
+		if err := omitFollowers(c, sh, &file, state.Standby); err != nil {
 			return err
 		}
 		var unreported []string
@@ -212,7 +241,7 @@ func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 // omitFollowers takes the keyspaces that follow a source out of a dump. Applied to a rebuilt cluster, the file would create each of them
 // empty and writable, and let its clients in while the source still takes writes.
-func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File) error {
+func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, standby catalog.Standby) error {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	all, err := c.Keyspaces(ctx)
@@ -222,9 +251,9 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File) e
 			followers = append(followers, k.Name)
 		}
 	}
-	if len(followers) > 0 {
-		file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return slices.Contains(followers, k.Name) })
-		sh.Warn([]string{"the file cannot name a source to follow, so it omits " + survey.Names("keyspace", followers)})
+	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return slices.Contains(followers, k.Name) })
+	if followers = slices.DeleteFunc(followers, standby.Covers); len(followers) > 0 { // the declaration stands for the others
+		sh.Warn([]string{"the file cannot name the source of a single keyspace, so it omits " + survey.Names("keyspace", followers)})
 	}
 	return err
 }

@@ -1,0 +1,146 @@
+package declared
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/server/survey"
+)
+
+// Standby makes the cluster the standby of another, as catalog.Standby describes. The zero value takes a declaration away.
+type Standby struct {
+	Of          []string `json:"of" yaml:"of,flow"`
+	Credentials string   `json:"credentials,omitempty" yaml:"credentials,omitempty"`
+	Keyspaces   []string `json:"keyspaces,omitempty" yaml:"keyspaces,flow,omitempty"`
+	Except      []string `json:"except,omitempty" yaml:"except,flow,omitempty"`
+}
+
+func (s *Standby) stored() catalog.Standby {
+	return catalog.Standby{Of: s.Of, Credentials: s.Credentials, Keyspaces: s.Keyspaces, Except: s.Except}
+}
+
+var standbyField = fieldRef{field: "standby"}
+
+// addStandby completes a plan by the declaration of a standby. It asks the cluster to read its source only if f has one, or if the plan
+// changes a keyspace that the stored one covers.
+func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Description) (err error) {
+	concerned := slices.ContainsFunc(p.Changes, func(c Change) bool { return c.Keyspace != "" && d.Standby.Covers(c.Keyspace) })
+	var s ops.StandbyPlan
+	switch {
+	case f.Standby == nil && !concerned:
+		return nil
+	case f.Standby != nil && f.Standby.stored().IsZero():
+		p.removeStandby(d)
+		return nil
+	case f.Standby == nil || isStored(f.Standby.stored(), d.Standby): // a read-only certificate may ask that
+		s, err = ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{})
+	default:
+		s, err = ops.PlanStandby.Call(ctx, c, f.Standby.stored())
+	}
+	check := checker{file: f}
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Problem.Class == protocol.ClassUsage {
+		check.refuse(standbyField, "standby: %s", refusal.Problem.Message)
+	} else if err != nil {
+		return err
+	}
+	if f.Standby != nil && err == nil {
+		p.declareStandby(&check, s, d.Standby)
+	}
+	p.checkCopies(&check, s)
+	return check.mistakes.orNil()
+}
+
+// isStored reports whether a declaration of a file is the stored one, whose URLs have a scheme and a port.
+func isStored(given, stored catalog.Standby) bool {
+	sameURL := func(given, stored string) bool {
+		_, address, _ := strings.Cut(stored, "://")
+		return slices.Contains([]string{stored, address, strings.TrimSuffix(stored, ":2379"), strings.TrimSuffix(address, ":2379")}, given)
+	}
+	if !slices.EqualFunc(given.Of, stored.Of, sameURL) {
+		return false
+	}
+	given.Of, given.Life = stored.Of, stored.Life
+	return given.Equal(stored)
+}
+
+func (p *Plan) removeStandby(d *ops.Description) {
+	if !d.Standby.IsZero() {
+		p.Costs = append(p.Costs, "cluster: new keyspaces of the source are no longer copied, nor are changes of access and revocations; "+
+			"the copies go on following until you switch or delete them")
+		p.setStandby(Change{Field: "standby", From: describeStandby(d.Standby)}, catalog.Standby{})
+	} else if d.StandbyMissing {
+		p.setStandby(Change{Field: "standby", From: "missing since a restore"}, catalog.Standby{})
+	}
+}
+
+// declareStandby refuses a new source that cannot be read. The patterns can be changed while the source is down.
+func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, was catalog.Standby) {
+	p.Standby = &s
+	if s.Failure != "" && (!slices.Equal(s.Declared.Of, was.Of) || s.Declared.Credentials != was.Credentials) {
+		check.refuse(standbyField, "standby: %s", s.Failure)
+	}
+	if s.Declared.Equal(was) {
+		return
+	}
+	change := Change{Field: "standby", From: describeStandby(was), To: describeStandby(s.Declared)}
+	if change.From == change.To {
+		change.To = "the same source, which was rebuilt or restored"
+	}
+	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
+		p.Rights = append(p.Rights, survey.Names("keyspace", s.Update)+": the copy takes the access that the source has now, even where that lets more clients in")
+	}
+	p.setStandby(change, s.Declared)
+}
+
+func (p *Plan) setStandby(c Change, to catalog.Standby) {
+	p.Changes = slices.Insert(p.Changes, 0, c)
+	p.steps[defaulting] = append(p.steps[defaulting], step{c, func(ctx context.Context, c Target) error {
+		_, err := ops.SetStandby.Call(ctx, c, to)
+		return err
+	}})
+}
+
+// checkCopies refuses to create a keyspace in the place of a copy, and warns of changes that the standby would undo.
+func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
+	isCopy := map[string]bool{}
+	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
+		isCopy[name] = true
+	}
+	var undone []string
+	for _, c := range p.Changes {
+		if isCopy[c.Keyspace] && c.Creates() {
+			check.refuse(fieldRef{c.Keyspace, "name"}, "the standby is to copy the source's keyspace of this name, and an empty one would be in "+
+				"the way: take it out of the file, or list it under standby.except")
+		} else if isCopy[c.Keyspace] {
+			undone = append(undone, c.Keyspace)
+		}
+	}
+	if len(undone) > 0 {
+		p.Costs = append(p.Costs, survey.Names("keyspace", slices.Compact(undone))+": the standby sets the source's values again, so change them there")
+	}
+}
+
+// describeStandby returns "" if s declares nothing.
+func describeStandby(s catalog.Standby) string {
+	if s.IsZero() {
+		return ""
+	}
+	text := "of " + strings.Join(s.Of, ",")
+	if s.Credentials != "" {
+		text += " with " + s.Credentials
+	}
+	if len(s.Keyspaces) > 0 {
+		text += fmt.Sprintf(" for %s", strings.Join(s.Keyspaces, ","))
+	}
+	if len(s.Except) > 0 {
+		text += fmt.Sprintf(" except %s", strings.Join(s.Except, ","))
+	}
+	return text
+}

@@ -1,0 +1,100 @@
+package standby
+
+import (
+	"bytes"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/server/survey"
+)
+
+// warnings says what the source's clients would notice at this cluster. It compares the ports of one node of each.
+func (c *comparison) warnings() (list []string) {
+	here, there := c.here.Port, c.there.Port
+	switch {
+	case !here.Serves:
+		list = append(list, "this node has no etcd port, so no client can fail over to it: start the nodes with --etcd-listen")
+	case here.TLS != there.TLS:
+		list = append(list, "only one of the two clusters serves etcd's API with TLS, so clients need other settings here")
+	case here.TLS:
+		list = append(list, c.clientCertificates())
+		list = append(list, c.serverCertificates()...)
+	}
+	if here.Serves && here.TLS && there.Passwords && !here.Passwords {
+		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
+	}
+	ours, theirs := settingOf(c.here.Description.Settings, "compaction"), settingOf(c.there.Description.Settings, "compaction")
+	if ours != theirs {
+		list = append(list, fmt.Sprintf("the cluster's setting compaction is %s here and %s at the source, and holds for a copy from its switch on", ours, theirs))
+	}
+	return list
+}
+
+func (c *comparison) clientCertificates() string {
+	if !slices.ContainsFunc(c.there.Issuers, func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }) {
+		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
+	}
+	return fmt.Sprintf("a certificate that cluster %s has issued for one keyspace opens its copy here, with the same role; "+
+		"those for the whole cluster, such as an administrator's, do not work here", c.there.Issuers[0].Cluster)
+}
+
+func (c *comparison) serverCertificates() (list []string) {
+	here, there := c.here.Port, c.there.Port
+	if !c.verifiedAlike() {
+		list = append(list, "the source's clients cannot verify the server certificate here, which is of another CA: add that CA to the file "+
+			"that they verify with, or start the nodes here with an --etcd-cert from the CA that they know")
+	}
+	names := &x509.Certificate{DNSNames: here.Names}
+	uncovered := slices.DeleteFunc(slices.Clone(there.Names), func(name string) bool {
+		return name == "localhost" || names.VerifyHostname(strings.Replace(name, "*", "any-keyspace", 1)) == nil
+	})
+	if len(uncovered) > 0 {
+		list = append(list, "the server certificate here lacks the source's "+survey.Names("host name", uncovered)+
+			", so a client that dials one of those needs other endpoints, and not only another DNS record")
+	}
+	lacking := slices.DeleteFunc(slices.Clone(there.OwnCertificates), func(name string) bool {
+		return !c.declared.Covers(name) || slices.Contains(here.OwnCertificates, name)
+	})
+	if len(lacking) > 0 {
+		list = append(list, survey.Names("keyspace", lacking)+": the source shows a server certificate of the keyspace's own: copy its files to --etcd-cert-dir here")
+	}
+	return list
+}
+
+// verifiedAlike reports whether a client that verifies the source's server certificate can verify that of this cluster.
+func (c *comparison) verifiedAlike() bool {
+	ours, theirs := chainOf(c.here.Port), chainOf(c.there.Port)
+	if len(ours) == 0 || len(theirs) == 0 {
+		return false
+	}
+	if c.signedBySource(theirs) {
+		return c.signedBySource(ours)
+	}
+	// The source shows an --etcd-cert, whose root it need not know.
+	a, b := ours[len(ours)-1], theirs[len(theirs)-1]
+	return bytes.Equal(a.RawIssuer, b.RawIssuer) && bytes.Equal(a.AuthorityKeyId, b.AuthorityKeyId)
+}
+
+func (c *comparison) signedBySource(chain []*x509.Certificate) bool {
+	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	for _, issuer := range c.there.Issuers {
+		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil {
+			options.Roots.AddCert(ca)
+		}
+	}
+	for _, between := range chain[1:] {
+		options.Intermediates.AddCert(between)
+	}
+	_, err := chain[0].Verify(options)
+	return err == nil
+}
+
+// chainOf returns nil for a chain that this version cannot read.
+func chainOf(p ops.Port) []*x509.Certificate {
+	chain, _ := x509.ParseCertificates(bytes.Join(p.Chain, nil))
+	return chain
+}

@@ -1,0 +1,156 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/link"
+	"flotilla/internal/link/source"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// Commands implements ops.Standbys at any node. The function returns nil while the node starts.
+type Commands func() *Keeper
+
+var errStarting = &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+
+// Show implements ops.Standbys.
+func (keeper Commands) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
+	k := keeper()
+	if k == nil {
+		return ops.StandbyPlan{}, errStarting
+	}
+	if _, err := k.local.Settings(ctx); err != nil { // this catches up with group 0
+		return ops.StandbyPlan{}, err
+	}
+	if q.Cached {
+		return k.lastPlan(ctx), nil
+	}
+	return k.plan(ctx, k.host.View().Standby())
+}
+
+var planCodec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
+
+// lastPlanService asks the leader of group 0 for Keeper.last.
+var lastPlanService = peerrpc.NewService("standby.last", peerrpc.Record[peerrpc.None](&planCodec), peerrpc.Record[ops.StandbyPlan](&planCodec))
+
+func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (ops.StandbyPlan, error) {
+	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
+}
+
+// lastPlan returns only the declaration if the leader has no plan for it, or does not answer.
+func (k *Keeper) lastPlan(ctx context.Context) ops.StandbyPlan {
+	ctx, cancel := context.WithTimeout(ctx, lastPlanTimeout)
+	defer cancel()
+	d := k.host.View().Standby()
+	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(ctx); err == nil {
+		if p, _ := lastPlanService.Call(ctx, k.host, leader, peerrpc.None{}); withoutLife(p.Declared).Equal(withoutLife(d)) {
+			return p
+		}
+	}
+	return ops.StandbyPlan{Declared: d}
+}
+
+// Plan implements ops.Standbys.
+func (keeper Commands) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
+	k := keeper()
+	if k == nil {
+		return ops.StandbyPlan{}, errStarting
+	}
+	d, err := normalize(d)
+	if err != nil {
+		return ops.StandbyPlan{}, err
+	}
+	d.Life = k.host.View().Standby().Life
+	return k.plan(ctx, d)
+}
+
+// Declare implements ops.Standbys. It does not read the source, which Plan has done.
+func (keeper Commands) Declare(ctx context.Context, d catalog.Standby) (ops.None, error) {
+	k := keeper()
+	if k == nil {
+		return ops.None{}, errStarting
+	}
+	d, err := normalize(d)
+	if err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, k.local.ChangeStandby(ctx, func(catalog.Standby) catalog.Standby { return d })
+}
+
+// normalize checks a declaration, and gives its URLs a scheme and a port.
+func normalize(d catalog.Standby) (catalog.Standby, error) {
+	if d.IsZero() {
+		return d, nil
+	}
+	withTLS, err := source.CheckCredentials(d.Credentials)
+	if err == nil {
+		d.Of, err = source.ParseEndpoints(d.Of, withTLS)
+	}
+	if err == nil && slices.ContainsFunc(d.Of, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
+		err = errors.New("a URL names one keyspace: give only https://HOST:PORT, and choose with `keyspaces`")
+	}
+	if err == nil {
+		const longestName = 63
+		err = cmp.Or(d.Check(), optionsOf(d, strings.Repeat("x", longestName)).Check())
+	}
+	if err != nil {
+		return d, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
+	}
+	return d, nil
+}
+
+// optionsOf returns those of a keyspace's link.
+func optionsOf(d catalog.Standby, name string) link.Options {
+	return link.Options{Endpoints: source.OfKeyspace(d.Of, name), Credentials: d.Credentials}
+}
+
+// plan is a pass that changes nothing. It also looks at the keyspaces that have no copy yet.
+func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
+	p := ops.StandbyPlan{Declared: d}
+	if d.IsZero() {
+		return p, nil
+	}
+	r, err := k.newReader(d)
+	if err == nil {
+		defer r.source.Close()
+		_, err = r.readSource(ctx)
+	}
+	if err != nil {
+		p.Failure = err.Error()
+		return p, nil
+	}
+	if _, err := r.readLocal(ctx); err != nil {
+		return p, err
+	}
+	c := r.compare(d)
+	pairs := slices.Clone(c.copies)
+	for _, name := range c.incomplete {
+		if !c.isCopy(name) {
+			pairs = append(pairs, pair{name, c.local[name], c.remote[name]})
+		}
+	}
+	c.mirror(pairs) // for its problems
+	terms, err := c.planTerms(ctx, k.local, pairs)
+	if err != nil {
+		return p, err
+	}
+	if held := c.heldBack(); len(held) > 0 {
+		c.problems.add(heldBack, held...)
+	}
+	p = c.plan(terms.changed())
+	p.Warnings = append(p.Warnings, terms.plan.Unmet...)
+	if terms.refusal != nil {
+		p.Warnings = append(p.Warnings, survey.Names("keyspace", terms.untrusted)+": the clients of a CA would be refused here: "+terms.refusal.Error())
+	}
+	return p, nil
+}

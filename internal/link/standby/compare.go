@@ -1,0 +1,215 @@
+package standby
+
+import (
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+)
+
+// side is a keyspace at one of the two clusters.
+type side struct {
+	*ops.DescribedKeyspace
+	ops.Tenant
+	link linkwire.Link
+	// clusterID is the one that etcd's clients see.
+	clusterID uint64
+}
+
+// isLinkedTo reports whether k follows other, which may be nil, or has taken over from it.
+func (k *side) isLinkedTo(other *side) bool {
+	return other != nil && k.link.State != linkwire.None && link.Pins(k.link, other.clusterID, other.ID)
+}
+
+func sidesOf(s *ops.Site) map[string]*side {
+	sides := map[string]*side{}
+	for i, t := range s.Tenants {
+		k := &s.Description.Keyspaces[i]
+		l, err := linkwire.Read(t.Link)
+		t.Known = t.Known && err == nil
+		sides[k.Name] = &side{k, t, l, catalog.EtcdClusterID(s.Cluster, k.Group)}
+	}
+	return sides
+}
+
+// deletedNames includes those whose certificates are revoked, because a revocation takes a name off the list of deleted ones.
+func deletedNames(s *ops.Site) map[string]bool {
+	deleted := map[string]bool{}
+	for _, name := range s.Former {
+		deleted[name] = true
+	}
+	for _, r := range s.Revocations {
+		if r.Kind == catalog.RevokedKeyspace {
+			deleted[r.Name] = true
+		}
+	}
+	for i := range s.Description.Keyspaces {
+		delete(deleted, s.Description.Keyspaces[i].Name)
+	}
+	return deleted
+}
+
+// pair is one name at both clusters. A side is nil if that cluster has no such keyspace.
+type pair struct {
+	name        string
+	here, there *side
+}
+
+// comparison says what the keyspaces that a declaration covers need. Its lists are sorted by name.
+type comparison struct {
+	declared    catalog.Standby
+	here, there *ops.Site
+	// local and remote have all keyspaces of the two clusters.
+	local, remote map[string]*side
+	// deleted has the names of the keyspaces that the source remembers to have deleted.
+	deleted map[string]bool
+
+	// follow has those that need a link, or other addresses in it. incomplete has those that have no complete copy, and can get one.
+	follow, incomplete []string
+	// copies follow their original, and get its terms. outdated follow this source too, but not the keyspace that has their name there.
+	copies, outdated []pair
+	// primary has those that take their writes here.
+	primary  []string
+	problems problems
+}
+
+// compare is a pure function. there must have been read before here: a switch changes the standby first, and the other order could
+// show an old source that follows already beside a standby that has not switched yet. hadName reports whether a keyspace here ever had a name.
+func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool) *comparison {
+	c := &comparison{declared: d, here: here, there: there, local: sidesOf(here), remote: sidesOf(there), deleted: deletedNames(there)}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(c.local)), maps.Keys(c.remote))
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		switch p := (pair{name, c.local[name], c.remote[name]}); {
+		case !d.Covers(name):
+		case p.there != nil && (!p.there.Known || p.here != nil && !p.here.Known):
+			c.problems.add(unanswered, name)
+		case p.here == nil:
+			c.compareAbsent(p, hadName(name))
+		case p.here.link.Follows():
+			c.compareFollower(p)
+		case p.here.Fenced:
+			c.compareFenced(p)
+		case p.here.Known:
+			c.compareWritable(p)
+		}
+	}
+	return c
+}
+
+func (c *comparison) needsCopy(name string) {
+	c.follow, c.incomplete = append(c.follow, name), append(c.incomplete, name)
+}
+
+func (c *comparison) compareAbsent(p pair, hadName bool) {
+	switch {
+	case p.there.link.Follows() && hadName: // it is the copy of a keyspace that was deleted here, and the other cluster reports it
+	case p.there.link.Follows():
+		c.problems.add(sourceFollows, p.name)
+	case p.there.Fenced:
+		c.problems.add(sourceFenced, p.name)
+	default:
+		c.needsCopy(p.name)
+	}
+}
+
+func (c *comparison) compareFollower(p pair) {
+	l := p.here.link
+	switch {
+	case p.here.isLinkedTo(p.there):
+		c.copies = append(c.copies, p)
+		if l.State == linkwire.Diverged { // to follow again would discard the copy, which is the operator's decision
+			c.problems.add(diverged, p.name)
+			return
+		}
+		if l.State == linkwire.Copying {
+			c.incomplete = append(c.incomplete, p.name)
+		}
+		// A link that forwards has credentials that can write, which those of the declaration need not.
+		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) && l.Credentials == c.declared.Credentials
+		if !asDeclared && !l.Forward && l.State != linkwire.Switching {
+			c.follow = append(c.follow, p.name)
+		}
+	case !c.namesSource(p):
+		if p.there != nil && !p.there.link.Follows() {
+			c.problems.add(followsAnother, p.name)
+		}
+	case p.there == nil && c.deleted[p.name]:
+		c.problems.add(deletedThere, p.name)
+	case p.there == nil:
+		c.problems.add(missingThere, p.name)
+	case p.there.link.Follows():
+		c.problems.add(bothFollow, p.name)
+	default:
+		c.outdated = append(c.outdated, p)
+		c.problems.add(replaced, p.name)
+	}
+}
+
+// namesSource reports whether the link of the keyspace here leads to its name at the declared source.
+func (c *comparison) namesSource(p pair) bool {
+	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
+	return keyspace == p.name && slices.ContainsFunc(ports, func(port string) bool { return slices.Contains(c.declared.Of, port) })
+}
+
+func (c *comparison) compareFenced(p pair) {
+	switch {
+	case p.there == nil, p.there.link.Follows(): // the tenant was deleted after it had left, or the other cluster is switching
+	case p.there.Fenced:
+		c.problems.add(bothFenced, p.name)
+	default:
+		c.needsCopy(p.name)
+	}
+}
+
+func (c *comparison) compareWritable(p pair) {
+	c.primary = append(c.primary, p.name)
+	switch {
+	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
+	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.namesSource(p)): // the link fences it, or says why not
+	case p.there.isLinkedTo(p.here):
+		c.problems.add(notFencedYet, p.name)
+	case p.there.Empty: // there is nothing to protect
+	case p.here.Empty:
+		c.problems.add(emptyInTheWay, p.name)
+	default:
+		c.problems.add(ownData, p.name)
+	}
+}
+
+// isCopy reports whether the keyspace of a name here follows this source.
+func (c *comparison) isCopy(name string) bool {
+	k := c.local[name]
+	if k == nil || !k.link.Follows() || !c.declared.Covers(name) {
+		return false
+	}
+	there := c.remote[name]
+	return k.isLinkedTo(there) || c.namesSource(pair{name, k, there})
+}
+
+// plan returns c as the reply of a command. changed has the keyspaces whose terms differ, sorted.
+func (c *comparison) plan(changed []string) ops.StandbyPlan {
+	p := ops.StandbyPlan{
+		Declared: c.declared, Copy: c.incomplete, Primary: c.primary, Orphans: c.problems.names[deletedThere],
+		Problems: c.problems.sentences(), Warnings: c.warnings(),
+	}
+	p.Declared.Life = c.there.Life
+	for _, cause := range []cause{ownData, emptyInTheWay, followsAnother, sourceFollows, sourceFenced} {
+		p.Conflicts = append(p.Conflicts, c.problems.names[cause]...)
+	}
+	for _, copied := range c.copies {
+		if _, incomplete := slices.BinarySearch(c.incomplete, copied.name); incomplete {
+			continue
+		}
+		if _, differs := slices.BinarySearch(changed, copied.name); differs {
+			p.Update = append(p.Update, copied.name)
+		} else {
+			p.Current = append(p.Current, copied.name)
+		}
+	}
+	return p
+}

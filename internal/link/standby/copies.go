@@ -1,0 +1,93 @@
+package standby
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// copyQueue makes links in the background, so that a large first copy delays no revocation. It is safe for concurrent use.
+type copyQueue struct {
+	// follow makes one link, and returns when its copy is complete.
+	follow  func(ctx context.Context, name string) error
+	workers sync.WaitGroup
+
+	mu      sync.Mutex
+	waiting []string
+	running map[string]bool
+	// started is the number of workers.
+	started  int
+	failures map[string]failure
+}
+
+// failure is the last one of a keyspace.
+type failure struct {
+	err     error
+	backoff time.Duration
+	retryAt time.Time
+}
+
+func newCopyQueue(follow func(context.Context, string) error) *copyQueue {
+	return &copyQueue{follow: follow, running: map[string]bool{}, failures: map[string]failure{}}
+}
+
+// want replaces the keyspaces that wait for a link. Those under way go on until ctx ends. names must be sorted.
+func (q *copyQueue) want(ctx context.Context, names []string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	maps.DeleteFunc(q.failures, func(name string, _ failure) bool {
+		_, wanted := slices.BinarySearch(names, name)
+		return !wanted && !q.running[name]
+	})
+	q.waiting = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return q.running[name] || time.Now().Before(q.failures[name].retryAt) })
+	for ; q.started < min(maxCopies, len(q.running)+len(q.waiting)); q.started++ {
+		q.workers.Go(func() {
+			for name := q.next(ctx); name != ""; name = q.next(ctx) {
+				q.finish(name, q.follow(ctx, name))
+			}
+		})
+	}
+}
+
+// next returns the keyspace for a worker, or "" if the worker is to end.
+func (q *copyQueue) next(ctx context.Context) (name string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) == 0 || ctx.Err() != nil {
+		q.started--
+		return ""
+	}
+	name, q.waiting = q.waiting[0], q.waiting[1:]
+	q.running[name] = true
+	return name
+}
+
+func (q *copyQueue) finish(name string, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if delete(q.running, name); err == nil {
+		delete(q.failures, name)
+		return
+	}
+	backoff := min(max(2*q.failures[name].backoff, minRetry), maxRetry)
+	q.failures[name] = failure{err, backoff, time.Now().Add(backoff)}
+}
+
+// busy reports whether a link is being made.
+func (q *copyQueue) busy() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.started > 0
+}
+
+// failed returns the keyspaces whose last try has failed, sorted, and the error of the first.
+func (q *copyQueue) failed() (names []string, first error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if names = slices.Sorted(maps.Keys(q.failures)); len(names) > 0 {
+		first = q.failures[names[0]].err
+	}
+	return names, first
+}

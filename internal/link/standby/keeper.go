@@ -1,0 +1,134 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link"
+	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
+)
+
+// Config has what a Keeper needs of its node. All but Dial is required.
+type Config struct {
+	Keyspaces *keyspaces.Node
+	Links     *link.Manager
+	Logger    *slog.Logger
+	// Port describes the node's etcd port.
+	Port func() ops.Port
+	// Dial connects to a node of the source. If it is nil, TCP is used.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Keeper is one node's part in keeping the declaration true. It is safe for concurrent use.
+type Keeper struct {
+	cfg   Config
+	host  *flotilla.Host
+	local localCluster
+	// report is that of the last pass at this node, or nil.
+	report atomic.Pointer[report]
+	// last is the result of the last pass that could read the source, or nil.
+	last atomic.Pointer[ops.StandbyPlan]
+
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// report has the findings about one declaration.
+type report struct {
+	declared catalog.Standby
+	findings []protocol.Finding
+}
+
+// Start keeps the cluster's declaration true whenever this node leads group 0. Without a declaration, it has no timer.
+func Start(cfg Config) *Keeper {
+	k := &Keeper{cfg: cfg, host: cfg.Keyspaces.Host()}
+	k.local = localCluster{k.host.Admin(), cfg.Keyspaces}
+	lastPlanService.Serve(k.host, k.serveLastPlan)
+	ctx, cancel := context.WithCancel(context.Background())
+	k.cancel = cancel
+	k.running.Go(func() {
+		cfg.Keyspaces.Guard().Keep(ctx, "watching the standby declaration", func() { k.watchDeclaration(ctx) })
+	})
+	return k
+}
+
+// Close ends the work and waits for it.
+func (k *Keeper) Close() {
+	k.cancel()
+	k.running.Wait()
+}
+
+// watchDeclaration starts the work again whenever an operator has changed the declaration.
+func (k *Keeper) watchDeclaration(ctx context.Context) {
+	var current catalog.Standby
+	stop := func() {}
+	defer func() { stop() }()
+	for view := range k.host.Topology(ctx) {
+		if d := withoutLife(view.Standby()); !d.Equal(current) {
+			if stop(); d.IsZero() {
+				current, stop = d, func() {}
+			} else {
+				current, stop = d, k.startKeeping(ctx, d)
+			}
+		}
+	}
+}
+
+func withoutLife(d catalog.Standby) catalog.Standby {
+	d.Life = 0
+	return d
+}
+
+func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var working sync.WaitGroup
+	working.Go(func() {
+		k.host.Group(wire.MetadataGroup).WhileLeader(ctx, func(ctx context.Context) {
+			k.cfg.Keyspaces.Guard().Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
+		})
+	})
+	return func() { cancel(); working.Wait() }
+}
+
+// Findings says why the declaration is not true. Only the leader of group 0 has any.
+func (k *Keeper) Findings() []protocol.Finding {
+	d := withoutLife(k.host.View().Standby())
+	if replica, _ := k.host.Replica(wire.MetadataGroup); d.IsZero() || replica.Leader != k.host.NodeID() {
+		return nil
+	}
+	if r := k.report.Load(); r != nil && r.declared.Equal(d) {
+		return r.findings
+	}
+	return []protocol.Finding{emit.Finding(findings.StandbyIncomplete, "the standby has not been compared with its source yet", "wait a few seconds")}
+}
+
+// Collector returns the metric of the declaration.
+func (k *Keeper) Collector() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "flotilla_standby_problems", Help: "At the leader of group 0, the number of reasons why the cluster is not the standby that it is declared to be.",
+	}, func() float64 { return float64(len(k.Findings())) })
+}
+
+// publish replaces the findings, and logs those that ask for something new.
+func (k *Keeper) publish(d catalog.Standby, list ...protocol.Finding) {
+	old := cmp.Or(k.report.Swap(&report{d, list}), &report{})
+	for _, f := range list {
+		if !slices.ContainsFunc(old.findings, func(o protocol.Finding) bool { return o.Next == f.Next }) {
+			k.cfg.Logger.Warn("the standby is not as declared", "problem", f.Code, "detail", f.Text)
+		}
+	}
+}

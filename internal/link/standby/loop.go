@@ -1,0 +1,209 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/link"
+	"flotilla/internal/link/source"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/server/survey"
+)
+
+// loop is the work for one declaration during one leadership. Its fields belong to the goroutine of Keeper.keep.
+type loop struct {
+	*reader
+	declared catalog.Standby
+	queue    *copyQueue
+	// fresh has the keyspaces that this leader has had to copy, until they have their terms.
+	fresh map[string]bool
+	// settled is when a pass last found nothing to do. It is zero if the last pass had work.
+	settled time.Time
+	// answered is when the source last did, or else when the loop began.
+	answered time.Time
+}
+
+func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
+	defer k.report.Store(nil)
+	defer k.last.Store(nil)
+	r, err := k.newReader(d)
+	if err != nil { // a node of another version has accepted the URLs
+		k.publish(d, unreadable(d, err))
+		<-ctx.Done()
+		return
+	}
+	defer r.source.Close()
+	l := loop{reader: r, declared: d, fresh: map[string]bool{}, answered: time.Now()}
+	l.queue = newCopyQueue(func(ctx context.Context, name string) error {
+		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error {
+			_, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
+			return err
+		})
+	})
+	defer l.queue.workers.Wait()
+	ctx, cancel := context.WithCancel(ctx) // a panic must end the workers too
+	defer cancel()
+	for interval := time.Duration(0); syncutil.Sleep(ctx, interval) == nil; {
+		if interval = pollInterval; l.pass(ctx) {
+			interval = busyInterval
+		}
+	}
+}
+
+// pass reads both clusters, and does what they need. It reports whether it has begun or changed something.
+func (l *loop) pass(ctx context.Context) (busy bool) {
+	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
+		l.settled, l.here.Digest, l.there.Digest = time.Time{}, []byte("old"), []byte("old") // the sizes are read again
+	}
+	sourceChanged, err := l.readSource(ctx)
+	if err != nil {
+		l.withoutSource(ctx, err)
+		return false
+	}
+	l.answered = time.Now()
+	localChanged, err := l.readLocal(ctx)
+	if err != nil {
+		l.settled = time.Time{}
+		var own problems
+		own.add(failed("this cluster cannot be compared with its source", err))
+		l.publishUnlessEnded(ctx, own.findings()...)
+		return false
+	}
+	if !sourceChanged && !localChanged && !l.settled.IsZero() {
+		return false
+	}
+	c := l.compare(l.host.View().Standby())
+	if !withoutLife(c.declared).Equal(l.declared) { // this loop is about to end
+		return false
+	}
+	for _, name := range c.incomplete {
+		l.fresh[name] = true
+	}
+	l.queue.want(ctx, c.follow)
+	changed, err := l.copyTerms(ctx, c, c.copies)
+	if err != nil {
+		c.problems.add(failed("quota, settings or access differ from those at the source", err), changed...)
+	} else {
+		l.forgetFresh(c)
+	}
+	l.last.Store(new(c.plan(changed)))
+	l.addIncomplete(c)
+	l.publishUnlessEnded(ctx, c.problems.findings()...)
+	if l.settled = (time.Time{}); err == nil && len(changed) == 0 && len(c.follow) == 0 {
+		l.settled = time.Now()
+	}
+	return err == nil && len(changed) > 0 || l.queue.busy()
+}
+
+// withoutSource is the pass while the source cannot be read. A copy that was made just before still gets its terms, because a failover
+// may be next. All others stay as they are, also if an operator changes them meanwhile.
+func (l *loop) withoutSource(ctx context.Context, cause error) {
+	l.settled = time.Time{}
+	l.queue.want(ctx, nil)
+	if kind := source.KindOf(cause); time.Since(l.answered) >= unreadableAfter || kind != source.Unreachable && kind != source.NoLeader {
+		l.publishUnlessEnded(ctx, unreadable(l.declared, cause))
+	}
+	if l.there == nil || len(l.fresh) == 0 {
+		return
+	}
+	if _, err := l.readLocal(ctx); err != nil {
+		return
+	}
+	c := l.compare(l.host.View().Standby())
+	fresh := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool { return !l.fresh[p.name] })
+	if _, err := l.copyTerms(ctx, c, fresh); err == nil && !l.queue.busy() {
+		clear(l.fresh)
+	}
+}
+
+func (l *loop) forgetFresh(c *comparison) {
+	for name := range l.fresh {
+		if _, incomplete := slices.BinarySearch(c.incomplete, name); !incomplete {
+			delete(l.fresh, name)
+		}
+	}
+}
+
+// copyTerms copies the revocations, and then gives some copies their terms. It returns those whose terms differed.
+func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (changed []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, termsTimeout)
+	defer cancel()
+	if held := c.heldBack(); len(held) > 0 {
+		c.problems.add(heldBack, held...)
+		return nil, l.local.Mirror(ctx, c.mirror(nil))
+	}
+	if c.there.Life != c.declared.Life {
+		if err := l.acceptLife(ctx, c); err != nil {
+			return nil, err
+		}
+	}
+	mirrored := l.local.Mirror(ctx, c.mirror(copies))
+	if mirrored != nil { // a new trust could let in a certificate whose revocation is missing, but a suspension must not wait
+		copies = slices.DeleteFunc(slices.Clone(copies), func(p pair) bool { return !p.there.Suspended })
+	}
+	terms, err := c.planTerms(ctx, l.local, copies)
+	if err != nil {
+		return nil, cmp.Or(mirrored, err)
+	}
+	if terms.refusal != nil {
+		c.problems.add(failed("the clients of a CA would be refused here", terms.refusal), terms.untrusted...)
+	}
+	if changed = terms.changed(); len(changed) > 0 {
+		l.cfg.Logger.Info("the standby copies quota, settings or access from its source", "keyspaces", survey.Names("keyspace", changed))
+		err = terms.apply(ctx, l.local)
+	}
+	return changed, cmp.Or(mirrored, firstOf(err))
+}
+
+// acceptLife stores the source's life, unless an operator has changed the declaration meanwhile.
+func (l *loop) acceptLife(ctx context.Context, c *comparison) error {
+	return l.local.ChangeStandby(ctx, func(d catalog.Standby) catalog.Standby {
+		if d.Equal(c.declared) {
+			d.Life = c.there.Life
+		}
+		return d
+	})
+}
+
+// firstOf returns the first of some joined errors. A finding has no room for more.
+func firstOf(err error) error {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return firstOf(joined.Unwrap()[0])
+	}
+	return err
+}
+
+// addIncomplete adds the keyspaces whose links cannot be made, and those that are being copied.
+func (l *loop) addIncomplete(c *comparison) {
+	names, err := l.queue.failed()
+	if err != nil {
+		c.problems.add(failed("it cannot be followed", err), names...)
+	}
+	if rest := slices.DeleteFunc(slices.Clone(c.incomplete), func(name string) bool { return slices.Contains(names, name) }); len(rest) > 0 {
+		c.problems.add(copying, rest...)
+	}
+}
+
+// unreadable returns the finding for a source whose description cannot be read.
+func unreadable(d catalog.Standby, err error) protocol.Finding {
+	switch source.KindOf(err) {
+	case source.Unreachable, source.NoLeader:
+		return link.SiteUnreachable(d.Of)
+	}
+	return emit.Finding(findings.StandbyIncomplete, "new keyspaces and changes of access are not copied: "+err.Error(),
+		"correct `standby` in the file of `flotilla apply`, or the directory of credentials on every node")
+}
+
+// publishUnlessEnded keeps the errors of a cancelled pass out of the status and the log.
+func (l *loop) publishUnlessEnded(ctx context.Context, list ...protocol.Finding) {
+	if ctx.Err() == nil {
+		l.publish(l.declared, list...)
+	}
+}

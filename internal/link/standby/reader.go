@@ -1,0 +1,64 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+)
+
+// reader has the latest descriptions of both clusters.
+type reader struct {
+	*Keeper
+	source      *source.Client
+	here, there *ops.Site
+}
+
+func (k *Keeper) newReader(d catalog.Standby) (*reader, error) {
+	memory := k.cfg.Keyspaces.Tenant(wire.MetadataGroup).Memory
+	client, err := source.New(source.Config{Endpoints: d.Of, Credentials: d.Credentials, Account: memory, Dial: k.cfg.Dial})
+	return &reader{Keeper: k, source: client}, err
+}
+
+var errSelf = errors.New("the addresses of the source lead to this cluster itself")
+
+func (r *reader) readSource(ctx context.Context) (changed bool, _ error) {
+	return refresh(ctx, &r.there, func(ctx context.Context, known []byte) (*ops.Site, error) {
+		site, err := r.source.Site(ctx, known)
+		if err == nil && site.Life == r.host.View().Life() {
+			return nil, errSelf
+		}
+		return site, err
+	})
+}
+
+func (r *reader) readLocal(ctx context.Context) (changed bool, _ error) {
+	return refresh(ctx, &r.here, func(ctx context.Context, known []byte) (*ops.Site, error) {
+		return r.cfg.Keyspaces.Site(ctx, r.cfg.Port(), known)
+	})
+}
+
+// refresh replaces a description, which may be nil, unless read finds it unchanged or fails.
+func refresh(ctx context.Context, site **ops.Site, read func(ctx context.Context, known []byte) (*ops.Site, error)) (changed bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	var known []byte
+	if *site != nil {
+		known = (*site).Digest
+	}
+	next, err := read(ctx, known)
+	if changed = err == nil && (*site == nil || !slices.Equal(next.Digest, known)); changed {
+		*site = next
+	}
+	return changed, err
+}
+
+func (r *reader) compare(d catalog.Standby) *comparison {
+	view := r.host.View()
+	return compare(d, r.here, r.there, func(name string) bool { return certauth.IsKeyspaceName(view, name) })
+}

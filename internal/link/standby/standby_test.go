@@ -1,0 +1,304 @@
+//go:build integration
+
+package standby_test
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// Both sites hold their declarations from the start, so two failovers are all the commands that follow.
+func TestThereAndBack(t *testing.T) {
+	twoSites(t, 3, 1, func(t *testing.T, a, b *site) {
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
+		a.fill("prod", "paused")
+		a.apply("keyspaces: [{name: prod, quota: 1Gi, settings: {replication: 3}}, {name: paused, suspended: true}]")
+		ofA, ofB := a.certificate(ofKeyspace("prod")), b.certificate(ofKeyspace("young"))
+		b.apply("%s", a.declaration(""))
+		a.apply("%s", b.declaration(""))
+		b.awaitCopies("paused", "prod")
+		b.awaitGreen()
+		a.awaitGreen()
+
+		a.stop()
+		b.awaitFinding("source_unreachable")
+		if settle(); len(b.findings()) != 1 {
+			t.Errorf("one cause has the findings %q", b.findings())
+		}
+		if p := b.show(ops.StandbyRequest{Cached: true}); len(p.Current) != 2 {
+			t.Errorf("without the source, the last plan is %+v", p)
+		}
+		b.switchOver(ops.SwitchRequest{SourceLost: true}, "prod", "paused")
+		b.ok(nil, b.put(ofA, "prod", "at b"))
+		b.fill("young")
+		b.apply("keyspaces: [{name: prod, quota: 3Gi}]")
+
+		a.restart()
+		a.awaitCopies("paused", "prod", "young")
+		if got := b.terms("prod").Quota; got != 3<<30 {
+			t.Errorf("the declaration has changed the quota of a keyspace that has switched to %d", got)
+		}
+		b.awaitGreen()
+		a.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "paused", "prod", "young")
+		a.wantValue(ofA, "prod", "at b")
+		a.ok(nil, a.put(ofB, "young", "at a"))
+		a.wantRefusal(a.certificate(ofKeyspace("paused")), "paused", "suspended")
+		if got := a.terms("prod"); got.Quota != 3<<30 || got.Settings["replication"] != "3" {
+			t.Errorf("back at the larger site: %+v", got)
+		}
+
+		b.awaitCopies("paused", "prod", "young")
+		b.wantValue(ofB, "young", "at a")
+		a.within(30*time.Second, "the end of the link", func() bool {
+			_, err := pb.NewAuthClient(a.Dial(1, "prod")).RoleAdd(a.ctx(), &pb.AuthRoleAddRequest{Name: "r"})
+			return err == nil
+		})
+		a.awaitGreen()
+		b.awaitGreen()
+	})
+}
+
+func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("prod", "taken")
+		b.fill("taken")
+		b.ok(nil, b.put(b.certificate(pki.AllRights()), "taken", "of b"))
+		owner, reader := a.certificate(ofKeyspace("prod")), a.certificate(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "prod", ReadOnly: true})
+		plan := b.apply("%s", a.declaration("except: [default]"))
+		for _, want := range []string{"opens its copy here", "cannot verify the server certificate"} {
+			if !strings.Contains(fmt.Sprint(plan.Standby.Warnings), want) {
+				t.Errorf("no warning %q in %q", want, plan.Standby.Warnings)
+			}
+		}
+		b.awaitCopies("prod")
+		b.awaitFinding("standby_conflict", "keyspace taken: both")
+		b.wantValue(reader, "prod", "prod")
+		b.wantValue(b.certificate(ofKeyspace("taken")), "taken", "of b")
+		b.wantRefusal(a.certificate(ofKeyspace("taken")), "taken", "")
+		for _, rights := range []pki.Rights{pki.AllRights(), {Scope: pki.ScopeCluster, ReadOnly: true}, pki.StandbyRights()} {
+			b.wantRefusal(a.certificate(rights), "prod", "")
+		}
+		bundle, err := a.CA.IssueClientWithRights("third", ofKeyspace("prod"), time.Hour)
+		a.ok(bundle, err)
+		third, err := bundle.Credentials()
+		a.ok(third, err)
+		b.wantRefusal(third.Certificate, "prod", "")
+
+		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "prod")
+		b.apply("standby: none")
+		b.ok(nil, b.put(owner, "prod", "new"))
+		if err := b.put(reader, "prod", "newer"); err == nil || !strings.Contains(err.Error(), "permission denied") {
+			t.Errorf("a put with a read-only certificate: %v", err)
+		}
+		conf := b.AnonymousTLS()
+		conf.Certificates = []tls.Certificate{owner}
+		watch, err := pb.NewWatchClient(b.Dial(1, "prod", etcdtest.WithTLS(conf))).Watch(b.ctx())
+		b.ok(watch, err)
+		b.ok(nil, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+		b.ok(watch.Recv())
+		began := time.Now()
+		b.Distrust("prod")
+		if _, err := watch.Recv(); err == nil || time.Since(began) > time.Second {
+			t.Errorf("an open watch, %v after the distrust: %v", time.Since(began), err)
+		}
+		b.wantRefusal(owner, "prod", "")
+	})
+}
+
+func TestTheRoleStandbyCannotWrite(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("prod")
+		conn := a.Dial(1, "prod", etcdtest.WithTLS(a.ClientTLS(pki.StandbyRights())))
+		kv, leases, ctx := pb.NewKVClient(conn), pb.NewLeaseClient(conn), a.ctx()
+		put := &pb.PutRequest{Key: []byte("k")}
+		errOf := func(_ any, err error) error { return err }
+		for call, err := range map[string]error{
+			"put":     errOf(kv.Put(ctx, put)),
+			"txn":     errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})),
+			"delete":  errOf(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("k")})),
+			"compact": errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 2})),
+			"grant":   errOf(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 10})),
+			"revoke":  errOf(leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 1})),
+			"role":    errOf(pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})),
+		} {
+			if err == nil || !strings.Contains(err.Error(), "permission denied") {
+				t.Errorf("%s: %v", call, err)
+			}
+		}
+		if c, err := client.Dial(ctx, a.NativeConfig(1, pki.StandbyRights())); err == nil {
+			t.Errorf("the native port lets it in: %v", c.Close())
+		}
+
+		tenant := a.Dial(1, "prod", etcdtest.WithTLS(a.ClientTLS(ofKeyspace("prod"))))
+		for _, method := range []string{ops.SiteMethod, source.KeyspacePath + "default" + pb.KV_Range_FullMethodName} {
+			if err := tenant.Invoke(ctx, method, &pb.RangeRequest{Key: []byte("k")}, new(pb.RangeResponse)); !strings.Contains(fmt.Sprint(err), "PermissionDenied") {
+				t.Errorf("a tenant calls %s: %v", method, err)
+			}
+		}
+		for file, want := range map[string]string{
+			b.declaration(""): "this cluster itself",
+			strings.Replace(a.declaration(""), "credentials: \"", "credentials: \"/missing", 1): "must exist at every node",
+			"standby: {of: ['127.0.0.1:1']}":                       "unreachable",
+			a.declaration("keyspaces: [Prod]"):                     "can match no keyspace",
+			a.declaration("") + "keyspaces: [{name: prod}]":        "an empty one would be in the way",
+			"standby: {of: ['https://127.0.0.1:1/keyspace/prod']}": "names one keyspace",
+		} {
+			if _, err := b.prepare("%s", file); !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: got %v, want %s", file, err, want)
+			}
+		}
+	})
+}
+
+func TestTermsFollowTheSource(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		shared, next := etcdtest.NewAuthority(t, "shared"), etcdtest.NewAuthority(t, "next")
+		a.fill("prod-a", "prod-z", "staging")
+		a.Trust("prod-z", shared)
+		a.Trust("prod-a", shared)
+		a.Trust("staging", shared)
+		app, leaked, own := shared.Issue("app"), shared.Issue("leaked"), a.certificate(ofKeyspace("prod-a"))
+		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
+		file := a.declaration(`keyspaces: ["prod-*"]`)
+		if p := b.apply("%s", file); !slices.Equal(p.Standby.Copy, []string{"prod-a", "prod-z"}) {
+			t.Errorf("the plan is %+v", p.Standby)
+		}
+		a.apply("%s", b.declaration(""))
+		b.awaitCopies("prod-a", "prod-z")
+		b.wantValue(app, "", "prod-z")
+		b.wantRefusal(leaked, "", "revoked")
+
+		a.apply("keyspaces: [{name: prod-a, quota: 1Gi, open: true, settings: {compaction: 1h}, trust: [pem: %q]}]", pemOf(next))
+		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(own.Leaf)))
+		a.ok(nil, a.admin.Unrevoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
+		a.fill("prod-new")
+		b.awaitCopies("prod-a", "prod-new", "prod-z")
+		if got := b.terms("prod-a"); got.Quota != 1<<30 || !got.Open || got.Settings["compaction"] != "1h" {
+			t.Errorf("the copy has %+v", got)
+		}
+		b.wantValue(next.Issue("app"), "", "prod-a")
+		b.wantRefusal(app, "prod-a", "does not trust")
+		b.wantRefusal(app, "staging", "does not trust") // prod-z is the only one here that trusts the CA
+		b.wantRefusal(own, "prod-a", "revoked")
+		settle()
+		a.wantValue(leaked, "", "prod-z")
+		b.wantValue(leaked, "", "prod-z")
+
+		applied := b.view().Applied
+		var dump strings.Builder
+		state, err := declared.ReadAll(b.ctx(), b.admin)
+		b.ok(state, err)
+		b.ok(nil, state.File().WriteYAML(&dump))
+		for _, text := range []string{file, dump.String()} {
+			if p := b.apply("%s", text); len(p.Changes) > 0 || p.Standby == nil {
+				t.Errorf("%s changes %v", text, p.Changes)
+			}
+		}
+		if settle(); b.view().Applied != applied {
+			t.Errorf("an idle standby has made %d entries in group 0", b.view().Applied-applied)
+		}
+
+		a.ok(nil, a.admin.DeleteKeyspaceAndRevoke(a.ctx(), "prod-new"))
+		b.awaitFinding("standby_orphan", "keyspace prod-new: it was deleted")
+		b.wantValue(b.certificate(pki.AllRights()), "prod-new", "prod-new")
+		if _, back := a.view().Keyspace("prod-new"); back || !slices.Equal(b.show(ops.StandbyRequest{}).Orphans, []string{"prod-new"}) {
+			t.Errorf("back at the source: %t; %+v", back, b.show(ops.StandbyRequest{}))
+		}
+	})
+}
+
+func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("prod", "paused")
+		a.apply("keyspaces: [{name: paused, suspended: true}]")
+		leaked, admin := a.certificate(ofKeyspace("prod")), b.certificate(pki.AllRights())
+		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(leaked.Leaf)))
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("paused", "prod")
+
+		a.stop()
+		rebuilt := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster { o.Replaces = a.Cluster; return a.Beside(o) })
+		rebuilt.apply("keyspaces: [{name: paused, open: true}]")
+		b.awaitFinding("standby_orphan", "keyspace prod: the source lacks it")
+		settle()
+		b.wantValue(admin, "prod", "prod")
+		b.wantRefusal(leaked, "prod", "revoked")
+		if got, p := b.terms("paused"), b.show(ops.StandbyRequest{}); !got.Suspended || got.Open || len(p.Orphans) > 0 {
+			t.Errorf("the copy has %+v, and the plan is %+v", got, p)
+		}
+	})
+}
+
+// A source that was restored has an earlier life in the standby's declaration, and the access rules of its backup.
+func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.apply("keyspaces: [{name: default, suspended: true}]")
+		file := a.declaration("")
+		b.apply("%s", file)
+		b.awaitCopies("default")
+		earlier := b.view().Standby()
+		earlier.Life += 2
+		b.apply("standby: none")
+		a.apply("keyspaces: [{name: default, suspended: false}]")
+		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, earlier))
+		b.awaitFinding("standby_incomplete", "keyspace default: the source was rebuilt or restored")
+		if !b.terms("default").Suspended {
+			t.Error("the suspension has ended")
+		}
+		if p := b.apply("%s", file); len(p.Changes) != 1 || len(p.Rights) != 1 {
+			t.Errorf("the changes are %v, and the warnings %q", p.Changes, p.Rights)
+		}
+		b.awaitCopies("default")
+		b.awaitGreen()
+	})
+}
+
+func TestTheNextLeaderGoesOn(t *testing.T) {
+	twoSites(t, 1, 3, func(t *testing.T, a, b *site) {
+		b.Create("default")
+		a.fill("default", "one")
+		b.cut.Store(true)
+		file := a.declaration("")
+		f, err := declared.Parse("f", file, "")
+		b.ok(f, err)
+		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, catalog.Standby{Of: f.Standby.Of, Credentials: f.Standby.Credentials}))
+		if len(b.findings()) != 1 {
+			t.Errorf("right after the declaration, the findings are %q", b.findings())
+		}
+		b.awaitFinding("source_unreachable")
+		b.cut.Store(false)
+		b.awaitFinding("standby_conflict", "keyspace default: an empty keyspace")
+		b.awaitCopies("one")
+
+		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())
+		b.ok(leader, err)
+		b.Kill(leader)
+		time.Sleep(5 * time.Second) // the elections
+		b.admin = b.Client()
+		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "default"))
+		b.awaitCopies("default", "one")
+		b.wantValue(a.certificate(ofKeyspace("default")), "default", "default")
+
+		a.stop()
+		b.awaitFinding("source_unreachable")
+		if settle(); len(b.findings()) != 1 {
+			t.Errorf("one cause has the findings %q", b.findings())
+		}
+	})
+}

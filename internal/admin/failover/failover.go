@@ -39,7 +39,7 @@ const (
 
 // The reasons for which Switch switches no keyspace.
 var (
-	ErrNotLost  = errors.New("the site is not lost")
+	ErrNotLost  = errors.New("the site does not seem to be lost")
 	ErrNotReady = errors.New("no keyspace was switched")
 )
 
@@ -102,7 +102,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 	lost, answered, served := o.Request.SourceLost, 0, 0
 	for _, t := range checked {
-		if t.Err == nil {
+		if t.Err == nil && !t.absent {
 			answered++
 		}
 		if slices.ContainsFunc(t.Checks, func(c ops.Check) bool { return c.Name == "source" && c.Verdict == "failed" }) {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
@@ -27,6 +28,8 @@ const (
 // "hung" gets no answer, "flaky" aborts its first switch, and "etcd" follows another source.
 type fakeCluster struct {
 	names []string
+	// plan, if set, answers for a cluster with a declaration.
+	plan func(ops.StandbyRequest) ops.StandbyPlan
 
 	mu               sync.Mutex
 	switched         map[string]time.Time
@@ -56,6 +59,13 @@ func (c *fakeCluster) Keyspaces(context.Context) (list []protocol.KeyspaceStatus
 }
 
 func (c *fakeCluster) Command(ctx context.Context, command string, request []byte) ([]byte, error) {
+	if command == ops.ShowStandby.Name {
+		q, err := ops.ShowStandby.DecodeRequest(request)
+		if err != nil {
+			return nil, err
+		}
+		return ops.ShowStandby.EncodeReply(c.plan(q))
+	}
 	q, err := ops.Switch.DecodeRequest(request)
 	if err != nil {
 		return nil, err
@@ -201,6 +211,68 @@ func TestOnlyAQuietPeriodForbidsWritersAndOnlyTheDryRunCompares(t *testing.T) {
 			if err != nil || !slices.Equal(cluster.requests, want) {
 				t.Errorf("got %+v, %v; want %+v", cluster.requests, err, want)
 			}
+		}
+	})
+}
+
+func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
+	declared := catalog.Standby{Of: []string{siteA}, Except: []string{"excepted"}}
+	for name, c := range map[string]struct {
+		plan             ops.StandbyPlan
+		lost             bool
+		switched, failed string
+		err              error
+	}{
+		"none":                            {ops.StandbyPlan{}, false, "", "", ErrUndeclared},
+		"all are current":                 {ops.StandbyPlan{Declared: declared}, false, "a b", "", nil},
+		"one was deleted at the source":   {ops.StandbyPlan{Declared: declared, Orphans: []string{"b"}}, true, "a", "", nil},
+		"one has no copy":                 {ops.StandbyPlan{Declared: declared, Copy: []string{"new"}}, false, "", "new", ErrNotReady},
+		"one lacks a change of access":    {ops.StandbyPlan{Declared: declared, Update: []string{"b"}}, false, "", "b", ErrNotReady},
+		"a name is taken":                 {ops.StandbyPlan{Declared: declared, Conflicts: []string{"etcd"}}, false, "", "etcd", ErrNotReady},
+		"those three after a loss":        {ops.StandbyPlan{Declared: declared, Copy: []string{"a", "new"}, Update: []string{"b"}, Conflicts: []string{"etcd"}}, true, "a b", "etcd new", nil},
+		"the source has no list of names": {ops.StandbyPlan{Declared: declared, Failure: "down"}, false, "", "", ErrUnreadable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := newFakeCluster("a", "b", "etcd", "excepted")
+				cluster.plan = func(q ops.StandbyRequest) ops.StandbyPlan {
+					if q.Cached != c.lost {
+						t.Errorf("asked with %+v", q)
+					}
+					return c.plan
+				}
+				failed := ""
+				site, err := Find(t.Context(), cluster, Choice{SourceLost: c.lost})
+				if err == nil {
+					err = site.Switch(t.Context(), Options{Request: ops.SwitchRequest{SourceLost: c.lost}})
+					failed = namesOf(site.Filter((*Tenant).Failed))
+				}
+				if switched := strings.Join(slices.Sorted(maps.Keys(cluster.switched)), " "); switched != c.switched || failed != c.failed || !errors.Is(err, c.err) {
+					t.Errorf("switched %q, failed %q, error %v; want %q, %q, %v", switched, failed, err, c.switched, c.failed, c.err)
+				}
+			})
+		})
+	}
+}
+
+func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, copied := newFakeCluster("a"), time.Now().Add(4*time.Second)
+		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan {
+			p := ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
+			if time.Now().Before(copied) {
+				p.Copy = []string{"new"}
+			} else {
+				cluster.names = []string{"a", "new"}
+			}
+			return p
+		}
+		site, err := Find(t.Context(), cluster, Choice{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := site.Switch(t.Context(), Options{}); err != nil || len(cluster.switched) != 2 {
+			t.Errorf("switched %v: %v", cluster.switched, err)
 		}
 	})
 }

@@ -10,18 +10,30 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 )
 
 // The errors of Find.
 var (
 	ErrUndeclared = errors.New("this cluster is not declared to be the standby of a site")
 	ErrNoFollower = errors.New("no keyspace follows")
+	ErrUnreadable = errors.New("the keyspaces of the source cannot be listed")
+)
+
+const (
+	// settleTimeout is how long a planned failover waits for the standby to catch up with the source's catalog, which takes it three
+	// seconds and the time for any new copy. It asks every settleInterval.
+	settleTimeout  = 15 * time.Second
+	settleInterval = time.Second
+	// findTimeout allows for that, for a last read of a source that hangs, and for the list of keyspaces.
+	findTimeout = settleTimeout + 2*protocol.MaxTimeout
 )
 
 // Cluster is the cluster that is to take over. A *client.Client is one. Its methods block, and are called concurrently.
@@ -59,7 +71,7 @@ type Tenant struct {
 	// Skipped says why a failover leaves the keyspace out, or is empty.
 	Skipped string
 
-	// absent says that there is no link to send a command to. A failed check says why.
+	// absent says that there is no copy to switch. A failed check says why.
 	absent bool
 	lagMS  int64
 }
@@ -70,11 +82,18 @@ func (t *Tenant) Pending() bool { return !t.Switched && t.Skipped == "" }
 // Failed reports whether the last command for t has ended with an error or a failed check.
 func (t *Tenant) Failed() bool { return t.Err != nil || t.Failure() != nil }
 
-// Find lists the keyspaces of a site. A keyspace that follows another source is never among them.
+// Find lists the keyspaces of a site. A keyspace that follows another source is never among them. Find bounds its own time.
 func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, findTimeout, protocol.NoAnswer(findTimeout))
+	defer cancel()
 	s := &Site{Source: choice.Following, cluster: c}
-	if len(s.Source) == 0 {
-		return nil, ErrUndeclared
+	var plan ops.StandbyPlan
+	if len(choice.Following) == 0 {
+		var err error
+		if plan, err = readPlan(ctx, c, choice); err != nil {
+			return nil, err
+		}
+		s.Source, s.Notes = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings)
 	}
 	keyspaces, err := c.Keyspaces(ctx)
 	if err != nil {
@@ -84,15 +103,77 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		switch {
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			s.Tenants = append(s.Tenants, tenantOf(k))
-		case !k.Measured:
+		case k.Measured:
+		case plan.Declared.Covers(k.Name):
+			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
+		case plan.Declared.IsZero():
 			s.Notes = append(s.Notes, fmt.Sprintf("keyspace %s is left out, because none of its replicas says whether it has a source", k.Name))
 		}
 	}
-	if len(s.Tenants) == 0 {
+	switch {
+	case !plan.Declared.IsZero():
+		s.applyPlan(plan, choice)
+	case len(s.Tenants) == 0:
 		return nil, fmt.Errorf("%w %s", ErrNoFollower, strings.Join(s.Source, ","))
+	}
+	if plan.Failure != "" && slices.ContainsFunc(s.Tenants, (*Tenant).Pending) {
+		return nil, fmt.Errorf("%w: %s", ErrUnreadable, plan.Failure)
 	}
 	slices.SortStableFunc(s.Tenants, func(a, b *Tenant) int { return cmp.Compare(b.lagMS, a.lagMS) })
 	return s, nil
+}
+
+// readPlan returns how far the cluster is from its declaration. Before a planned failover, it gives the cluster a moment to copy what
+// has just changed at the source, so that no new keyspace, CA or suspension is left behind.
+func readPlan(ctx context.Context, c Cluster, choice Choice) (ops.StandbyPlan, error) {
+	for end := time.Now().Add(settleTimeout); ; {
+		plan, err := ops.ShowStandby.Call(ctx, c, ops.StandbyRequest{Cached: choice.SourceLost})
+		switch {
+		case err != nil:
+			return plan, err
+		case plan.Declared.IsZero():
+			return plan, ErrUndeclared
+		case choice.SourceLost, len(plan.Copy)+len(plan.Update) == 0, time.Now().After(end):
+			return plan, nil
+		}
+		if err := syncutil.Sleep(ctx, settleInterval); err != nil {
+			return plan, err
+		}
+	}
+}
+
+// applyPlan skips the keyspaces that a declared failover leaves out, and adds as failures those of the source that it cannot take over.
+func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
+	byName := map[string]*Tenant{}
+	for _, t := range s.Tenants {
+		switch byName[t.Name] = t; {
+		case t.Switched:
+		case !plan.Declared.Covers(t.Name):
+			t.Skipped = "the declaration does not cover it: switch it by its name"
+		case slices.Contains(plan.Orphans, t.Name):
+			t.Skipped = "it was deleted at the source"
+		}
+	}
+	fail := func(names []string, why string) {
+		for _, name := range names {
+			if t := byName[name]; t == nil {
+				s.Tenants = append(s.Tenants, absentTenant(name, why))
+			} else if !choice.SourceLost { // the last plan before a loss may be older than the link
+				*t = *absentTenant(name, why)
+			}
+		}
+	}
+	if choice.SourceLost {
+		fail(slices.Concat(plan.Copy, plan.Conflicts), "it has no copy here: restore it from the source's backup with `flotilla keyspace restore --from`")
+		return
+	}
+	fail(plan.Copy, "its first copy is not complete: wait until `flotilla status` stops warning of that")
+	fail(plan.Conflicts, "it gets no copy here: see `flotilla status`")
+	fail(plan.Update, "it lacks the latest quota, settings or access of its original: see `flotilla status`")
+}
+
+func absentTenant(name, why string) *Tenant {
+	return &Tenant{Name: name, absent: true, Switchover: ops.Switchover{Checks: []ops.Check{{Name: "copy", Verdict: "failed", Detail: why}}}}
 }
 
 func tenantOf(k protocol.KeyspaceStatus) *Tenant {

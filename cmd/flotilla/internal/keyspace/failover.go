@@ -51,13 +51,15 @@ func withSite(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, choice 
 			s.Invalid(x, "%v", err)
 		}
 	}
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		site, err := failover.Find(ctx, c, choice)
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		site, err := failover.Find(c.BaseCtx, c, choice)
 		switch {
 		case errors.Is(err, failover.ErrUndeclared):
 			return exit.New(exit.Precondition, err, "run it at the site that is to take over; for links that were made by hand, add --following URL")
 		case errors.Is(err, failover.ErrNoFollower):
 			return exit.New(exit.Precondition, err, "'flotilla keyspace show NAME' has the source of a keyspace")
+		case errors.Is(err, failover.ErrUnreadable):
+			return exit.New(exit.Precondition, err, "if the site is lost, add --source-lost; --following URL switches the copies that are here without that list")
 		case err != nil:
 			return err
 		}
@@ -88,7 +90,7 @@ func switchAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, q ops.
 		switch {
 		case errors.Is(refusal, failover.ErrNotLost):
 			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
-				"switch without --source-lost, which loses nothing, or stop the source first; --partial promotes the other keyspaces")
+				"do what the failed checks say, then run it again; --partial promotes the other keyspaces")
 		case errors.Is(refusal, failover.ErrNotReady):
 			refusal = exit.Named(exit.Refused, "switch_refused", refusal,
 				"do what the failed checks say, then run it again; --partial switches the other keyspaces")

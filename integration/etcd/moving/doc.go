@@ -19,5 +19,7 @@
 //	problems_test.go  a planted difference, and the problems that status must name
 //	faults_test.go    the loss of the leader or the quorum during a switch, and the way back
 //	lost_test.go      --source-lost, and a source that returns
+//	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long
+//	backlog_test.go   what catching up costs the source; tag long
 //	figures_test.go   the lag, the cost to the source, and idle standbys
 package moving

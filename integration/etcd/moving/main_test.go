@@ -24,10 +24,13 @@ var (
 	lastNodeID atomic.Int32
 )
 
+// programs are built before the trials begin. The tag long adds to them.
+var programs = []*rig.Program{rig.Flotilla, rig.Etcd, rig.Etcdutl}
+
 func TestMain(m *testing.M) {
 	flag.Parse()
 	// A build may download modules, which is impossible inside the namespaces.
-	for _, p := range []*rig.Program{rig.Flotilla, rig.Etcd, rig.Etcdutl} {
+	for _, p := range programs {
 		path, err := p.Path()
 		if err == nil {
 			err = os.Setenv(strings.ToUpper(p.Name)+"_BIN", path)

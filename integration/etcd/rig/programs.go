@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"flotilla/integration/internal/testbed"
 )
@@ -18,7 +19,19 @@ var (
 	Etcdutl = tool("etcdutl", "go.etcd.io/etcd/etcdutl/v3")
 	// DebianEtcd is the etcd that scripts/programs.sh has unpacked, or else the installed one. Debian 12 has version 3.4.
 	DebianEtcd = testbed.NewProgram("debian_etcd", findDebianEtcd)
+	// Etcd35 and Etcd36 are built in modules of their own, because a module can have only one version of etcd.
+	Etcd35, Etcd36 = release("etcd35", "3.5"), release("etcd36", "3.6")
 )
+
+func release(name, version string) *Program {
+	return testbed.NewProgram(name, func() (string, error) {
+		module, err := testbed.Output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "flotilla/integration/etcd"))
+		if err != nil {
+			return "", err
+		}
+		return testbed.Build("go.etcd.io/etcd/server/v3", "-C", filepath.Join(strings.TrimSpace(module), "releases", version))
+	})
+}
 
 func tool(name, pkg string) *Program {
 	return testbed.NewProgram(name, func() (string, error) { return testbed.Build(pkg) })

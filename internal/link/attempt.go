@@ -229,11 +229,11 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 // sourceUsers changes when the source's users or roles do, which the alarm does not prevent.
 type sourceUsers struct {
 	auth   source.Auth
-	access source.Access // only for etcd 3.4, which has no Auth revision to ask for
+	access source.Access // only if the Auth revision is not known
 }
 
 func (r *runner) readSourceUsers(ctx context.Context) (u sourceUsers, err error) {
-	if u.auth, err = r.source.Auth(ctx); err == nil && u.auth.Enabled && !u.auth.Known {
+	if u.auth, err = r.source.Auth(ctx); err == nil && !u.auth.Known {
 		u.access, err = r.source.Access(ctx)
 	}
 	return u, err

@@ -7,23 +7,24 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// followingCosts says what the link costs an etcd for as long as it follows. If the source does not answer, a check reports that.
-func (r *runner) followingCosts(ctx context.Context) []string {
+// checkLoad says what the link costs its source for as long as it follows. None of that can be avoided, so it prevents no switch.
+func (r *runner) checkLoad(ctx context.Context) Check {
 	if leaderStateOf(r.link()).Flotilla {
-		return nil
+		return passed("following costs the source a watch, a few reads, and a snapshot for each change of users")
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	size, _, err := r.source.DatabaseSize(ctx)
 	if err != nil {
-		return nil
+		return warned("%v", err)
 	}
-	costs := []string{fmt.Sprintf("following costs etcd a watch, a few reads, and log entries for polling its users; each change of users and each "+
-		"long outage costs it a snapshot (%s), during which it must not be defragmented", textutil.FormatSize((size+1<<20-1)>>20<<20))}
+	const mib = 1 << 20
+	detail := fmt.Sprintf("following costs etcd a watch, reads, log entries for polling its users, and a snapshot (%s) for each change of users "+
+		"and each long outage; defragmenting a member during a snapshot stalls it", textutil.FormatSize((size+mib-1)/mib*mib))
 	if auth, err := r.source.Auth(ctx); err == nil && !auth.Known {
 		if access, err := r.source.Access(ctx); err == nil && len(access.Users) > 0 {
-			costs = append(costs, "this etcd cannot be asked whether a password has changed, so it also sends a snapshot each hour and for each run of the checks")
+			detail += "; this etcd does not show changes of passwords, so it also sends one each hour and for these checks"
 		}
 	}
-	return costs
+	return passed("%s", detail)
 }

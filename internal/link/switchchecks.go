@@ -79,6 +79,7 @@ func (p *preflight) run(ctx context.Context) (checks []Check) {
 		{"writers", p.checkWriters, false},
 		{"users", p.checkUsers, false},
 		{"leases", p.checkLeases, false},
+		{"load", p.checkLoad, false},
 		{"lag", p.checkLag, false},
 	} {
 		c := Check{Verdict: Skipped, Detail: fmt.Sprintf("the check %q has failed", blocker)}

@@ -16,14 +16,14 @@ import (
 // keeps it: package internal/link/standby checks and follows it. It holds no secret.
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
-	Of []string `max:"urls" binary:"text"`
+	Of []string `max:"urls" binary:"text" json:"of,omitzero"`
 	// Credentials is a directory that every node has, or empty.
-	Credentials string `max:"text"`
+	Credentials string `max:"text" json:"credentials,omitzero"`
 	// Keyspaces and Except are patterns of names, in which * stands for any characters and ? for one. No Keyspaces stands for all.
-	Keyspaces []string `max:"patterns" binary:"name"`
-	Except    []string `max:"patterns" binary:"name"`
+	Keyspaces []string `max:"patterns" binary:"name" json:"keyspaces,omitzero"`
+	Except    []string `max:"patterns" binary:"name" json:"except,omitzero"`
 	// Life is the View.Life of the source that was last accepted. A source with another one was rebuilt or restored.
-	Life uint64
+	Life uint64 `json:"life,string,omitzero"`
 }
 
 // IsZero reports whether s declares nothing.

@@ -200,6 +200,13 @@ groups:
         annotations:
           summary: The link between a keyspace and its source has a problem; flotilla status names the keyspace.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillalinkfailing
+      - alert: FlotillaStandbyUnmet
+        expr: flotilla_standby_problems > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster is not the standby that it is declared to be, so a failover would lack something; flotilla status says what.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#standby_incomplete
       - alert: FlotillaLinkDiverged
         expr: flotilla_link_problems{problem="link_diverged"} > 0
         labels: {severity: critical}

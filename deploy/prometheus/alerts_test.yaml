@@ -241,3 +241,11 @@ tests:
       - expr: count by (instance) (ALERTS{alertname=~"Flotilla(Link(Behind|Failing|Diverged)|Source(Disarmed|StillFenced))",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad"}', value: 5}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_standby_problems{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_standby_problems{instance="good"}', values: 0+0x25 1+0x4}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaStandbyUnmet",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]

@@ -154,5 +154,6 @@ func settingsOf(v *catalog.View) map[string]any {
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	return map[string]any{
 		"applied_index": v.Applied, "upgrade_level": v.Level(), "cluster": steward.SettingsOf(v, &meta), "backup": v.Backup(), "keyspaces": keyspaces,
+		"standby": v.Standby(),
 	}
 }

@@ -51,7 +51,7 @@ func (p *Plan) addStandby(ctx context.Context, c ops.Sender, f *File, d *ops.Des
 		return err
 	}
 	if f.Standby != nil && err == nil {
-		p.declareStandby(&check, s, d.Standby)
+		p.declareStandby(&check, s, d)
 	}
 	p.checkCopies(&check, s)
 	return check.mistakes.orNil()
@@ -81,7 +81,8 @@ func (p *Plan) removeStandby(d *ops.Description) {
 }
 
 // declareStandby refuses a new source that cannot be read. The patterns can be changed while the source is down.
-func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, was catalog.Standby) {
+func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, d *ops.Description) {
+	was := d.Standby
 	p.Standby = &s
 	if s.Failure != "" && (!slices.Equal(s.Declared.Of, was.Of) || s.Declared.Credentials != was.Credentials) {
 		check.refuse(standbyField, "standby: %s", s.Failure)
@@ -95,6 +96,9 @@ func (p *Plan) declareStandby(check *checker, s ops.StandbyPlan, was catalog.Sta
 	}
 	if was.Life != 0 && was.Life != s.Declared.Life && len(s.Update) > 0 {
 		p.Rights = append(p.Rights, survey.Names("keyspace", s.Update)+": the copy takes the access that the source has now, even where that lets more clients in")
+	}
+	if d.StandbyMissing {
+		p.Rights = append(p.Rights, "cluster: it was restored, and with the declaration a switch here fences the real source: leave it out in a drill")
 	}
 	p.setStandby(change, s.Declared)
 }

@@ -25,6 +25,7 @@ const (
 	Finish                    // Attempt: from Switched to no link
 	Seal                      // Successor: see Link.Successor
 	Unseal                    // Successor: that group can no longer take the name
+	Adopt                     // from level 5 on: an operator has declared an inherited link the real one, so it fences again
 )
 
 // Change is a transition of a link. It takes effect only in the state that it expects, so one that arrives late does no harm.
@@ -65,7 +66,7 @@ func (c Change) Command() []byte {
 func ReadChange(message []byte) (Change, error) {
 	var n [changeTime + 1]int64
 	var b [changeSource + 1][]byte
-	if mvccwire.Decode(message, n[:], b[:]) != nil || n[changeStep] < int64(Begin) || n[changeStep] > int64(Unseal) {
+	if mvccwire.Decode(message, n[:], b[:]) != nil || n[changeStep] < int64(Begin) || n[changeStep] > int64(Adopt) {
 		return Change{}, mvccwire.ErrMalformed
 	}
 	source, err := readSource(b[changeSource])
@@ -178,6 +179,10 @@ func (l *Link) applyMinorStep(c Change) bool {
 		l.Unlifted = slices.DeleteFunc(slices.Clone(l.Unlifted), func(attempt uint64) bool { return attempt == c.Attempt })
 	case c.Step == Compared:
 		l.Compared, l.ComparedAt = c.Revision, c.Time
+	case c.Step == Adopt && l.State == Following && l.Successor == 0:
+		if l.Cause == CauseInherited {
+			l.Cause, l.Reason = "", ""
+		}
 	case c.Step == Configure && l.State != Switching && l.Successor == 0:
 		l.Source = c.Source
 	case l.Successor != 0 && l.Successor != c.Successor:

@@ -38,10 +38,10 @@ func (keeper Commands) Show(ctx context.Context, q ops.StandbyRequest) (ops.Stan
 	return k.plan(ctx, k.host.View().Standby())
 }
 
-var planCodec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
+var codec = record.Codec{Limits: record.Limits{"text": 512, "name": 63, "urls": 16, "patterns": 64}, SkipUnknown: true}
 
 // lastPlanService asks the leader of group 0 for Keeper.last.
-var lastPlanService = peerrpc.NewService("standby.last", peerrpc.Record[peerrpc.None](&planCodec), peerrpc.Record[ops.StandbyPlan](&planCodec))
+var lastPlanService = peerrpc.NewService("standby.last", peerrpc.Record[peerrpc.None](&codec), peerrpc.Record[ops.StandbyPlan](&codec))
 
 func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (ops.StandbyPlan, error) {
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil

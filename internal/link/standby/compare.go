@@ -131,7 +131,7 @@ func (c *comparison) compareFollower(p pair) {
 		}
 		// A link that forwards has credentials that can write, which those of the declaration need not.
 		asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) && l.Credentials == c.declared.Credentials
-		if !asDeclared && !l.Forward && l.State != linkwire.Switching {
+		if (!asDeclared || l.Cause == linkwire.CauseInherited) && !l.Forward && l.State != linkwire.Switching {
 			c.follow = append(c.follow, p.name)
 		}
 	case !c.namesSource(p):

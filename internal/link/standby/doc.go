@@ -10,15 +10,16 @@
 //
 // # Files
 //
-//	keeper.go    Keeper: starting the loop at the leader of group 0, and its findings
-//	loop.go      one pass of that loop
-//	reader.go    reading the descriptions of both clusters
-//	compare.go   what each keyspace needs, as a pure function of the two descriptions
-//	problems.go  the reasons why the declaration is not true, and their findings
-//	copies.go    the queue of links to make
-//	terms.go     quota, settings and access, by way of package declared
-//	mirror.go    the revocations and bindings that go with them
-//	clients.go   what clients would notice after a failover
-//	commands.go  the commands behind `flotilla apply`, as ops.Standbys
-//	limits.go    intervals and bounds
+//	keeper.go      Keeper: starting the loop at the leader of group 0, and its findings
+//	loop.go        one pass of that loop
+//	leadership.go  handing group 0 to a voter that can read the source
+//	reader.go      reading the descriptions of both clusters
+//	compare.go     what each keyspace needs, as a pure function of the two descriptions
+//	problems.go    the reasons why the declaration is not true, and their findings
+//	copies.go      the queue of links to make
+//	terms.go       quota, settings and access, by way of package declared
+//	mirror.go      the revocations and bindings that go with them
+//	clients.go     what clients would notice after a failover
+//	commands.go    the commands behind `flotilla apply`, as ops.Standbys
+//	limits.go      intervals and bounds
 package standby

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -26,6 +27,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/snapshotstream/archive"
 )
 
 func TestMain(m *testing.M) {
@@ -39,8 +41,8 @@ type site struct {
 	t     *testing.T
 	nodes int
 	admin *client.Client
-	// cut refuses the site's new connections to its source.
-	cut *atomic.Bool
+	// cut has a bit for each node whose new connections to the source are refused.
+	cut atomic.Uint64
 }
 
 // twoSites runs a test with two clusters that have different CAs. Only a has the keyspace default.
@@ -52,10 +54,10 @@ func twoSites(t *testing.T, nodesOfA, nodesOfB int, test func(t *testing.T, a, b
 }
 
 func newSite(t *testing.T, nodes int, start func(etcdtest.Options) *etcdtest.Cluster) *site {
-	s := &site{t: t, nodes: nodes, cut: new(atomic.Bool)}
+	s := &site{t: t, nodes: nodes}
 	var started atomic.Pointer[etcdtest.Cluster]
-	dial := func(ctx context.Context, _ flotilla.NodeID, addr string) (net.Conn, error) {
-		if c := started.Load(); c != nil && !s.cut.Load() {
+	dial := func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error) {
+		if c := started.Load(); c != nil && s.cut.Load()>>from&1 == 0 {
 			return c.DialTCP(ctx, addr)
 		}
 		return nil, errors.New("no route")
@@ -257,4 +259,21 @@ func (s *site) terms(name string) declared.Actual {
 	state, err := declared.Read(s.ctx(), s.admin, name)
 	s.ok(state, err)
 	return state.Keyspaces[name]
+}
+
+// restored stops a site of one node, and returns a cluster that is restored from its snapshot.
+func (s *site) restored() *site {
+	path := filepath.Join(s.t.TempDir(), "archive")
+	manifest := archive.Manifest{ClusterID: s.view().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+	f, err := archive.Create(path, manifest, archive.Fresh)
+	s.ok(f, err)
+	s.ok(s.admin.Save(s.ctx(), f, nil))
+	s.stop()
+	return newSite(s.t, 1, func(o etcdtest.Options) *etcdtest.Cluster {
+		o.Replaces, o.Host = s.Cluster, func(cfg *flotilla.Config) {
+			s.ok(flotilla.Restore(s.ctx(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS}))
+			cfg.InitialCluster = nil
+		}
+		return s.Beside(o)
+	})
 }

@@ -42,6 +42,8 @@ type Keeper struct {
 	report atomic.Pointer[report]
 	// last is the result of the last pass that could read the source, or nil.
 	last atomic.Pointer[ops.StandbyPlan]
+	// digest is that of the source in that pass, or nil.
+	digest atomic.Pointer[[]byte]
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -58,6 +60,7 @@ func Start(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, host: cfg.Keyspaces.Host()}
 	k.local = localCluster{k.host.Admin(), cfg.Keyspaces}
 	lastPlanService.Serve(k.host, k.serveLastPlan)
+	readableService.Serve(k.host, k.serveReadable)
 	ctx, cancel := context.WithCancel(context.Background())
 	k.cancel = cancel
 	k.running.Go(func() {
@@ -98,7 +101,11 @@ func (k *Keeper) startKeeping(ctx context.Context, d catalog.Standby) (stop func
 	var working sync.WaitGroup
 	working.Go(func() {
 		k.host.Group(wire.MetadataGroup).WhileLeader(ctx, func(ctx context.Context) {
-			k.cfg.Keyspaces.Guard().Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
+			var watching sync.WaitGroup
+			defer watching.Wait()
+			guard := k.cfg.Keyspaces.Guard()
+			watching.Go(func() { guard.Keep(ctx, "asking the voters about the standby's source", func() { k.watchVoters(ctx) }) })
+			guard.Keep(ctx, "keeping the standby", func() { k.keep(ctx, d) })
 		})
 	})
 	return func() { cancel(); working.Wait() }

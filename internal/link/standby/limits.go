@@ -14,6 +14,8 @@ const (
 	termsTimeout = 30 * time.Second
 	// changeTimeout bounds one of those changes.
 	changeTimeout = 10 * time.Second
+	// surveyInterval is how often all voters of group 0 try to read the source.
+	surveyInterval = 20 * time.Second
 	// lastPlanTimeout bounds the question to the leader of group 0, for which a failover waits.
 	lastPlanTimeout = time.Second
 	// unreadableAfter is how long the source may fail before that is reported. It outlasts an election there.

@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
@@ -42,10 +43,7 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	defer r.source.Close()
 	l := loop{reader: r, declared: d, fresh: map[string]bool{}, answered: time.Now()}
 	l.queue = newCopyQueue(func(ctx context.Context, name string) error {
-		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error {
-			_, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
-			return err
-		})
+		return k.cfg.Keyspaces.Guard().Do(guard.NoGroup, "making a link for the standby", func() error { return k.follow(ctx, d, name) })
 	})
 	defer l.queue.workers.Wait()
 	ctx, cancel := context.WithCancel(ctx) // a panic must end the workers too
@@ -57,10 +55,26 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 	}
 }
 
+// follow makes the link of a keyspace as declared. One that came with a restored cluster would fence nothing, because that may be a
+// drill. A drill has no declaration, so this one is the real standby.
+func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
+	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	l, _, err := k.cfg.Keyspaces.ReadLink(ctx, made.Group)
+	if err == nil && l.Cause == linkwire.CauseInherited {
+		_, _, err = k.cfg.Keyspaces.ChangeLink(ctx, made.Group, 0, linkwire.Change{Step: linkwire.Adopt})
+	}
+	return err
+}
+
 // pass reads both clusters, and does what they need. It reports whether it has begun or changed something.
 func (l *loop) pass(ctx context.Context) (busy bool) {
 	if time.Since(l.settled) > recheckInterval && !l.settled.IsZero() {
-		l.settled, l.here.Digest, l.there.Digest = time.Time{}, []byte("old"), []byte("old") // the sizes are read again
+		l.settled, l.here.Digest, l.there.Digest = time.Time{}, nil, nil // both are read again, with the sizes
 	}
 	sourceChanged, err := l.readSource(ctx)
 	if err != nil {
@@ -90,10 +104,12 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 	changed, err := l.copyTerms(ctx, c, c.copies)
 	if err != nil {
 		c.problems.add(failed("quota, settings or access differ from those at the source", err), changed...)
+		l.last.Store(new(c.plan(changed)))
 	} else {
 		l.forgetFresh(c)
+		l.last.Store(new(c.plan(nil)))
 	}
-	l.last.Store(new(c.plan(changed)))
+	l.digest.Store(new(l.there.Digest))
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	if l.settled = (time.Time{}); err == nil && len(changed) == 0 && len(c.follow) == 0 {

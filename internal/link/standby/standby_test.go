@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -273,7 +274,7 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 	twoSites(t, 1, 3, func(t *testing.T, a, b *site) {
 		b.Create("default")
 		a.fill("default", "one")
-		b.cut.Store(true)
+		b.cut.Store(math.MaxUint64)
 		file := a.declaration("")
 		f, err := declared.Parse("f", file, "")
 		b.ok(f, err)
@@ -282,11 +283,14 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 			t.Errorf("right after the declaration, the findings are %q", b.findings())
 		}
 		b.awaitFinding("source_unreachable")
-		b.cut.Store(false)
+		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())
+		b.ok(leader, err)
+		b.cut.Store(1 << leader) // the others take over
 		b.awaitFinding("standby_conflict", "keyspace default: an empty keyspace")
+		b.cut.Store(0)
 		b.awaitCopies("one")
 
-		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())
+		leader, err = b.Node(1).Host.Group(0).WaitLeader(b.ctx())
 		b.ok(leader, err)
 		b.Kill(leader)
 		time.Sleep(5 * time.Second) // the elections
@@ -299,6 +303,37 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 		b.awaitFinding("source_unreachable")
 		if settle(); len(b.findings()) != 1 {
 			t.Errorf("one cause has the findings %q", b.findings())
+		}
+	})
+}
+
+// The restored cluster may be a drill, so it follows no new keyspace and fences nothing, until it is declared the standby again.
+func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		file := a.declaration("")
+		b.apply("%s", file)
+		b.awaitCopies("default")
+		restored := b.restored()
+		a.fill("later")
+		settle()
+		if _, found := restored.view().Keyspace("later"); found || len(restored.view().Missing()) != 1 {
+			t.Errorf("it follows a new keyspace: %t; it misses %v", found, restored.view().Missing())
+		}
+		restored.wantValue(a.certificate(ofKeyspace("default")), "default", "")
+
+		if p := restored.apply("%s", file); !strings.Contains(fmt.Sprint(p.Rights), "drill") {
+			t.Errorf("the warnings are %q", p.Rights)
+		}
+		restored.awaitCopies("default", "later")
+		restored.awaitGreen()
+		a.stop()
+		restored.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
+		a.restart()
+		restored.within(30*time.Second, "the fence", func() bool {
+			return strings.Contains(fmt.Sprint(a.put(a.certificate(pki.AllRights()), "default", "stray")), "corrupt")
+		})
+		if missing := restored.view().Missing(); len(missing) > 0 {
+			t.Errorf("it still misses %v", missing)
 		}
 	})
 }

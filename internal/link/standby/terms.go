@@ -108,10 +108,10 @@ func (t *termsPlan) canTrust(local localCluster, p pair, ca *x509.Certificate) b
 	return err == nil
 }
 
-// takesQuota reports whether the copy can have the quota of its original. A quota below the size would stop the link, and the first copy
-// runs under one that the link has chosen to fit.
+// takesQuota reports whether the copy can have the quota of its original. A quota below the size would stop the link, and the size is not
+// known before the first copy is complete.
 func takesQuota(p pair) bool {
-	return p.here.link.State != linkwire.Copying && (p.there.Quota > p.here.Quota || max(p.there.Size, p.here.Size) <= p.there.Quota)
+	return p.there.Quota > p.here.Quota || p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota
 }
 
 // keepPlacement takes those settings out of wanted whose values here the source could not have. It then lacks them only because they

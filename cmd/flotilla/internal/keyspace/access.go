@@ -22,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
+	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )
@@ -282,8 +283,23 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if t.HasRows() {
 			message += "\n" + t.String()
 		}
+		if clusters := issuingClusters(ctx, c, name); len(clusters) > 0 {
+			message += "\nit also accepts the certificates that were issued for it by " + survey.Names("cluster", clusters)
+			result["issuers"] = clusters
+		}
 		return sh.Show(c.Mode, message, result)
 	})
+}
+
+// issuingClusters names the other clusters whose certificates a keyspace accepts. A node that is too old to answer has none.
+func issuingClusters(ctx context.Context, c connect.Connection, name string) (clusters []string) {
+	d, _ := ops.Describe.Call(ctx, c.Client, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: name}}})
+	for _, k := range d.Keyspaces {
+		for _, issuer := range k.Issuers {
+			clusters = append(clusters, issuer.Cluster)
+		}
+	}
+	return slices.Compact(clusters)
 }
 
 // suspendCommands are the subcommands of keyspace that shut its clients out and let them in again.

@@ -9,7 +9,7 @@ import (
 // come to it, and gives their locks to others. So besides refusing writes, a fenced keyspace tells nobody that a lease still lasts.
 
 // checkFencedQuery refuses a query, once it has run, if the holder of a lease could take the response as a confirmation. A serializable
-// read promises nothing about the present, and the link that has raised the fence marks its queries with linkwire.Inspect.
+// range promises nothing about the present, and the link that has raised the fence marks its queries with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	switch {
 	case !d.Fenced():
@@ -19,8 +19,8 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	case op == mvccwire.OpLeaseInfo:
 	case !d.metLease:
 		return nil
-	default:
-		if traits, _ := Check(mvccwire.Request(op, message), MaxTxnOps); traits.Serializable { // the query has run, so it is well-formed
+	case op != mvccwire.OpTxn: // one that only compares counts as serializable, and is how a client asks whether it holds a lock
+		if r, _ := parseRange(message); r.serializable { // the query has run, so it is well-formed
 			return nil
 		}
 	}

@@ -102,6 +102,8 @@ if [ "$mode" = --bite ]; then
 	run switch OneWriter BUG_DISARM_UNKNOWN
 	run switch OneWriter BUG_ANY_ATTEMPT
 	run switch OneWriter EARLY_DISARM BUG_NO_RECHECK
+	run switch OneWriter EARLY_DISARM BUG_TRUST_LIST
+	run switch FencedAgain LATE_DISARM BUG_RAISE_ONLY
 	run switch NothingLost BUG_READ_FIRST
 	run switch NothingLost BUG_NO_DRAIN
 	run switch SomeWriter BUG_NO_ABORT
@@ -131,6 +133,7 @@ else
 	run generation OneLeaderPerTerm LIMIT_CLONE TERMS=2
 	run anew PASS "ENTRIES=${ANEW_ENTRIES:-5}" # five million states; the gate takes 4
 	run switch PASS EARLY_DISARM
+	run switch PASS LATE_DISARM
 	run switch OneWriter LIMIT_DISARM
 fi
 [ "$failed" = 0 ] || exit 1

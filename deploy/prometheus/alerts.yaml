@@ -217,7 +217,7 @@ groups:
         expr: flotilla_link_problems{problem="source_disarmed"} > 0
         labels: {severity: critical}
         annotations:
-          summary: A keyspace and its former source both take writes. Fence the source again with flotilla keyspace switch.
+          summary: The fence of a former source was lifted; flotilla status says whether it stands again.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#source_disarmed
       - alert: FlotillaSourceStillFenced
         expr: flotilla_link_problems{problem="source_still_fenced"} > 0

@@ -24,7 +24,7 @@ var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
 // problems has the kind and the next step of every finding about a link, the most severe first.
 var problems = []protocol.Finding{
-	emit.Finding(findings.SourceDisarmed, "", "fence the source again with `flotilla keyspace switch NAME`, and stop whatever has disarmed it"),
+	emit.Finding(findings.SourceDisarmed, "", "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch NAME` checks the fence"),
 	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),
 	emit.Finding(findings.SourceWritten, "", "copy what you need from the source, shut it down, and run `flotilla keyspace finish NAME --force`"),
 	emit.Finding(findings.SourceUnfenced, "", "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"),

@@ -26,12 +26,14 @@ const (
 // effect after its sender has given up. These invariants keep the two sides from both taking writes (ADR 0040, model/switch.pml):
 //
 //  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has that id.
-//  2. Only run proposes the commit, after it has seen the alarm stand and the source still at the final revision.
+//  2. Only run proposes the commit, after it has seen the source refuse a write, and still at the final revision.
 //  3. The alarm is lifted only if the commit can never take effect: the abort is committed, or the commit was never proposed.
 type attempt struct {
 	*runner
 	id    uint64
 	users sourceUsers
+	// oldEtcd says that the source has a member of etcd 3.4 or 3.5.
+	oldEtcd bool
 
 	alarmSent, alarmConfirmed, commitProposed bool
 
@@ -163,8 +165,15 @@ func (a *attempt) recheck(ctx context.Context) error {
 	if !hasFence(alarms, a.id) {
 		return errors.New("somebody has disarmed the source's alarm")
 	}
-	if err := foreignFence(alarms, a.link()); err != nil {
+	if err := a.checkAlarms(alarms, a.oldEtcd); err != nil {
 		return err
+	}
+	if !leaderStateOf(a.link()).Flotilla { // of a keyspace, the list has told
+		if holds, err := a.source.RefusesWrites(ctx, pauseGrace); err != nil {
+			return err
+		} else if !holds {
+			return errors.New("the source takes writes despite the alarm")
+		}
 	}
 	revision, err := a.source.Revision(ctx)
 	if err != nil {

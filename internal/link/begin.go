@@ -76,6 +76,7 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
 		imported.Notes = append(imported.Notes, "its quota is "+textutil.FormatSize(quota)+", to fit the source")
 	}
+	imported.Notes = append(imported.Notes, m.advise(ctx, imported.Group)...)
 	return imported, nil
 }
 
@@ -113,11 +114,17 @@ func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info,
 		return source.Info{}, err
 	}
 	defer client.Close()
-	return client.Identify(ctx)
+	info, err := client.Identify(ctx)
+	if err == nil && info.Quota == 0 {
+		if space, _ := client.Space(ctx); space.Quota != source.NoQuota { // without it, the size has to do
+			info.Quota = space.Quota
+		}
+	}
+	return info, err
 }
 
-// fittingQuota returns a quota that the copy does not reach before the source reaches its own. etcd before 3.6 does not report
-// its quota, so the copy may grow to twice the size of that database, in whole GiB.
+// fittingQuota returns a quota that the copy does not reach before the source reaches its own. That is not always
+// known, so the copy may also grow to twice the size of that database, in whole GiB.
 func fittingQuota(info source.Info) int64 {
 	const gib = 1 << 30
 	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)

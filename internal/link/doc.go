@@ -73,9 +73,11 @@
 //
 //	switch.go        Switch: its options and result, and what a caller learns if the leader fails
 //	switchchecks.go  the checks before the pause
+//	fencechecks.go   those that tell whether the source can be fenced, and at what price
+//	fitchecks.go     those that tell whether the source's clients fit the keyspace: limits, quota, API v2
 //	costs.go         what the dry run says of the load on the source
 //	attempt.go       the steps of the pause, and the abort
-//	fence.go         watching the fence
+//	fence.go         watching the fence, and raising it again
 //	lift.go          lifting the fences of aborted attempts
 //	promote.go       taking over from a lost source
 //	finish.go        ending a link

@@ -48,12 +48,13 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		return reply, ctx.Err()
 	case err == nil:
 		reply.Notes = []string{"the source keeps its alarm CORRUPT, which is no longer watched: shut the source down, and do not disarm it"}
+		if lifted := r.problemSet.all()[raisingAgain]; lifted.Kind != "" {
+			reply.Notes = append(reply.Notes, lifted.Detail+"; from now on, nothing will fence it again")
+		}
 	case !errors.As(err, &breach): // an operator may well shut the source down first
 		reply.Notes = []string{fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err)}
 	case o.Force:
 		reply.Notes = []string{breach.Detail, "the source is no longer watched or fenced: see that it stays shut down"}
-	case breach.Kind == Disarmed:
-		return reply, conflictf("%s; run `flotilla keyspace switch` to fence it again, or end the link all the same with --force", breach.Detail)
 	default:
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}

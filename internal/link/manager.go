@@ -70,6 +70,7 @@ func (m *Manager) serve() {
 	compareService.serve(m, (*runner).serveCompare)
 	configureService.serve(m, (*runner).serveConfigure)
 	switchService.serve(m, (*runner).serveSwitch)
+	adviceService.serve(m, (*runner).serveAdvice)
 	finishService.serve(m, (*runner).serveFinish)
 	settleService.serve(m, (*runner).serveSettle)
 	addressService.serve(m, (*runner).serveAddress)

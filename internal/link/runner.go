@@ -41,6 +41,8 @@ type runner struct {
 	// fencing is held by an attempt to switch from before its begin to its end. So any other holder who finds the state Switching
 	// knows that the attempt was abandoned.
 	fencing *fair.Gate
+	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the holder of fencing.
+	raisedAgain time.Time
 	// comparing is safe for concurrent use.
 	comparing compareProgress
 

@@ -145,7 +145,7 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	if o.DryRun {
 		return result, nil
 	}
-	a := attempt{runner: r, id: r.newAttemptID(), users: checks.users}
+	a := attempt{runner: r, id: r.newAttemptID(), users: checks.users, oldEtcd: checks.oldEtcd}
 	if err := a.run(ctx); err != nil {
 		return result, err
 	}
@@ -154,18 +154,21 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	return result, nil
 }
 
-// repeatSwitch answers for a keyspace that has switched before. It raises the alarm again if somebody has disarmed it.
+// repeatSwitch answers for a keyspace that has switched before. It tells of a fence that was raised again, which status then stops doing.
 func (r *runner) repeatSwitch(ctx context.Context, l linkwire.Link, revision int64, o switchRequest) (result SwitchResult) {
 	result.setSwitched(l, revision)
 	result.Notes = []string{"the keyspace has switched already"}
 	check := passed("the source is fenced at revision %d", l.Final)
-	var err error
-	if !o.DryRun && l.Attempt != 0 {
-		err = r.raiseFence(ctx, l)
-	}
-	if err := cmp.Or(r.reconcileFence(ctx), err); err != nil {
+	if err := r.reconcileFence(ctx); err != nil {
 		check = warned("%v", err)
+	} else if lifted := r.problemSet.all()[raisingAgain]; lifted.Kind != "" {
+		check = warned("%s", lifted.Detail)
 	}
 	result.Checks = []Check{check.named("fence")}
+	if !o.DryRun && r.fencing.Acquire(ctx, 1) == nil {
+		defer r.fencing.Release(1)
+		r.raisedAgain = time.Time{}
+		r.reportRaisedAgain()
+	}
 	return result
 }

@@ -191,13 +191,68 @@ func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
 		time.Sleep(time.Second)
 		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
 		w.awaitProblem(link.Disarmed)
-		w.put("stray", "1")
-		w.wantSwitch(link.SwitchOptions{})
 		w.wantWriter("copy")
+		w.wantCheck(w.wantSwitch(link.SwitchOptions{}), "fence", link.Warned, "fenced again")
+		if troubles := w.report().Troubles; len(troubles) > 0 {
+			t.Errorf("after a repeated switch: %v", troubles)
+		}
+		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
+		w.put("stray", "1")
 		w.awaitProblem(link.Written)
+		w.wantWriter("copy")
 		w.setProxies(refuse)
 		w.wantErrorWith("revisions 3 to 3", w.finish(link.FinishOptions{}))
 		w.ok(nil, w.finish(link.FinishOptions{Force: true}))
+	})
+}
+
+func TestKeyspaceThatTakesNoWritesLeavesItsSourceUnfenced(t *testing.T) {
+	switchable(t, func(t *testing.T, w *testCluster) {
+		ctx, fence := t.Context(), w.wantSwitch(despiteWriters).Fence
+		disarm := func() {
+			t.Helper()
+			w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
+			time.Sleep(10 * time.Second) // several rounds of the watch
+			w.ok(w.source.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("absent")}))
+		}
+		own := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 9, Alarm: pb.AlarmType_CORRUPT}
+		w.ok(w.copy.Alarm(ctx, own))
+		disarm()
+		w.wantErrorWith("fenced itself", w.finish(link.FinishOptions{}))
+		own.Action = pb.AlarmRequest_DEACTIVATE
+		w.ok(w.copy.Alarm(ctx, own))
+		w.wantSwitch(link.SwitchOptions{})
+		w.wantWriter("copy")
+
+		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(ctx, "copy", true))
+		time.Sleep(time.Second) // the runner ends
+		disarm()
+	})
+}
+
+func TestClientThatStaysAtAFencedKeyspaceLosesItsLease(t *testing.T) {
+	switchable(t, func(t *testing.T, w *testCluster) {
+		renew := func(c etcdClient) error {
+			stream, err := c.LeaseKeepAlive(t.Context())
+			w.ok(stream, err)
+			w.ok(nil, stream.Send(&pb.LeaseKeepAliveRequest{ID: 7}))
+			r, err := stream.Recv()
+			if err == nil && r.TTL != 10 {
+				t.Errorf("got %v", r)
+			}
+			return err
+		}
+		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 10}))
+		time.Sleep(8 * time.Second) // the lease outlasts the abort only because the switch renews it
+		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
+			w.wantErrorWith("corrupt", renew(w.source))
+			time.Sleep(4 * time.Second)
+		}))
+		time.Sleep(time.Second) // a lease that was due would expire now
+		w.ok(nil, renew(w.source))
+		w.wantSwitch(despiteWriters)
+		w.wantErrorWith("corrupt", renew(w.source))
+		w.ok(nil, renew(w.copy))
 	})
 }
 

@@ -57,8 +57,9 @@ type preflight struct {
 	quiet                       time.Duration
 	dryRun, failover, rehearsed bool
 
-	users  sourceUsers // as they were before the keyspace last copied them
-	leases int
+	oldEtcd bool        // the source has a member of etcd 3.4 or 3.5
+	users   sourceUsers // as they were before the keyspace last copied them
+	leases  int
 }
 
 // run returns a result for every check, so that an operator sees all failures at once.
@@ -75,6 +76,10 @@ func (p *preflight) run(ctx context.Context) (checks []Check) {
 		{"state", p.checkState, true},
 		{"source", p.checkSource, true},
 		{"alarms", p.checkSourceAlarms, false},
+		{"fence", p.checkFence, false},
+		{"limits", p.checkLimits, false},
+		{"quota", p.checkQuota, false},
+		{"v2", p.checkV2, false},
 		{"compare", p.checkEqual, true},
 		{"writers", p.checkWriters, false},
 		{"users", p.checkUsers, false},
@@ -144,6 +149,9 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 		return failed("%v", err)
 	}
 	revision, err := p.catchUp(ctx)
+	if err == nil {
+		p.oldEtcd, err = p.hasOldEtcd(ctx)
+	}
 	if err != nil && problemFromError(err).Kind == Suspended {
 		return failed("the source is suspended, so its last revisions cannot be read: to lose nothing, run `flotilla keyspace resume` at its " +
 			"cluster and switch again, which fences it; or take over as it is with --source-lost")
@@ -151,25 +159,6 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 		return failed("%v", err)
 	}
 	return passed("the source answers, and the keyspace has its revision %d", revision)
-}
-
-func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
-	defer cancel()
-	l := p.link()
-	alarms, err := p.source.Alarms(ctx)
-	if err == nil {
-		err = foreignFence(alarms, l)
-	}
-	if err != nil {
-		return failed("%v", err)
-	}
-	for _, a := range alarms {
-		if a.Alarm == pb.AlarmType_NOSPACE {
-			return warned("the source has the alarm NOSPACE, which hides its writers; disarming it after the switch would lift the fence too")
-		}
-	}
-	return passed("the source has no alarm")
 }
 
 func (p *preflight) checkEqual(ctx context.Context) Check {

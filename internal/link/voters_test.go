@@ -90,15 +90,6 @@ func (w *testCluster) awaitWarning(kind link.Kind, text string) {
 	})
 }
 
-func (w *testCluster) wantCheck(r link.SwitchResult, name string, verdict link.CheckResult, text string) {
-	w.t.Helper()
-	if !slices.ContainsFunc(r.Checks, func(c link.Check) bool {
-		return c.Name == name && c.Verdict == verdict && strings.Contains(c.Detail, text)
-	}) {
-		w.t.Fatalf("got %+v, want the check %s to be %q with %q", r.Checks, name, verdict, text)
-	}
-}
-
 func TestLeaderThatIsCutOffHandsOverOnce(t *testing.T) {
 	behindFirewall(t, link.Options{Forward: true}, func(w *testCluster, f *nodeFirewall) {
 		preferred := w.Leader("copy")

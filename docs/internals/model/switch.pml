@@ -3,17 +3,20 @@
  *
  * Each leader makes one attempt, whose id is its term. It may crash at any step, or be deposed and run on without knowing. Its
  * proposals and its alarm arrive at any later time or never, and it may stop waiting for them. A forgotten client writes to the source
- * whenever no alarm stands. Raft is assumed on both sides, so the link and the source are one variable each.
+ * whenever that obeys no alarm. As etcd 3.4 and 3.5 do, the source begins to obey with its first alarm, and a change of NOSPACE ends that
+ * although the alarms stay listed. Raft is assumed on both sides, so the link and the source are one variable each.
  *
  *   OneWriter    once the keyspace takes writes, the source takes none
  *   NothingLost  once the keyspace takes writes, it has every revision of the source
+ *   FencedAgain  when nothing is left to do after a switch, the source takes no writes
  *   SomeWriter   when nothing is left to do, one side takes writes. Every run ends, so this stands for liveness.
  *
  * scripts/model.sh runs it, and with --bite breaks one rule at a time (the BUG_ switches). One limit must be found:
  *
- *   LIMIT_DISARM  somebody else disarms the source after the last check. The leader can only report that.
+ *   LIMIT_DISARM  somebody else lifts the fence after the last check. The source takes writes until the leader has raised it again.
  *
- * With EARLY_DISARM somebody does so before that check, and all properties hold.
+ * With EARLY_DISARM somebody does so before that check, and all properties hold. With LATE_DISARM somebody does so after the switch, and
+ * FencedAgain holds.
  */
 
 #ifndef ATTEMPTS
@@ -29,7 +32,7 @@
 #define ALARM(a) BIT(a)
 #endif
 
-bool OneWriter = true, NothingLost = true, SomeWriter = true;
+bool OneWriter = true, NothingLost = true, FencedAgain = true, SomeWriter = true;
 
 mtype = { following, switching, switched };
 mtype state = following;
@@ -43,6 +46,14 @@ byte unlifted;                /* aborted, according to the keyspace's log */
 byte begins, raises, commits; /* requests that are on their way */
 byte driven;                  /* their leader is still at work */
 byte checked;                 /* past the last check */
+
+bool obeyed;   /* the source refuses writes */
+bool breached; /* LATE_DISARM has happened */
+
+#define RAISE(set) obeyed = obeyed || !alarms; alarms = alarms | (set)
+#define LIFT(set) alarms = alarms & ~(set); obeyed = obeyed && alarms
+/* Somebody else disarms the source, or NOSPACE changes. */
+#define BREACH obeyed = false; if :: alarms = 0 :: skip fi
 
 #define CURRENT (state == switching && attempt == me)
 
@@ -68,8 +79,10 @@ end:	atomic { term == me && state == following -> driven = driven | BIT(me); beg
 	STEP(CURRENT, raises = raises | BIT(me));
 	STEP(alarms & ALARM(me), final[me] = source);
 #endif
-#ifndef BUG_NO_RECHECK
+#ifdef BUG_TRUST_LIST
 	STEP(alarms & ALARM(me), checked = checked | BIT(me));
+#elif !defined(BUG_NO_RECHECK)
+	STEP((alarms & ALARM(me)) && obeyed, checked = checked | BIT(me));
 #endif
 	STEP(true, commits = commits | BIT(me); proposed = true);
 failed:
@@ -78,9 +91,9 @@ failed:
 	:: skip /* there is no quorum */
 	fi;
 	if
-	:: (unlifted & BIT(me)) || !proposed -> alarms = alarms & ~ALARM(me)
+	:: (unlifted & BIT(me)) || !proposed -> d_step { LIFT(ALARM(me)) }
 #ifdef BUG_DISARM_UNKNOWN
-	:: state != switched -> alarms = alarms & ~ALARM(me)
+	:: state != switched -> d_step { LIFT(ALARM(me)) }
 #endif
 	:: skip
 	fi;
@@ -100,7 +113,7 @@ active [ATTEMPTS] proctype network() {
 	byte me = _pid - ATTEMPTS;
 end:	do
 	:: d_step { (begins & BIT(me)) && state == following && !(unlifted & BIT(me)) -> begins = begins & ~BIT(me); state = switching; attempt = me }
-	:: d_step { raises & BIT(me) -> raises = raises & ~BIT(me); alarms = alarms | ALARM(me) }
+	:: d_step { raises & BIT(me) -> raises = raises & ~BIT(me); RAISE(ALARM(me)) }
 	:: d_step { (commits & BIT(me)) && MAY_COMMIT -> commits = commits & ~BIT(me); state = switched }
 	:: d_step { begins & BIT(me) -> begins = begins & ~BIT(me) }
 	:: d_step { raises & BIT(me) -> raises = raises & ~BIT(me) }
@@ -116,7 +129,7 @@ end:	do
 	:: d_step { CURRENT && (term != me || !(driven & BIT(me))) -> abort() }
 #endif
 	:: (unlifted & BIT(me)) && (alarms & ALARM(me)) && state != switched ->
-		alarms = alarms & ~ALARM(me);
+		d_step { LIFT(ALARM(me)) };
 		unlifted = unlifted & ~BIT(me)
 #ifdef BUG_FORGET_UNSEEN
 	:: d_step { (unlifted & BIT(me)) && !(alarms & ALARM(me)) -> unlifted = unlifted & ~BIT(me) }
@@ -124,17 +137,37 @@ end:	do
 	od
 }
 
+#ifdef LATE_DISARM
+/* After the switch, the leader tries the fence. If that does not hold, it lifts all its alarms and raises one again. */
+active proctype watcher() {
+end:	do
+#ifdef BUG_RAISE_ONLY
+	:: d_step { state == switched && !(alarms & ALARM(attempt)) -> RAISE(ALARM(attempt)) }
+#else
+	:: state == switched && !obeyed ->
+		d_step { LIFT(unlifted | ALARM(attempt)) };
+		d_step { RAISE(ALARM(attempt)) }
+#endif
+	od
+}
+#endif
+
 active proctype world() {
 	do
 	:: d_step { term < ATTEMPTS -> term++ }
-	:: d_step { !alarms && source < WRITES && state != switched -> source++ }
+	:: d_step { !obeyed && source < WRITES && state != switched -> source++ }
 	:: d_step { copy < source && state != switched -> copy++ }
 #ifdef LIMIT_DISARM
-	:: d_step { alarms -> alarms = 0 }
+	:: atomic { obeyed -> BREACH }
 #elif defined(EARLY_DISARM)
-	:: d_step { alarms && !checked && !commits && state != switched -> alarms = 0 }
+	:: atomic { obeyed && !checked && !commits && state != switched -> BREACH }
+#elif defined(LATE_DISARM)
+	:: atomic { state == switched && !breached -> breached = true; BREACH }
 #endif
-	:: d_step { state == switched && (!alarms || copy != source) -> HOLDS(OneWriter, alarms != 0); HOLDS(NothingLost, copy == source) }
-	:: timeout -> HOLDS(SomeWriter, state == switched || (state == following && !alarms)); break
+	:: d_step { state == switched && !breached && (!obeyed || copy != source) -> HOLDS(OneWriter, obeyed); HOLDS(NothingLost, copy == source) }
+	:: timeout ->
+		HOLDS(FencedAgain, state != switched || obeyed);
+		HOLDS(SomeWriter, state == switched || (state == following && !alarms));
+		break
 	od
 }

@@ -217,9 +217,7 @@ func TestSourceDisarmed(t *testing.T) {
 		_, err := w.source.client().AlarmDisarm(w.boundedContext(), &clientv3.AlarmMember{}) // all alarms, as etcdctl does
 		must(t, err)
 		w.requireFinding("source_disarmed")
-		if o := w.target.run("keyspace", "finish", name, "--yes"); o.exit == 0 {
-			t.Fatalf("the link to a disarmed source was finished: %v", o)
-		}
+		w.requireFenced()
 		w.switchOver()
 		w.awaitNoProblem()
 		w.target.admin("keyspace", "finish", name, "--yes")

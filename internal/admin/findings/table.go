@@ -102,7 +102,7 @@ var (
 	SourceReplaced    = warning("source_replaced", "Another cluster answers at the URLs of a source.")
 	SourceStillFenced = warning("source_still_fenced", "An aborted switch may have left its source read-only.", "FlotillaSourceStillFenced")
 	SourceDisarmed    = warning("source_disarmed",
-		"The fence of a source was lifted after the switch, so both sides take writes.", "FlotillaSourceDisarmed")
+		"The fence of a source was lifted after the switch, so both sides may have taken writes.", "FlotillaSourceDisarmed")
 	SourceUnfenced    = warning("source_unfenced", "A standby was promoted, and its lost source has not been fenced.")
 	StandbyIncomplete = warning("standby_incomplete", "The cluster is declared a standby, and lacks keyspaces or access rules of its source.", "FlotillaStandbyUnmet")
 	StandbyConflict   = warning("standby_conflict", "A keyspace of the standby's source cannot be copied, because both sites or neither take its writes.")

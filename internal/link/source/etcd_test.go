@@ -67,6 +67,10 @@ func TestEtcdAsASource(t *testing.T) {
 	checkHistory(t, byPassword)
 	checkLeases(t, byPassword, 1000)
 	checkFence(t, byPassword)
+	checkSettings(t, byPassword)
+	if v2, err := byName.V2(ctx); v2 != source.V2Off || err != nil {
+		t.Errorf("API v2: %v, %v", v2, err)
+	}
 	if hash, err := byPassword.HashKV(ctx, 0); err != nil || hash.Leader {
 		t.Errorf("got %+v, %v; want the hash of a follower", hash, err)
 	}

@@ -35,6 +35,10 @@ func TestAKeyspaceAsASource(t *testing.T) {
 		checkHistory(t, c)
 		checkLeases(t, c, 130)
 		checkFence(t, c)
+		checkSettings(t, c)
+		if stops, err := c.FenceStopsRenewals(t.Context()); !stops {
+			t.Errorf("its fence does not stop renewals: %v", err)
+		}
 
 		writeFiles(t, dir, "server-name", "default."+etcdtest.Domain)
 		time.Sleep(3 * time.Second)
@@ -101,6 +105,20 @@ func checkLeases(t *testing.T, c *source.Client, n int64) {
 	}
 }
 
+// checkSettings needs a source with the default flags.
+func checkSettings(t *testing.T, c *source.Client) {
+	ctx := t.Context()
+	bytes, err := c.RequestBytes(ctx)
+	check(t, err)
+	ops, err := c.TxnOps(ctx, 1)
+	check(t, err)
+	space, err := c.Space(ctx)
+	if bytes != 3<<19 || ops != 128 || space.Quota != 2<<30 {
+		t.Errorf("requests of %d bytes and %d operations, and %+v, %v", bytes, ops, space, err)
+	}
+	check(t, c.MayFence(ctx))
+}
+
 func checkFence(t *testing.T, c *source.Client) {
 	ctx := t.Context()
 	check(t, c.Fence(ctx, 1<<63+1))
@@ -116,7 +134,12 @@ func checkFence(t *testing.T, c *source.Client) {
 	if r := put(ctx, c, "k", 1); r.Outcome != source.Fenced {
 		t.Errorf("under the fence: %+v", r)
 	}
+	fenced, err := c.RefusesWrites(ctx, time.Second)
+	check(t, err)
 	check(t, c.Lift(ctx, 1<<63+1))
+	if still, err := c.RefusesWrites(ctx, time.Second); !fenced || still || err != nil {
+		t.Errorf("it refuses writes under the fence: %v, and after it: %v, %v", fenced, still, err)
+	}
 	if r := put(ctx, c, "k", 1); r.Revision != final+1 {
 		t.Errorf("after revision %d: %+v", final, r)
 	}

@@ -48,12 +48,21 @@ var oversizedRange = sync.OnceValue(func() []byte {
 
 // RequestBytes returns the size of the largest request that a member takes, or MaxRequestBytes+1 for any above that.
 //
-// gRPC refuses a message by its header, and names the limit. So no more than a flow control window of the request is sent.
+// gRPC refuses a message by its header, and names the limit. So usually only the beginning of the request is sent.
 func (c *Client) RequestBytes(ctx context.Context) (int64, error) {
 	return doValue(ctx, c, func(s *session, ctx context.Context) (int64, error) {
 		ctx, cancel := context.WithTimeout(s.outgoing(ctx), lastTimeout)
 		defer cancel()
-		err := s.conn.grpc.Invoke(ctx, pb.KV_Range_FullMethodName, oversizedRange(), new(pb.RangeResponse))
+		conn := s.conn
+		if !conn.isFlotilla { // etcd may read all of it, and the link's other requests must not wait behind that
+			own, err := s.member.dial(ctx, conn.secrets)
+			if err != nil {
+				return 0, err
+			}
+			defer own.close()
+			conn = own
+		}
+		err := conn.grpc.Invoke(ctx, pb.KV_Range_FullMethodName, oversizedRange(), new(pb.RangeResponse))
 		if err == nil || errors.Is(err, rpctypes.ErrGRPCEmptyKey) {
 			return MaxRequestBytes + 1, nil
 		}

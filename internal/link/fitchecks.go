@@ -1,0 +1,153 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/textutil"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/keyspaces"
+)
+
+// These checks name what works at the source and would not work at the keyspace. They only warn, because just the operator knows
+// whether a client relies on it.
+
+// adviceTimeout bounds those checks after a first copy. It allows for reading a few gigabytes here.
+const adviceTimeout = time.Minute
+
+var adviceService = newLeaderService[peerrpc.None, []string]("link.advice")
+
+// advise returns what a switch would find that is better known from the start: a standby is promoted without these checks. A failure is no
+// reason to fail the copy.
+func (m *Manager) advise(ctx context.Context, id flotilla.GroupID) []string {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	notes, _ := adviceService.call(ctx, m, id, peerrpc.None{})
+	return notes
+}
+
+func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []string, _ error) {
+	p := preflight{runner: r}
+	p.oldEtcd, _ = r.hasOldEtcd(ctx) // if the source does not answer, the checks say so
+	checks := []Check{p.checkLimits(ctx), p.checkQuota(ctx), p.checkV2(ctx)}
+	if leaderStateOf(r.link()).Flotilla { // at etcd, the role root that has taken the snapshot can fence
+		checks = append(checks, r.checkMayFence(ctx))
+	}
+	if r.ctx.Err() != nil {
+		return nil, errInterrupted
+	}
+	for _, c := range checks {
+		if c.Verdict != Passed {
+			notes = append(notes, c.Detail)
+		}
+	}
+	return notes, nil
+}
+
+// checkLimits reads the copy only if the source allows more than the nodes do, to tell whether its clients have made use of that.
+func (p *preflight) checkLimits(ctx context.Context) Check {
+	ours, err := p.m.node.LowestRequestLimits(ctx)
+	if err != nil {
+		return warned("%v", err)
+	}
+	var found []string
+	bytes, ops, err := p.sourceLimits(ctx, ours.TxnOps)
+	if err != nil {
+		found = append(found, fmt.Sprintf("the source's limits on requests are not known, so compare its flags with the nodes': %v", err))
+	}
+	if bytes > ours.Bytes {
+		found = append(found, fmt.Sprintf("the source takes requests of %s (--max-request-bytes), %s",
+			sizeOrMore(bytes, source.MaxRequestBytes), ours.BytesAdvice(bytes)))
+	}
+	if ops > ours.TxnOps {
+		found = append(found, fmt.Sprintf("the source takes transactions of %d operations (--max-txn-ops), %s", min(ops, source.MaxTxnOps), ours.TxnOpsAdvice()))
+	}
+	if found == nil {
+		return passed("the source takes no larger requests or transactions than this cluster")
+	}
+	if !p.rehearsed { // else the dry run has told
+		found = append(found, p.describeUse(ctx, ours))
+	}
+	return warned("%s", strings.Join(found, "; "))
+}
+
+// describeUse says whether the keys and the history of the copy have a write above the limits.
+func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits) string {
+	largest, err := r.m.node.LargestWrites(ctx, r.id)
+	switch {
+	case err != nil:
+		return fmt.Sprintf("the history could not be read: %v", err)
+	case len(limits.Excess(largest)) == 0:
+		return "no write that is still in the history was that large"
+	}
+	return fmt.Sprintf("its clients make use of that: the largest value has %d bytes with its key, and one transaction has put up to %d keys and %d bytes",
+		largest.PairBytes, largest.RevisionPuts, largest.RevisionBytes)
+}
+
+// sourceLimits returns the largest request of the source, and the operations of its largest transaction if those exceed floor.
+func (p *preflight) sourceLimits(ctx context.Context, floor int64) (bytes, ops int64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	if bytes, err = p.source.RequestBytes(ctx); err != nil {
+		return 0, 0, err
+	}
+	if p.oldEtcd {
+		if space, err := p.source.Space(ctx); err != nil {
+			return bytes, 0, err
+		} else if space.Size >= cmp.Or(space.Quota, mvccwire.DefaultQuota) {
+			return bytes, 0, errors.New("it may be full, and would then answer a transaction with the alarm NOSPACE")
+		}
+	}
+	ops, err = p.source.TxnOps(ctx, floor)
+	return bytes, ops, err
+}
+
+func sizeOrMore(size, limit int64) string {
+	if size > limit {
+		return "over " + textutil.FormatSize(limit)
+	}
+	return textutil.FormatSize(size)
+}
+
+func (p *preflight) checkQuota(ctx context.Context) Check {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	quota := p.machine.Summary().Quota
+	ours, raise := textutil.FormatSize(quota), "`flotilla keyspace quota "+p.name()
+	switch theirs, err := p.source.Space(ctx); {
+	case err != nil:
+		return warned("the keyspace's quota is %s, and the source's is not known: %v", ours, err)
+	case theirs.Quota == 0:
+		return warned("the keyspace's quota is %s, and the source does not show its own: compare it with --quota-backend-bytes there", ours)
+	case theirs.Quota == source.NoQuota:
+		return warned("the source has no quota, and the keyspace's is %s: choose one with %s SIZE`", ours, raise)
+	case theirs.Quota > quota:
+		return warned("the quota shrinks from %s at the source to %s: to keep it, run %s %[1]s`", textutil.FormatSize(theirs.Quota), ours, raise)
+	}
+	return passed("the keyspace's quota of %s is no less than the source's", ours)
+}
+
+func (p *preflight) checkV2(ctx context.Context) Check {
+	if !p.oldEtcd {
+		return passed("the source has no API v2")
+	}
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	const stays = "they are not copied, and the fence does not stop their writers, so keep an etcd for those clients"
+	switch v2, err := p.source.V2(ctx); {
+	case err != nil:
+		return warned("if the source runs with --enable-v2 and has keys there, %s: %v", stays, err)
+	case v2 == source.V2HasKeys:
+		return warned("the source has keys in API v2 (--enable-v2): %s", stays)
+	case v2 == source.V2On:
+		return warned("the source serves API v2 (--enable-v2), and shows no keys there: if it has or gets any, %s", stays)
+	}
+	return passed("the source does not serve API v2")
+}

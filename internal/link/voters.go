@@ -37,10 +37,12 @@ type warning struct {
 // surveyLog is what a runner keeps of its surveys.
 type surveyLog struct {
 	mu sync.Mutex
-	// members is the source's last list of them, which has changed at membersChanged. answered has the ids of those that have served.
-	members        []source.Member
-	membersChanged time.Time
-	answered       map[uint64]bool
+	// members is the source's last list of them, and troubled whether the link had a problem. One of the two last changed at changed.
+	members  []source.Member
+	troubled bool
+	changed  time.Time
+	// answered has the ids of the members that have served a voter.
+	answered map[uint64]bool
 	// cutOff are the voters that got less far than another, when last any voter got somewhere.
 	cutOff []flotilla.NodeID
 	// since says when each subject of a warning was first found.
@@ -59,7 +61,9 @@ func (r *runner) watchVoters(ctx context.Context) {
 // review surveys all voters, and draws the consequences: for the leadership, for the stored coverage and for status.
 func (r *runner) review(ctx context.Context, q source.Question) (surveyResult, []warning) {
 	members := r.listMembers(ctx)
-	q.ServedWithin = min(q.ServedWithin, r.surveys.sinceChangeOf(members)) // a URL may lead to a new member
+	// Answers from before a change at the source would make some voters look better than others.
+	steady := r.surveys.steadyFor(members, r.problemSet.any())
+	q.ServedWithin, q.FailedWithin = min(q.ServedWithin, steady), min(q.FailedWithin, steady)
 	s := r.survey(ctx, r.voters(), q)
 	if ctx.Err() != nil {
 		return s, nil
@@ -90,17 +94,19 @@ func (r *runner) listMembers(ctx context.Context) []source.Member {
 	return members
 }
 
-// sinceChangeOf records the source's members, unless they are nil, and returns for how long they have been the same.
-func (l *surveyLog) sinceChangeOf(members []source.Member) time.Duration {
+// steadyFor records the source's members, unless they are nil, and whether the link has a problem. It returns for how long both have
+// been the same.
+func (l *surveyLog) steadyFor(members []source.Member, troubled bool) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if members != nil {
-		if l.members != nil && !slices.EqualFunc(members, l.members, func(a, b source.Member) bool { return a.ID == b.ID }) {
-			l.membersChanged = time.Now()
-		}
+	sameID := func(a, b source.Member) bool { return a.ID == b.ID }
+	if troubled != l.troubled || members != nil && l.members != nil && !slices.EqualFunc(members, l.members, sameID) {
+		l.changed = time.Now()
+	}
+	if l.troubled = troubled; members != nil {
 		l.members = members
 	}
-	return time.Since(l.membersChanged)
+	return time.Since(l.changed)
 }
 
 // count adds up the members over all surveys, because the URL of a load balancer leads to one after the other.

@@ -70,9 +70,9 @@ func (w *migration) failLeaderAt(step crashpoint.Point, fault leaderFault) {
 	log := w.startWriteLog()
 	leader, ended := w.switchUntil(step)
 	heal := fault.inject(w, leader)
-	if fault.name == "cut-from-source" { // the leader stays, and cannot forward
+	if fault.name == "cut-from-source" { // the leader hands over, and its node forwards through the next
 		time.Sleep(3 * time.Second) // the attempt runs out of time
-		log.awaitWrite(append(w.target.running(), w.source.Members...))
+		log.awaitWrite([]*rig.Member{leader})
 	} else {
 		log.awaitWrite(slices.DeleteFunc(w.target.running(), func(m *rig.Member) bool { return m == leader }))
 	}

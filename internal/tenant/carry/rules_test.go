@@ -191,9 +191,11 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	old := fullView()
 	old.Groups[0].Missing, old.Groups[0].Backup = nil, catalog.Backup{To: "/b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
+	old.Groups[0].Standby = catalog.Standby{Of: []string{"https://a:2379"}, Except: []string{"x-*"}}
 	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}}, Old: old}
 	_, v := plan.Of(1)
-	if r := carry.Reports(&v); len(r) != 1 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") {
+	if r := carry.Reports(&v); len(r) != 2 || !strings.Contains(r[0].Next, "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
+		!strings.Contains(r[1].Next, `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
 		t.Errorf("%+v", r)
 	}
 	old.Finalized = level.Numbered // which cannot store it

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -95,4 +96,42 @@ func TestGoldenSwapsAndBackup(t *testing.T) {
 	s.Format, s.Upgraded = formatUpgraded, true
 	s.Groups[0].Until, s.Groups[1].Backup = 200, someBackup()
 	checkGoldenState(t, "state-swap", s)
+}
+
+func TestTenantIDOutlastsOnlyARestore(t *testing.T) {
+	tenantOf := func(generation wire.Generation, top level.Level, changes ...Change) uint64 {
+		v := View{Born: true, Upgraded: true, Finalized: top, Groups: []Group{{Voters: nodes(1)}}}
+		v.Topology.Nodes = []Node{{ID: 1, State: NodeActive, Generation: generation}}
+		for _, c := range append([]Change{CreateGroup{Kind: KeyspaceKind, Name: "a", Voters: nodes(1)}}, changes...) {
+			next, results, err := v.After(v.Applied+1, []Command{{Index: v.Applied + 1, Data: c.Append(nil)}})
+			if r, _ := ParseResult(results[0]); err != nil || r.Outcome != Done {
+				t.Fatalf("%+v: %v, %v", c, r.Outcome, err)
+			}
+			v = next
+		}
+		id, _ := v.Keyspace("a")
+		return v.TenantOf(id)
+	}
+	restore := []Change{
+		BeginImport{Kind: KeyspaceKind, Node: 1, Token: 1, Name: "next"},
+		EndImport{ID: 2, Token: 1, Made: true, Until: 1},
+		Swap{ID: 2, Old: 1, Name: "a", OldName: "was", Until: 1},
+	}
+	first := tenantOf(5, level.Version05)
+	for name, x := range map[string]struct {
+		got  uint64
+		same bool
+	}{
+		"restored":           {tenantOf(5, level.Version05, restore...), true},
+		"created again":      {tenantOf(5, level.Version05, DeleteGroup{ID: 1}, CreateGroup{Kind: KeyspaceKind, Name: "a", Voters: nodes(1)}), false},
+		"bootstrapped again": {tenantOf(6, level.Version05), false},
+		"given back":         {tenantOf(6, level.Version05, SetTenant{ID: 1, Tenant: first}), true},
+	} {
+		if (x.got == first) != x.same {
+			t.Errorf("%s: %x, and at first %x", name, x.got, first)
+		}
+	}
+	if got := tenantOf(5, level.Numbered); got != EtcdClusterID(wire.ClusterID{}, 1) {
+		t.Errorf("at level 4, which cannot store it: %x", got)
+	}
 }

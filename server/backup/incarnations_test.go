@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -168,4 +169,24 @@ func TestDecoderSkipsAParentHash(t *testing.T) {
 	if got, err := io.ReadAll(d); err != nil || string(got) != "content" {
 		t.Errorf("%q, %v", got, err)
 	}
+}
+
+func TestStatusReportsMixedHistories(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, s := c.createBackedUp("a"), c.nodes[1]
+		c.apply(g, put("k", "v", 0))
+		c.wait(shipInterval)
+		to, err := s.open(s.host.View().Backup())
+		check(t, err)
+		at, _, _ := s.tracker.position(g)
+		e := extent{Kind: kindChanges, Group: g, Name: "a", From: at.Index, To: at.Index + 1, Revision: time.Now().UnixMicro()}
+		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
+		check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, parentHash{}, content) }))
+		for _, want := range [][]string{{"backup_incomplete"}, nil} {
+			if check(t, s.audit(t.Context(), to)); !slices.Equal(c.findings(), want) {
+				t.Errorf("the findings are %v, want %v", c.findings(), want)
+			}
+			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
+		}
+	})
 }

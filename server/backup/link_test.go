@@ -2,12 +2,22 @@ package backup
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/tenant/revisions"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
 )
 
 func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
@@ -42,4 +52,84 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 			t.Errorf("verify: %v", err)
 		}
 	})
+}
+
+// importFollower makes a keyspace that follows at a revision. Its credentials do not exist, so its link dials nothing.
+func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
+	c.t.Helper()
+	l := linkwire.Link{State: linkwire.Following, Source: linkwire.Source{Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent"}}
+	var saved bytes.Buffer
+	check(c.t, state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close())
+	g, err := c.nodes[1].host.Admin().ImportKeyspaceState(c.t.Context(), name, &saved)
+	check(c.t, err)
+	return g
+}
+
+func TestPromotionToALongRevisionIsNoSecondHistory(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		long := time.Now().AddDate(0, -1, 0).UnixMicro() + 123_456_789
+		for name, x := range map[string]struct{ from, bump int64 }{"bumped": {5, 2e14}, "long": {long, revisions.Fresh(long, time.Now()) - long}} {
+			g := c.importFollower(name, x.from)
+			c.configure(catalog.Backup{})
+			promoted := c.apply(g, linkwire.Change{Step: linkwire.Promote, Attempt: 9, Bump: x.bump}.Command())
+			c.wait(shipInterval)
+			written := c.apply(g, put("k", "after", 0))
+			c.wait(shipInterval)
+			c.expect(name, Moment{Time: promoted.time}, promoted)
+			if c.expect(name, Moment{}, written); written.revision != x.from+x.bump+1 {
+				t.Errorf("%s is at revision %d", name, written.revision)
+			}
+		}
+	})
+}
+
+func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
+	const now = 1_800_000_000_000
+	const clock, micros = 6e12, now * 1000
+	base := func(to flotilla.Index, revision int64) piece {
+		return piece{extent: extent{Kind: kindBase, To: to, Revision: revision, Last: now}}
+	}
+	changes := func(from, to flotilla.Index, revision int64) piece {
+		return piece{extent: extent{Kind: kindChanges, From: from, To: to, Revision: revision, Last: now}}
+	}
+	for name, x := range map[string]struct {
+		pieces []piece
+		mixed  bool
+	}{
+		"a backlog is named too low":   {[]piece{base(1, 5), base(8, clock), changes(1, 9, 5), changes(9, 12, 5), changes(12, 13, clock+9)}, false},
+		"a bump in a gap":              {[]piece{base(1, 5), base(8, 2e14)}, false},
+		"a long revision across a gap": {[]piece{base(1, micros-1234e8-5e8), base(8, micros)}, false},
+		"a restore by 0.3 after a gap": {[]piece{base(1, 5), base(8, micros)}, true},
+		"the first history is longer":  {[]piece{base(1, 5), base(8, clock), changes(9, 12, 7)}, true},
+		"it falls below the jump":      {[]piece{base(1, 5), base(8, clock), changes(1, 9, 4)}, true},
+	} {
+		if err := new(Reader).checkRevisions(t.Context(), &keyspaceHistory{x.pieces}); errors.Is(err, ErrMixed) != x.mixed {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// Version 0.4 has written this backup of two standbys that it promoted, and refuses it as mixed. The keyspace "long" has the revisions
+// of a source that version 0.3 had restored. Each line of the file has a keyspace, a phase, its time, its revision and its hash.
+func TestBackupOfAFailoverByVersion04(t *testing.T) {
+	dir := filepath.Join("testdata", "promoted-0.4")
+	moments, err := os.ReadFile(filepath.Join(dir, "moments"))
+	check(t, err)
+	c := &cluster{t: t, source: Source{Location: bucket.Location{URL: t.TempDir()}, TempDir: t.TempDir()}}
+	check(t, os.CopyFS(c.source.URL, os.DirFS(filepath.Join(dir, "bucket"))))
+	for line := range strings.Lines(string(moments)) {
+		var name, phase string
+		var millis, revision int64
+		var sum []byte
+		_, err := fmt.Sscanf(line, "%s %s %d %d %x", &name, &phase, &millis, &revision, &sum)
+		check(t, err)
+		want := recordedState{revision: revision, sum: [32]byte(sum)}
+		if c.expect(name, Moment{Time: time.UnixMilli(millis)}, want); phase == "latest" {
+			c.expect(name, Moment{}, want)
+		}
+	}
+	_, err = c.reader().Assemble(t.Context(), filepath.Join(t.TempDir(), "all.snap"), archive.Fresh, "test", nil)
+	if _, faults := c.verify(); err != nil || faults != nil {
+		t.Errorf("assemble: %v; verify: %v", err, faults)
+	}
 }

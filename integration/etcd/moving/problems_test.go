@@ -168,25 +168,42 @@ func TestSourceRestoredUnseen(t *testing.T) {
 	})
 }
 
-// TestSourceRestoredWithBump restores as is advised for Kubernetes. To a watch, that looks like a compaction that has overtaken it.
+// saveSnapshot saves the site's only member, and returns a function that restores it as is advised for Kubernetes.
+func (w *migration) saveSnapshot() (restoreWithBump func()) {
+	stream, err := w.source.client().SnapshotWithVersion(w.boundedContext())
+	must(w.t, err)
+	snapshot, err := io.ReadAll(stream.Snapshot)
+	file := filepath.Join(w.source.Dir, "snapshot.db")
+	must(w.t, errors.Join(err, stream.Snapshot.Close(), os.WriteFile(file, snapshot, 0o600)))
+	return func() {
+		w.source.offline(func(m *rig.Member) {
+			must(w.t, os.RemoveAll(m.Data))
+			_, err := rig.Etcdutl.Run(w.t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", strconv.Itoa(m.ID),
+				"--initial-cluster", fmt.Sprint(m.ID, "=http://", m.Peer), "--initial-advertise-peer-urls", "http://"+m.Peer,
+				"--bump-revision", "1000000000", "--mark-compacted")
+			must(w.t, err)
+		})
+	}
+}
+
+// To a watch, a restore with a bump looks like a compaction that has overtaken it.
 func TestSourceRestoredWithBump(t *testing.T) {
 	t.Parallel()
 	w := newMigration(t, setup{source: etcd37})
 	w.source.putMany("old/", 5)
-	stream, err := w.source.client().SnapshotWithVersion(w.boundedContext())
-	must(t, err)
-	snapshot, err := io.ReadAll(stream.Snapshot)
-	file := filepath.Join(w.source.Dir, "snapshot.db")
-	must(t, errors.Join(err, stream.Snapshot.Close(), os.WriteFile(file, snapshot, 0o600)))
-	w.requireCopyKept("source_restored", "restored", func() {
-		w.source.offline(func(m *rig.Member) {
-			must(t, os.RemoveAll(m.Data))
-			_, err := rig.Etcdutl.Run(t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", strconv.Itoa(m.ID),
-				"--initial-cluster", fmt.Sprint(m.ID, "=http://", m.Peer), "--initial-advertise-peer-urls", "http://"+m.Peer,
-				"--bump-revision", "1000000000", "--mark-compacted")
-			must(t, err)
-		})
-	})
+	w.requireCopyKept("source_restored", "restored", w.saveSnapshot())
+}
+
+// The restore leaves a record without a key, which etcd hashes from then on.
+func TestHashOfASourceThatWasOnceRestoredWithBump(t *testing.T) {
+	t.Parallel()
+	w := newMigration(t, setup{source: etcd37})
+	w.source.putMany("old/", 5)
+	w.saveSnapshot()()
+	w.source.putMany("new/", 5)
+	w.follow()
+	w.target.admin("keyspace", "compare", w.target.keyspace, "--hash")
+	w.switchOver("--ignore-writers")
 }
 
 func TestSourceReplaced(t *testing.T) {

@@ -1,0 +1,432 @@
+//go:build integration
+
+package link_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/restore"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/etcd/etcdtest"
+	"flotilla/snapshotstream/archive"
+)
+
+// twoSites runs a test in which the keyspace "copy" at b follows "default" at a. The key "k" has the value "saved".
+func twoSites(t *testing.T, test func(t *testing.T, a, b *testCluster)) {
+	simulate(t, 1, func(t *testing.T, a *testCluster) {
+		b := a.standbySite(1)
+		a.put("k", "saved")
+		b.follow(link.Options{})
+		test(t, a, b)
+	})
+}
+
+// valueAt returns the key "k" as c has it, or the error.
+func valueAt(c etcdClient) string {
+	r, err := c.Range(context.Background(), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+	if err != nil {
+		return err.Error()
+	} else if len(r.Kvs) == 0 {
+		return ""
+	}
+	return string(r.Kvs[0].Value)
+}
+
+func (w *testCluster) awaitValue(value string) {
+	w.t.Helper()
+	w.within(30*time.Second, "the value "+value, func() bool { return valueAt(w.copy) == value })
+}
+
+// awaitCurrent waits until the link has no problem and no lag.
+func (w *testCluster) awaitCurrent() {
+	w.t.Helper()
+	w.within(time.Minute, "a link without problems", func() bool {
+		r, err := w.links().Report(w.t.Context(), w.id())
+		return err == nil && len(r.Troubles) == 0 && r.Confirmed && r.Lag == 0
+	})
+}
+
+// wantKept requires that the copy reports a problem, and has not changed after the time of several searches for a successor.
+func (w *testCluster) wantKept(kind link.Kind, value string) {
+	w.t.Helper()
+	id := w.id()
+	time.Sleep(15 * time.Second)
+	if w.awaitProblem(kind); w.id() != id || valueAt(w.copy) != value {
+		w.t.Fatalf("group %d has become %d, with the value %q", id, w.id(), valueAt(w.copy))
+	}
+}
+
+func (w *testCluster) tryFollow(name string, o link.Options) (notes string, _ error) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
+	defer cancel()
+	made, err := w.links().Follow(ctx, name, o)
+	return strings.Join(made.Notes, "\n"), err
+}
+
+// replaced returns the keyspaces that are set aside, oldest first.
+func (w *testCluster) replaced() (groups []catalog.Group) {
+	for g := range w.running().Host.View().Live() {
+		if g.FormerName != "" {
+			groups = append(groups, *g)
+		}
+	}
+	return groups
+}
+
+// archived saves the whole cluster.
+func (w *testCluster) archived() (path string) {
+	path = filepath.Join(w.t.TempDir(), "archive")
+	manifest := archive.Manifest{ClusterID: w.Node(1).Host.View().Identity.ClusterID, Cluster: "test", Epoch: 1, Saved: time.Now().UTC().Truncate(time.Second), Program: "v1"}
+	f, err := archive.Create(path, manifest, archive.Fresh)
+	w.ok(f, err)
+	w.ok(w.Client().Save(w.t.Context(), f, nil))
+	return path
+}
+
+// rebuild replaces a cluster that was killed by one from an archive, at the same etcd address.
+func (w *testCluster) rebuild(path string) {
+	w.Cluster = w.Beside(etcdtest.Options{Replaces: w.Cluster, Host: func(cfg *flotilla.Config) {
+		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: 1e9}))
+		cfg.InitialCluster = nil
+	}})
+	w.source = w.client(1, "default")
+}
+
+// bootstrapAgain starts the only node on an empty disk. The cluster and its keyspace then have their old ids.
+func (w *testCluster) bootstrapAgain() {
+	clusterID := func() uint64 {
+		id, _ := w.Node(1).Host.View().Keyspace("default")
+		return link.ClusterID(w.Node(1).Host.View(), id)
+	}
+	was, dir := clusterID(), w.Node(1).Dir
+	w.Kill(1)
+	w.ok(nil, os.RemoveAll(dir))
+	w.Restart(1)
+	if w.Create("default"); clusterID() != was {
+		w.t.Fatal("the test needs the same cluster id")
+	}
+	w.source = w.client(1, "default")
+}
+
+func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		ctx, path := t.Context(), a.archived()
+		saved := func() (*archive.Reader, flotilla.GroupID) {
+			r, err := archive.Open(path)
+			a.ok(r, err)
+			t.Cleanup(func() { _ = r.Close() })
+			id, _ := r.Catalog().Keyspace("default")
+			return r, id
+		}
+		var state bytes.Buffer
+		a.ok(state.ReadFrom(a.saved("default")))
+		for _, restoreSource := range []func(){
+			func() { a.restore("default", bytes.NewReader(state.Bytes()), false) },
+			func() {
+				a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
+				a.ok(restore.Keyspace(ctx, a.Client(), restore.Request{
+					Name: "default", Options: flotilla.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(saved()), Timeout: time.Minute,
+					Confirm: func(bool) error { return nil }, Data: func() io.Reader { return bytes.NewReader(state.Bytes()) },
+				}))
+			},
+			func() { a.Kill(1); a.rebuild(path) },
+		} {
+			a.put("k", "mistake")
+			b.awaitValue("mistake")
+			old := b.id()
+			restoreSource()
+			b.awaitValue("saved")
+			b.awaitCurrent()
+			if kept := b.replaced(); len(kept) == 0 || kept[len(kept)-1].ID != old || !b.running().Keyspaces.Retired(ctx, old) {
+				t.Fatalf("group %d should be kept for a day: %+v", old, kept)
+			}
+		}
+
+		id, _ := a.running().Host.View().Keyspace("default")
+		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())))
+		a.put("k", "recovered in place")
+		b.awaitValue("recovered in place")
+	})
+}
+
+func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		ctx, o := t.Context(), link.Options{Endpoints: b.endpoints()}
+		b.ok(nil, b.Client().SetKeyspace(ctx, "copy", "audit-writes", "on"))
+		refused := func() {
+			t.Helper()
+			a.restore("default", a.saved("default"), false) // this is no restore of the tenant either
+			b.wantKept(link.Replaced, "saved")
+			_, err := b.tryFollow("copy", o)
+			b.wantErrorWith("add --anew", err)
+		}
+		a.bootstrapAgain()
+		a.put("k", "saved") // even its history is the same
+		a.put("k", "stranger")
+		b.wantKept(link.Replaced, "saved")
+		refused()
+		a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
+		a.Create("default")
+		refused()
+
+		a.put("k", "new tenant")
+		o.Anew = true
+		notes, err := b.tryFollow("copy", o)
+		b.ok(notes, err)
+		if g, _ := b.running().Host.View().FindGroup(b.id()); valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || !strings.Contains(notes, "for a day") {
+			t.Errorf("the value is %q, the settings %+v, and the notes %q", valueAt(b.copy), g.Wishes, notes)
+		}
+	})
+}
+
+// Below level 5 neither side stores a tenant id, so the link and its source are as version 0.4 leaves them.
+func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		tb := &withTopLevel{TB: t, top: level.Numbered}
+		w := newTestClusterOf(t, etcdtest.Simulate(tb, etcdtest.Options{}), 1)
+		raise := func(to level.Level) {
+			time.Sleep(5 * time.Second) // until the node has registered its level
+			last := slices.DeleteFunc(slices.Clone(tb.probes), func(p *probe.Node) bool { return p.ProposeMeta == nil })
+			w.ok(last[len(last)-1].ProposeMeta(t.Context(), catalog.RaiseLevel{To: to}.Append(nil)))
+		}
+		raise(level.Numbered)
+		w.put("k", "saved")
+		saved := w.saved("default")
+		w.follow(link.Options{})
+		w.put("k", "mistake")
+		w.awaitValue("mistake")
+		w.setProxies(refuse) // so the link cannot learn the tenant id
+		w.Kill(1)
+		tb.top = level.Top
+		w.Restart(1)
+		raise(level.Top)
+		w.restore("default", saved, false)
+		w.setProxies(pass)
+		w.awaitValue("saved")
+	})
+}
+
+func TestRebuiltSourceIsFencedAndAStrangerIsNot(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		path := a.archived()
+		b.setProxies(refuse)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		a.bootstrapAgain()
+		b.setProxies(pass)
+		time.Sleep(15 * time.Second)
+		a.put("k", "stranger")
+		b.awaitProblem(link.Unfenced)
+
+		a.Kill(1)
+		a.rebuild(path)
+		b.source = a.source
+		b.awaitCurrent() // the restore has raised the source's revision, but that is no write
+		b.wantWriter("copy")
+	})
+}
+
+func TestStandbyIsNotCurrentIfClientsMayWriteElsewhere(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		ctx := t.Context()
+		wantMoved := func(text string) {
+			t.Helper()
+			b.within(time.Minute, text, func() bool {
+				r := b.report()
+				return len(r.Troubles) == 1 && r.Troubles[0].Kind == link.Moved && strings.Contains(r.Troubles[0].Detail, text) && r.Lag > time.Second
+			})
+		}
+		id, _ := a.running().Host.View().Keyspace("default")
+		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(true))) // as a node that is cut off from group 0 sees a restore
+		wantMoved("a restore has replaced")
+		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(false)))
+		b.awaitCurrent()
+
+		other := newTestClusterOf(t, a.Beside(etcdtest.Options{}), 1)
+		other.Create("default")
+		other.setProxies(refuse)
+		b.follow(link.Options{Endpoints: append(a.endpoints(), other.endpoints()...)})
+		other.setProxies(pass)
+		wantMoved("another cluster takes writes")
+		other.setProxies(refuse)
+		b.awaitCurrent()
+
+		a.follow(link.Options{})
+		a.wantSwitch(despiteWriters)
+		wantMoved("another keyspace has taken over")
+	})
+}
+
+// backTo returns the options with which a keyspace follows the keyspace name of w.
+func (w *testCluster) backTo(name string) link.Options {
+	dir := w.t.TempDir()
+	w.ok(nil, os.WriteFile(filepath.Join(dir, "server-name"), []byte(name+"."+etcdtest.Domain), 0o600))
+	return link.Options{Endpoints: []string{"http://" + w.Node(1).Addr}, Credentials: dir}
+}
+
+func TestFencedKeyspaceBecomesTheStandbyOfItsSuccessor(t *testing.T) {
+	for _, how := range []string{"planned", "stray write", "finished"} {
+		twoSites(t, func(t *testing.T, a, b *testCluster) {
+			ctx, back := t.Context(), b.backTo("copy")
+			a.ok(nil, a.Client().SetKeyspace(ctx, "default", "audit-writes", "on"))
+			b.Create("unrelated")
+			if _, err := a.tryFollow("default", b.backTo("unrelated")); !errors.Is(err, flotilla.ErrKeyspaceExists) {
+				t.Fatalf("without a fence: %v", err)
+			}
+			if how == "stray write" {
+				b.setProxies(refuse)
+				b.wantSwitch(link.SwitchOptions{SourceLost: true})
+				a.put("k", "stray")
+				b.setProxies(pass)
+				b.awaitProblem(link.Written)
+			} else if b.wantSwitch(despiteWriters); how == "finished" {
+				b.ok(nil, b.finish(link.FinishOptions{}))
+			}
+			b.ok(b.copy.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("at b")}))
+			_, err := a.tryFollow("default", b.backTo("unrelated"))
+			a.wantErrorWith("cannot show that it has taken over", err)
+
+			notes, err := a.tryFollow("default", back)
+			a.ok(notes, err)
+			id, _ := a.running().Host.View().Keyspace("default")
+			if g, _ := a.running().Host.View().FindGroup(id); valueAt(a.source) != "at b" || !g.Wishes.AuditWrites {
+				t.Errorf("%s: the value is %q, and the settings are %+v", how, valueAt(a.source), g.Wishes)
+			}
+			// Site b does not see this phase, so its link is still there when the tenant has gone back.
+			if how == "stray write" {
+				b.setProxies(refuse)
+			}
+			time.Sleep(16 * time.Second) // until the node has asked the old keyspace whether it is retired
+			status, err := a.Client().Survey(ctx)
+			a.ok(status, err)
+			kept := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == findings.ReplacedKept.Code })
+			if kept == (how == "planned") || kept != strings.Contains(notes, "until you delete it") || len(a.replaced()) != 1 {
+				t.Errorf("%s: the notes are %q, and the findings %+v", how, notes, status.Findings)
+			}
+			if l, _, _ := b.running().Keyspaces.ReadLink(ctx, b.id()); (l.State == linkwire.Switched) != (how == "stray write") {
+				t.Errorf("%s: the link at b is %+v", how, l)
+			}
+			if how != "stray write" {
+				return
+			}
+
+			_, err = b.tryFollow("copy", link.Options{Endpoints: []string{"http://" + a.Node(1).Addr}})
+			b.wantErrorWith("a follower itself", err)
+			b.Kill(1)
+			result, err := a.links().Switch(ctx, id, link.SwitchOptions{SourceLost: true})
+			a.ok(nil, errors.Join(err, result.Refusal()))
+			a.ok(a.links().Finish(ctx, id, link.FinishOptions{Force: true})) // so b stays unfenced, and would raise its fence again
+			b.setProxies(pass)
+			b.Restart(1)
+			time.Sleep(15 * time.Second)
+			a.put("k", "not fenced again")
+		})
+	}
+}
+
+// moment is the state of a keyspace at a time.
+type moment struct {
+	phase, name string
+	site        *testCluster
+	at          time.Time
+	sum         [sha256.Size]byte
+}
+
+func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		ctx, buckets := t.Context(), map[*testCluster]string{a: t.TempDir(), b: t.TempDir()}
+		var moments []moment
+		record := func(phase string, site *testCluster, name string) {
+			time.Sleep(250 * time.Millisecond) // the backup does not tell apart commands that are closer
+			h, err := site.running().Host.Admin().HashKeyspace(ctx, name)
+			site.ok(h, err)
+			moments = append(moments, moment{phase, name, site, time.Now(), h.Sum})
+			time.Sleep(250 * time.Millisecond)
+		}
+		recordBoth := func(phase string) {
+			time.Sleep(11 * time.Second) // until a new group has its base
+			record(phase, a, "default")
+			record(phase, b, "copy")
+		}
+		for site, dir := range buckets {
+			site.ok(nil, site.Client().ConfigureBackup(ctx, catalog.Backup{To: dir}))
+		}
+		saved := a.saved("default")
+		a.put("k", "mistake")
+		recordBoth("following")
+		a.restore("default", saved, false)
+		b.awaitValue("saved")
+		recordBoth("new copy")
+		b.setProxies(refuse)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		a.put("k", "stray")
+		b.ok(b.copy.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("promoted")}))
+		recordBoth("promoted")
+		b.setProxies(pass)
+		recordBoth("fenced")
+		a.ok(a.tryFollow("default", b.backTo("copy")))
+		recordBoth("turned around")
+		id, _ := a.running().Host.View().Keyspace("default")
+		a.links().AfterStep(func(p crashpoint.Point) {
+			if p == crashpoint.SwitchFenced {
+				record("switching", a, "default")
+			}
+		})
+		result, err := a.links().Switch(ctx, id, despiteWriters)
+		a.ok(nil, errors.Join(err, result.Refusal()))
+		a.put("k", "back")
+		recordBoth("switched")
+		a.ok(a.links().Finish(ctx, id, link.FinishOptions{}))
+		b.follow(link.Options{})
+		recordBoth("finished")
+
+		time.Sleep(11 * time.Second) // until all is shipped
+		readers := map[*testCluster]*backup.Reader{}
+		for site, dir := range buckets {
+			readers[site], err = backup.Open(ctx, backup.Source{Location: bucket.Location{URL: dir}, TempDir: t.TempDir()})
+			site.ok(nil, err)
+			defer readers[site].Close()
+			site.ok(readers[site].Assemble(ctx, filepath.Join(t.TempDir(), "all"), archive.Fresh, "test", nil))
+			site.ok(nil, readers[site].Verify(ctx, "", nil, func(v backup.Verdict) { site.ok(nil, v.Err) }))
+		}
+		for _, m := range moments {
+			s, err := readers[m.site].Restore(ctx, m.name, backup.Moment{Time: m.at})
+			if err != nil {
+				t.Errorf("%s, %s: %v", m.phase, m.name, err)
+				continue
+			}
+			var restored bytes.Buffer
+			a.ok(s.WriteTo(&restored))
+			if a.ok(nil, s.Close()); sha256.Sum256(restored.Bytes()) != m.sum {
+				t.Errorf("%s, %s: revision %d is not the state of that moment", m.phase, m.name, s.Revision)
+			}
+			if m.phase == "switching" || m.phase == "promoted" { // a linked state must also make a keyspace of its own
+				a.ok(a.running().Host.Admin().RestoreKeyspace(ctx, m.phase+"-"+m.name, &restored, flotilla.RestoreOptions{State: true}))
+			}
+		}
+	})
+}

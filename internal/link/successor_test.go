@@ -19,6 +19,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/restore"
@@ -137,9 +138,10 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		ctx, path := t.Context(), a.archived()
 		saved := func() (*archive.Reader, flotilla.GroupID) {
-			r, err := archive.Open(path)
+			content, err := os.ReadFile(path)
+			a.ok(nil, err)
+			r, err := archive.NewReader(bytes.NewReader(content))
 			a.ok(r, err)
-			t.Cleanup(func() { _ = r.Close() })
 			id, _ := r.Catalog().Keyspace("default")
 			return r, id
 		}
@@ -150,7 +152,7 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			func() {
 				a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
 				a.ok(restore.Keyspace(ctx, a.Client(), restore.Request{
-					Name: "default", Options: flotilla.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(saved()), Timeout: time.Minute,
+					Name: "default", Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(saved()), Timeout: time.Minute,
 					Confirm: func(bool) error { return nil }, Data: func() io.Reader { return bytes.NewReader(state.Bytes()) },
 				}))
 			},

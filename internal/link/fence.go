@@ -204,6 +204,9 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		r.raisedAgain = time.Now()
 		revision, err = r.source.Revision(ctx)
 	}
+	if err == nil {
+		revision, err = r.lastWritten(ctx, l, revision)
+	}
 	if err != nil {
 		return Problem{}, err
 	}

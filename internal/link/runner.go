@@ -43,6 +43,11 @@ type runner struct {
 	fencing *fair.Gate
 	// raisedAgain is when the fence was last found lifted, and raised again. It belongs to the holder of fencing.
 	raisedAgain time.Time
+	// examined is the last result of lastWritten, under fencing.
+	examined struct {
+		revision int64
+		written  bool
+	}
 	// comparing is safe for concurrent use.
 	comparing compareProgress
 

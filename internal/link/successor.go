@@ -160,9 +160,31 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 	return nil
 }
 
+// lastWritten returns the revision of a fenced source, or l.Final if only a restore has raised it above that. The caller holds r.fencing.
+func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int64) (int64, error) {
+	if revision-l.Final < minBump || !leaderStateOf(l).Flotilla {
+		return revision, nil
+	}
+	if r.examined.revision != revision {
+		compacted, err := r.source.CompactRevision(ctx)
+		if err != nil {
+			return 0, err
+		}
+		written, err := writtenAfter(ctx, r.source.Range, l.Final, revision, compacted)
+		if err != nil && ctx.Err() == nil {
+			return 0, err
+		}
+		r.examined.revision, r.examined.written = revision, written || err != nil // there may be too many keys to read in time
+	}
+	if r.examined.written {
+		return revision, nil
+	}
+	return l.Final, nil
+}
+
 func (r *runner) followsThisKeyspace(a urlAnswer) bool {
 	view := r.m.host.View()
-	return sameTenant(a.Source, view.TenantOf(r.id), ClusterID(view, r.id))
+	return a.Source == view.TenantOf(r.id) || a.Source == ClusterID(view, r.id)
 }
 
 // endLink ends a switched link whose source has become the keyspace's standby. Nothing is left to fence there.

@@ -38,10 +38,10 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	return i, nil
 }
 
-// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or its successor. A keyspace that has
-// stored no tenant id passes on its cluster id instead.
+// sameTenant reports whether a keyspace with the tenant id got is the source that has these ids, or its successor. If the link knows
+// no tenant id, the source may have stored none either, and then passes on its cluster id.
 func sameTenant(got, tenant, clusterID uint64) bool {
-	return got != 0 && (got == tenant || got == clusterID)
+	return got != 0 && got == cmp.Or(tenant, clusterID)
 }
 
 // Pins reports whether l is a link to the keyspace with these ids, and not only to an earlier or later one of its tenant.

@@ -17,9 +17,6 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// alarmCorrupt is the type of etcd's alarm CORRUPT.
-const alarmCorrupt = 2
-
 // Outcome says what a path has done to a head.
 type Outcome struct {
 	// Notes are sentences for the operator.
@@ -67,7 +64,7 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	if was.State != linkwire.None && now.State == linkwire.None && path != property.Copy && live == nil {
 		o.LostSource = strings.Join(was.Endpoints, ",")
 	}
-	if slices.ContainsFunc(h.Alarms, isFence) {
+	if h.Fenced() {
 		o.Notes = append(o.Notes, "the keyspace is fenced by the alarm CORRUPT of a switch, and takes no writes: "+
 			"run `etcdctl alarm disarm` only if the keyspace that has taken over from it is given up")
 	}
@@ -80,13 +77,10 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	return o, raise(h)
 }
 
-// isFence reports whether a switch has raised a. A keyspace whose replicas disagree raises CORRUPT without a member.
-func isFence(a state.Alarm) bool { return a.Type == alarmCorrupt && a.Member != 0 }
-
 // withFences returns the saved alarms with the fences among the live ones. If there are too many, the live ones win.
 func withFences(saved, live []state.Alarm) (all []state.Alarm) {
 	for _, a := range live {
-		if isFence(a) && !slices.Contains(saved, a) {
+		if a.IsFence() && !slices.Contains(saved, a) {
 			all = append(all, a)
 		}
 	}

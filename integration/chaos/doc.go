@@ -15,13 +15,15 @@
 //	run.go       a run, from the first start to the last check
 //	step.go      one step: ranks, sleep, and the record of its faults
 //	process.go   kills, pauses, upgrades and crash points
-//	links.go     faults of the network
+//	links.go     faults of the network, also between the sites
 //	machine.go   faults of disks and clocks
 //	members.go   nodes that join, drain and leave
 //	outages.go   events that could stop all tenants: group 0 without a majority, dead name servers, a crash loop
 //	logins.go    a cold start under clients with passwords, and its judge
 //	majority.go  judges that a keyspace with its majority serves, is backed up and can be exported
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
+//	standby.go   the other site, a tenant that one site follows from the other, and the judge of its standby
+//	switches.go  planned and forced switches between the sites, and their judges
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
 //	churn.go     a writer that keeps snapshots, flushes, sweeps and rewrites going
 //	bucket.go    a bucket that loses objects, and its judge

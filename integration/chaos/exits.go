@@ -104,12 +104,12 @@ func (e *exits) takeRemedy(n *cluster.Node) remedy {
 func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
 	x, ok := r.exits.match(n, exit.Code)
 	if !ok {
-		r.board.Reject(judgeExits, "node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
+		r.board.Reject(judgeExits, "%v ended with code %d: %s", n, exit.Code, exit.LastLines)
 		r.fail() // at once, so that nobody starts the node again
 		return
 	}
 	r.board.Count(judgeExits, 1)
-	r.logf("node %d ended with code %d, which %s explains", n.ID, exit.Code, x.fault.Name())
+	r.logf("%v ended with code %d, which %s explains", n, exit.Code, x.fault.Name())
 }
 
 // restartIfDown starts a node that is down, after the step that its end calls for. Faults of one step may call it at once.
@@ -120,7 +120,7 @@ func (r *run) restartIfDown(n *cluster.Node) error {
 		return nil
 	}
 	if len(r.board.Violations()) > 0 {
-		return fmt.Errorf("node %d is down", n.ID)
+		return fmt.Errorf("%v is down", n)
 	}
 	if r.exits.takeRemedy(n) == wipeAndJoin {
 		r.printf("node %d has a damaged catalog, so it gets an empty directory and joins", n.ID)

@@ -27,15 +27,18 @@ func (r *run) awaitHealing(ctx context.Context) error {
 	since := time.Now()
 	serves := func(ctx context.Context) error {
 		var errs []error
-		for _, n := range r.cluster.Members() {
+		for _, n := range r.allNodes() {
 			errs = append(errs, r.searchLog(n), r.restartIfDown(n))
 		}
-		for _, n := range r.cluster.Members() {
+		for _, n := range r.allNodes() {
 			errs = append(errs, n.Ready(ctx), n.RollingRestartSafe(ctx))
 		}
 		return errors.Join(append(errs, r.observer.servedSince(since))...)
 	}
 	if err := r.eventually(ctx, judgeHealing, "all nodes are ready and all groups take writes", serves); err != nil || r.cluster.IsEtcd() {
+		return err
+	}
+	if err := r.checkStandby(ctx); err != nil { // this comes before the status, because it may have to wait for a new copy
 		return err
 	}
 	var status *protocol.Status
@@ -177,7 +180,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 		return err
 	}
 	defer log.Close()
-	if _, err := log.Seek(r.logsRead[n.ID], io.SeekStart); err != nil {
+	if _, err := log.Seek(r.logsRead[n.Host()], io.SeekStart); err != nil {
 		return err
 	}
 	r.board.Count(judgeDataKept, 1)
@@ -189,16 +192,16 @@ func (r *run) searchLog(n *cluster.Node) error {
 		} else if err != nil {
 			return err
 		}
-		r.logsRead[n.ID] += int64(len(line))
+		r.logsRead[n.Host()] += int64(len(line))
 		switch line = strings.TrimSpace(line); {
 		case divergenceLine.MatchString(line):
-			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, line)
+			r.board.Reject(judgeDiverged, "%v logged: %s", n, line)
 			return errRejected
 		case strings.Contains(line, caughtPanic):
-			r.board.Reject(judgePanics, "node %d logged: %s", n.ID, line)
+			r.board.Reject(judgePanics, "%v logged: %s", n, line)
 			return errRejected
 		case dataLossLine.MatchString(line) && !r.exits.isDamaged(n):
-			r.board.Reject(judgeDataKept, "node %d logged: %s", n.ID, line)
+			r.board.Reject(judgeDataKept, "%v logged: %s", n, line)
 			return errRejected
 		}
 	}
@@ -240,6 +243,9 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.checkTenants(ctx, everyTenant); err != nil {
 		return err
 	}
+	if err := r.checkSwitchCount(); err != nil {
+		return err
+	}
 	if err := r.checkBulkEverywhere(ctx, judgeBulk); err != nil {
 		return err
 	}
@@ -251,17 +257,17 @@ func (r *run) lastChecks(ctx context.Context) error {
 	}
 	r.printf("stopping the nodes, and verifying their files")
 	var stopping errgroup.Group
-	for _, n := range r.cluster.Members() {
+	for _, n := range r.allNodes() {
 		stopping.Go(func() error { return r.stop(ctx, n) })
 	}
 	if err := stopping.Wait(); err != nil {
 		return err
 	}
-	for _, n := range r.cluster.Members() {
+	for _, n := range r.allNodes() {
 		r.board.Count(judgeExits, 1)
 		r.board.Count(judgeFiles, 1)
 		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data); err != nil && ctx.Err() == nil {
-			r.board.Reject(judgeFiles, "node %d: %v", n.ID, err)
+			r.board.Reject(judgeFiles, "%v: %v", n, err)
 			return errRejected
 		}
 		if err := r.searchLog(n); err != nil {

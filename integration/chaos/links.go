@@ -15,6 +15,10 @@ import (
 // injectNetworkFault injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
 func (r *run) injectNetworkFault(ctx context.Context, x *activeFault) error {
 	fault, links := linkFault(x, cluster.IDs(x.nodes), cluster.IDs(x.others))
+	return r.holdNetworkFault(ctx, x, fault, links)
+}
+
+func (r *run) holdNetworkFault(ctx context.Context, x *activeFault, fault network.Fault, links []network.Link) error {
 	before := r.network.Counts()
 	heal, err := r.network.Inject(fault, links)
 	if err != nil {
@@ -56,6 +60,22 @@ func (r *run) pauseCut(ctx context.Context, x *activeFault) error {
 	x.nodes[0].Clock.Heal()
 	testbed.Sleep(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
+}
+
+// cutSites injects a fault between some nodes and the other site. The cluster stays whole.
+func (r *run) cutSites(ctx context.Context, x *activeFault) error {
+	fault := network.Fault{Cut: true}
+	switch x.Variant {
+	case schedule.Flapping:
+		fault.Flap = time.Duration(200+x.rand.IntN(1300)) * time.Millisecond
+	case schedule.Distant:
+		fault = network.Fault{Delay: 40 * time.Millisecond, Jitter: 20 * time.Millisecond, Loss: 0.02}
+	}
+	return r.holdNetworkFault(ctx, x, fault, r.linksToOtherSite(x.nodes))
+}
+
+func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
+	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.standby.site.Members()))
 }
 
 // linkFault says what x does to which links. side has the ids of its nodes, and others those of the other members.

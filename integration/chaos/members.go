@@ -68,12 +68,16 @@ func (r *run) wipe(n *cluster.Node) error {
 // retryCommand repeats a command until it succeeds, as an operator would while other faults make it fail. If a try has had an unknown
 // outcome, "exists already" and "not found" count as success.
 func (r *run) retryCommand(ctx context.Context, args ...string) error {
+	return r.retryCommandAt(ctx, r.cluster, args...)
+}
+
+func (r *run) retryCommandAt(ctx context.Context, site *cluster.Cluster, args ...string) error {
 	unknown := false
 	return r.eventually(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
 		if err := r.restartDue(); err != nil {
 			return err
 		}
-		err := r.cluster.Command(ctx, r.cluster.Members(), args...)
+		err := site.Command(ctx, site.Members(), args...)
 		code := testbed.ExitCode(err)
 		if unknown = unknown || code == exitUnknown; unknown && code == exitPrecondition {
 			return nil

@@ -31,9 +31,10 @@ var plants = map[string]struct {
 	"no-fsync": {"journal-unsynced", []judge.Name{
 		judge.NothingLost, judge.Fresh, judge.Linearizable, judge.KVLinearizable, judgeDataKept, judgeDiverged,
 	}},
-	"read-without-quorum": {"read-asks-nobody", []judge.Name{judge.Fresh, judge.Linearizable, judge.KVLinearizable}},
-	"watch-drops-event":   {"keyspace-watch-drops-event", []judge.Name{judge.Watches}},
-	divergingApply:        {row: "keyspace-diverging-apply"},
+	"read-without-quorum":  {"read-asks-nobody", []judge.Name{judge.Fresh, judge.Linearizable, judge.KVLinearizable}},
+	"watch-drops-event":    {"keyspace-watch-drops-event", []judge.Name{judge.Watches}},
+	"standby-takes-writes": {"link-takes-writes", []judge.Name{judgeOneWriter}},
+	divergingApply:         {row: "keyspace-diverging-apply"},
 }
 
 // plantedEnv is cluster.Config.Env. It switches the planted fault on.

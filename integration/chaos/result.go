@@ -30,6 +30,7 @@ type record struct {
 var colours = map[string]report.Family{
 	"process": report.Process, "crash": report.Process, "network": report.Network, "disk": report.Disk, "clock": report.Clock,
 	"members": report.Members, "placement": report.Members, "keyspaces": report.Members, "outage": report.Process,
+	"standby": report.Members,
 }
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
@@ -161,6 +162,9 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if uninjected := r.record.neverInjected(r.Kinds); len(uninjected) > 0 {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
 	}
+	if r.standby.site != nil {
+		r.record.addFact("switches", r.standby.summary())
+	}
 	for _, line := range r.sizes.lines() {
 		r.record.addFact("largest", line)
 	}
@@ -194,7 +198,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if keep {
 		err = r.keepEvidence()
 	}
-	if closed := errors.Join(r.cluster.Close(), r.nameServers.Close(), r.network.Close()); closed != nil {
+	if closed := errors.Join(r.cluster.Close(), r.standby.close(), r.nameServers.Close(), r.network.Close()); closed != nil {
 		err = errors.Join(err, closed)
 	} else if !keep {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))
@@ -253,7 +257,7 @@ func writePage(page report.Run, path string) error {
 
 // keepEvidence saves what the nodes say of themselves, kills them and copies their disks.
 func (r *run) keepEvidence() error {
-	members := r.cluster.Members()
+	members := r.allNodes()
 	var asking sync.WaitGroup
 	for _, n := range members {
 		for suffix, path := range map[string]string{"status.json": "/v1/status", "goroutines.txt": "/debug/pprof/goroutine?debug=2"} {
@@ -268,7 +272,7 @@ func (r *run) keepEvidence() error {
 	cluster.Kill(members...)
 	var errs []error
 	for _, n := range members {
-		errs = append(errs, n.Disk.CopyTo(filepath.Join(r.dir, "disks", fmt.Sprint("node-", n.ID))))
+		errs = append(errs, n.Disk.CopyTo(filepath.Join(r.dir, "disks", strings.ReplaceAll(n.String(), " ", "-"))))
 	}
 	return errors.Join(errs...)
 }

@@ -42,6 +42,9 @@ const (
 	judgeRot       judge.Name = "the scrub finds rot below the cache"
 	judgeRepair    judge.Name = "a record intact anywhere is not lost"
 	judgeRefill    judge.Name = "the backup replaces lost objects"
+	judgeStandby   judge.Name = "the standby catches up and is equal"
+	judgeSwitches  judge.Name = "switches end with a side that writes"
+	judgeOneWriter judge.Name = "only one site takes writes"
 	judgeMemory    judge.Name = "nodes keep within their memory"
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
@@ -79,6 +82,7 @@ type run struct {
 	restartMu sync.Mutex
 	observer  observer
 	tenants   tenants
+	standby   standby
 	churn     churnWriter
 	recording recording
 	bulk      bulk
@@ -88,7 +92,7 @@ type run struct {
 	background sync.WaitGroup
 	// surveys counts the surveys, so that the nodes can take turns.
 	surveys atomic.Int64
-	// logsRead is how much of each node's log has been searched for divergence.
+	// logsRead is how much of each node's log has been searched for divergence, by its host.
 	logsRead map[int]int64
 }
 
@@ -135,7 +139,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		return err
 	}
 	if why := r.network.LeftOut(); why != "" {
-		r.leaveOut(why, func(k schedule.Kind) bool { return k.Family() == "network" || k == schedule.DeadNameServer })
+		r.leaveOut(why, func(k schedule.Kind) bool {
+			return k.Family() == "network" || k == schedule.DeadNameServer || k == schedule.CutSites || k == schedule.SourceCutOff
+		})
 	}
 	if err := r.prepareCoverage(); err != nil {
 		return err
@@ -258,7 +264,7 @@ func (r *run) oldVersion() string {
 func (r *run) startLoad(ctx context.Context) error {
 	r.loads++
 	cfg := load.Config{
-		Nodes: r.loadNodes, NativeTLS: r.cluster.NativeTLS, EtcdTLS: r.cluster.EtcdTLS, HTTP: r.cluster.HTTP, Etcd: r.cluster.IsEtcd(),
+		Nodes: loadNodes(r.cluster), NativeTLS: r.cluster.NativeTLS, EtcdTLS: r.cluster.EtcdTLS, HTTP: r.cluster.HTTP, Etcd: r.cluster.IsEtcd(),
 		Rate: r.rate, Seed: r.Seed + uint64(r.loads)<<32, Dir: filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)), Sample: r.sample,
 	}
 	switch r.oldVersion() {
@@ -293,21 +299,29 @@ func (r *run) startLoad(ctx context.Context) error {
 		r.loadFailed.Store(ctx.Err() == nil)
 		r.fail()
 	})
+	if err := r.startStandby(ctx); err != nil {
+		return err
+	}
 	return r.awaitHealing(ctx) // this learns the new keyspaces
 }
 
-func (r *run) loadNodes() (nodes []load.Node) {
-	for _, n := range r.cluster.Members() {
-		nodes = append(nodes, load.Node{ID: n.ID, Native: n.Peer, Etcd: n.Addr, HTTP: "http://" + n.HTTP})
+// loadNodes returns the function from which the load learns the members of a site.
+func loadNodes(site *cluster.Cluster) func() []load.Node {
+	return func() []load.Node {
+		return testbed.Map(site.Members(), func(n *cluster.Node) load.Node {
+			return load.Node{ID: n.Host(), Native: n.Peer, Etcd: n.Addr, HTTP: "http://" + n.HTTP, EtcdTLS: site.EtcdTLS}
+		})
 	}
-	return nodes
 }
 
-// sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves.
+// sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves. That of the moving
+// tenant measures none either, because its gaps depend on when the driver moves it.
 func (r *run) sample(s load.Sample) {
 	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != history.OK}
 	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
 		op.Group = s.Group
+	}
+	if op.Group != "" || s.Write && s.Workload == load.Moving {
 		r.observer.recordWrite(s)
 	}
 	r.samples.Add(op)

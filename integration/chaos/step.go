@@ -27,6 +27,8 @@ type activeFault struct {
 	noEffect bool
 	// ended is set when the fault has ended.
 	ended atomic.Bool
+	// tenants are those that a switch moves.
+	tenants []*movingTenant
 	// afterStep, if set, runs when all faults of the step have ended.
 	afterStep func(context.Context) error
 	// onHealed run when the cluster has healed from the step.
@@ -62,11 +64,18 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 
 	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
 	schedule.BucketDown: (*run).takeBucketAway, schedule.BucketLoses: (*run).loseObjects, schedule.LargeWrite: (*run).writeLarge,
+
+	schedule.Switch: (*run).switchPlanned, schedule.CrashSwitch: (*run).crashInSwitch,
+	schedule.SourceKilled: (*run).loseSource, schedule.SourceCutOff: (*run).loseSource, schedule.CutSites: (*run).cutSites,
 }
 
 // runStep does one step, and returns when the cluster has healed from it.
 func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	rng := rand.New(rand.NewPCG(s.Seed, 0))
+	moving, err := r.prepareSwitch(ctx, s.Faults[0], rng)
+	if err != nil {
+		return err
+	}
 	wake := func() {}
 	if s.Asleep {
 		wake = r.idleUntilAsleep(ctx, time.Duration(rng.IntN(5000))*time.Millisecond)
@@ -80,7 +89,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	var active []*activeFault
 	faults, faultsCtx := errgroup.WithContext(ctx)
 	for _, f := range s.Faults {
-		x := &activeFault{Fault: f, rand: rand.New(rand.NewPCG(f.Seed, 0)), awaitReport: s.AwaitReport}
+		x := &activeFault{Fault: f, rand: rand.New(rand.NewPCG(f.Seed, 0)), awaitReport: s.AwaitReport, tenants: moving}
 		for _, rank := range f.Ranks {
 			x.nodes = append(x.nodes, ranked[rank])
 		}
@@ -88,7 +97,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		active = append(active, x)
 		faults.Go(func() error { return r.inject(faultsCtx, x) })
 	}
-	err := faults.Wait()
+	err = faults.Wait()
 	wake()
 	if err != nil {
 		return err
@@ -139,6 +148,8 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 	case first == schedule.SlowSyncs, first == schedule.Rot:
 		prefer(killable, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
 		prefer(killable, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(bulkName) == n.ID })
+	case first.Switches() && s.AtLeader:
+		prefer(killable, func(n *cluster.Node) bool { return r.observer.leader(movingName) == n.ID })
 	case s.AtLeader:
 		groups := r.observer.targetGroups()
 		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured
@@ -195,7 +206,7 @@ func (r *run) idleUntilAsleep(ctx context.Context, quiet time.Duration) (wake fu
 	r.churn.quiet.Store(true)
 	err := retry(ctx, sleepTimeout, func(ctx context.Context) error {
 		for _, n := range r.cluster.Members() {
-			if err := n.Asleep(ctx); err != nil {
+			if err := n.Asleep(ctx, movingName); err != nil {
 				return err
 			}
 		}

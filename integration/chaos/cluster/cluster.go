@@ -42,6 +42,8 @@ type Config struct {
 	// Zones is the number of zones, or 0.
 	Zones   int
 	Network *network.Network
+	// Site is 0, or the number of a further cluster in the same Network.
+	Site int
 	// HostName returns the name by which the others know the node at an address. If it is nil, they know the address.
 	HostName func(netip.Addr) string
 	// Defaults leaves the nodes their default memory, thresholds and intervals. Otherwise those are as small as possible.
@@ -117,7 +119,7 @@ func (c *Cluster) Add(ctx context.Context) (*Node, error) {
 func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Program) (*Node, error) {
 	n, id := &Node{cluster: c}, c.bed.NextID()
 	n.program.Store(program)
-	place, err := c.Network.Add(id)
+	place, err := c.Network.Add(c.host(id))
 	if err != nil {
 		return nil, err
 	}
@@ -139,6 +141,11 @@ func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Progr
 	n.Zone, c.mu.members = c.smallestZone(), append(c.mu.members, n)
 	return n, nil
 }
+
+// hostsPerSite is above the number of nodes that join in a run of any length, so that each site has its own range of the network.
+const hostsPerSite = 1 << 15
+
+func (c *Cluster) host(id int) int { return c.Site*hostsPerSite + id }
 
 // smallestZone returns the zone with the fewest members, or "" without zones. The caller holds c.mu.
 func (c *Cluster) smallestZone() (smallest string) {
@@ -191,6 +198,9 @@ func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
 	of := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
 	return of(g.Voters) && (!g.Moving || of(g.WantedVoters))
 }
+
+// Hosts returns the numbers that nodes have in the network. At site 0 these are their ids.
+func Hosts(nodes []*Node) []int { return testbed.Map(nodes, (*Node).Host) }
 
 // IDs returns the ids of nodes.
 func IDs(nodes []*Node) []int { return testbed.Map(nodes, func(n *Node) int { return n.ID }) }

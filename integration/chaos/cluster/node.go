@@ -22,6 +22,17 @@ type Node struct {
 	program atomic.Pointer[Program]
 }
 
+// Host returns the node's number in the network, which no node of another site has.
+func (n *Node) Host() int { return n.cluster.host(n.ID) }
+
+// String names the node in messages.
+func (n *Node) String() string {
+	if n.cluster.Site > 0 {
+		return fmt.Sprintf("node %d of the other site", n.ID)
+	}
+	return fmt.Sprint("node ", n.ID)
+}
+
 // Version returns that of the node's Program.
 func (n *Node) Version() string { return n.program.Load().Version }
 

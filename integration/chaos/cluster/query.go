@@ -129,15 +129,16 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 	return nil
 }
 
-// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does.
-func (n *Node) Asleep(ctx context.Context) error {
+// Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does, and that of the keyspace linked,
+// which its link keeps awake.
+func (n *Node) Asleep(ctx context.Context, linked string) error {
 	status, err := n.status(ctx, "/v1/status?local")
 	if err != nil {
 		return err
 	}
 	replicas := 0
 	for _, g := range status.Groups {
-		if g.ID != wire.MetadataGroup && slices.Contains(g.Voters, wire.NodeID(n.ID)) {
+		if g.ID != wire.MetadataGroup && g.Keyspace != linked && slices.Contains(g.Voters, wire.NodeID(n.ID)) {
 			replicas++
 		}
 	}
@@ -231,6 +232,16 @@ func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 
 // Command runs a client command that begins at the given nodes.
 func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error {
-	_, err := c.Run(ctx, c.bed.ClientArgs(testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...)...)
+	_, err := c.Output(ctx, at, args...)
 	return err
+}
+
+// Output is Command, and also returns what the command printed.
+func (c *Cluster) Output(ctx context.Context, at []*Node, args ...string) (string, error) {
+	return c.Run(ctx, c.bed.ClientArgs(testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...)...)
+}
+
+// Credentials issues a certificate for one keyspace, and returns its directory.
+func (c *Cluster) Credentials(ctx context.Context, keyspace string) (string, error) {
+	return c.bed.Certificate(ctx, "link-"+keyspace, "--keyspace", keyspace)
 }

@@ -51,6 +51,9 @@ func (l *WriteLog) Put(key, value string) (done func(o history.Outcome, revision
 	}
 }
 
+// Lose allows the writes with revisions between final and next to be missing.
+func (l *WriteLog) Lose(final, next int64) { l.writes.Lose(final, next) }
+
 // Read judges a linearizable read of one key at a node.
 func (l *WriteLog) Read(node int, began time.Time, key string, found history.Item) {
 	l.check(Fresh, fmt.Sprintf("node %d", node), began, key, found)

@@ -18,6 +18,8 @@ type Node struct {
 	Native string // HOST:PORT of flotilla's own protocol
 	Etcd   string // HOST:PORT of etcd's API
 	HTTP   string // the URL of --http without a path, such as http://10.0.0.1:7480
+	// EtcdTLS replaces Config.EtcdTLS for a node of another cluster.
+	EtcdTLS *tls.Config
 }
 
 // Workload names one kind of client.
@@ -40,6 +42,8 @@ const (
 	// Logins needs every node to run version 0.3 or later.
 	Logins Workload = "logins"
 	Epochs Workload = "epochs"
+	// Moving is the steady writer of a Tenant. It is not among Config.Workloads, because StartSteadyTenant starts it.
+	Moving Workload = "moving"
 )
 
 // Sample is one request that has ended.

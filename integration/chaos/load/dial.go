@@ -1,6 +1,7 @@
 package load
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,35 +61,46 @@ func (p *pool[C]) to(ctx context.Context, n Node) (C, error) {
 	if ok {
 		return conn, nil
 	}
-	nodes := p.nodes()
-	if !slices.Contains(nodes, n) {
-		return conn, fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
+	left := fmt.Errorf("%w: node %d has left", errNotSent, n.ID)
+	if !slices.Contains(p.nodes(), n) {
+		return conn, left
 	}
-	conn, err := p.dial(ctx, n)
+	dialed, err := p.dial(ctx, n)
 	if err != nil {
 		return conn, fmt.Errorf("%w: dial node %d: %w", errNotSent, n.ID, err)
 	}
-	var unused []C
 	p.mu.Lock()
-	if first, ok := p.conns[n]; ok {
-		conn, unused = first, append(unused, conn)
+	if conn, ok = p.conns[n]; !ok {
+		conn, p.conns[n] = dialed, dialed
 	}
-	for other, c := range p.conns {
-		if !slices.Contains(nodes, other) {
-			unused = append(unused, c)
-			delete(p.conns, other)
-		}
-	}
-	p.conns[n] = conn
 	p.mu.Unlock()
-	for _, c := range unused {
-		_ = c.Close() // nothing depends on it
+	if ok {
+		_ = dialed.Close() // another caller was faster
+	}
+	if !slices.Contains(p.prune(), n) {
+		return conn, left
 	}
 	return conn, nil
 }
 
-// close is called when nothing uses the pool any more.
+// prune closes the connections to the nodes that have left, and returns the current nodes.
+func (p *pool[C]) prune() []Node {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	nodes := p.nodes()
+	for n, conn := range p.conns {
+		if !slices.Contains(nodes, n) {
+			_ = conn.Close() // nothing depends on it
+			delete(p.conns, n)
+		}
+	}
+	return nodes
+}
+
+// close is called when no client uses the pool any more.
 func (p *pool[C]) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, c := range p.conns {
 		_ = c.Close()
 	}
@@ -98,8 +110,7 @@ func (p *pool[C]) close() {
 // dialEtcd returns a connection to a keyspace at one node. It repeats no request, and finds a restarted node within 100 ms.
 func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
-	if l.cfg.EtcdTLS != nil {
-		config := l.cfg.EtcdTLS.Clone()
+	if config := cmp.Or(n.EtcdTLS, l.cfg.EtcdTLS).Clone(); config != nil {
 		config.ServerName = rig.ServerName(keyspace)
 		security = credentials.NewTLS(config)
 	}

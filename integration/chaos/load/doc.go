@@ -16,5 +16,6 @@
 //	stores.go    a keyspace and a group of kv as that writer sees them
 //	keyspace.go  creating, deleting, compacting and hashing keyspaces
 //	round.go     a round's keyspace, from creation to deletion; its clients are in traffic.go and its watches in watch.go
+//	tenant.go    a steady writer or a round whose clients move between two clusters
 //	sleeper.go, kv.go, lease.go, lock.go, login.go, epoch.go  one workload each
 package load

@@ -26,17 +26,19 @@ const (
 
 // keyspace has the connections to one keyspace at each node.
 type keyspace struct {
-	load  *Load
-	name  string
+	load *Load
+	name string
+	// nodes returns those that its clients may ask.
+	nodes func() []Node
 	conns *pool[*grpc.ClientConn]
 	// asRoot adds to a context what a request needs if Auth is on.
 	asRoot func(context.Context, *grpc.ClientConn) (context.Context, error)
 }
 
-func (l *Load) newKeyspace(name string) *keyspace {
+func (l *Load) newKeyspace(name string, nodes func() []Node) *keyspace {
 	return &keyspace{
-		load: l, name: name,
-		conns:  newPool(l.cfg.Nodes, func(_ context.Context, n Node) (*grpc.ClientConn, error) { return l.dialEtcd(name, n) }),
+		load: l, name: name, nodes: nodes,
+		conns:  newPool(nodes, func(_ context.Context, n Node) (*grpc.ClientConn, error) { return l.dialEtcd(name, n) }),
 		asRoot: func(ctx context.Context, _ *grpc.ClientConn) (context.Context, error) { return ctx, nil },
 	}
 }
@@ -54,7 +56,7 @@ func (l *Load) longLivedKeyspace(ctx context.Context, name string) (*keyspace, e
 			return nil, err
 		}
 	}
-	k := l.newKeyspace(name)
+	k := l.newKeyspace(name, l.cfg.Nodes)
 	l.keyspaces, l.readBacks = append(l.keyspaces, k), append(l.readBacks, k.compareHashes)
 	for _, n := range l.cfg.Nodes() {
 		err := retry(ctx, requestTimeout, func(ctx context.Context) error {
@@ -161,7 +163,7 @@ func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
 	var earlier int64
 	for k.load.pace(k.load.running, jitter(r, compactInterval)) {
-		n := k.load.anyNode(r)
+		n := pick(r, k.nodes())
 		ctx, cancel := context.WithTimeout(k.load.ctx, requestTimeout)
 		if ctx, conn, err := k.rootConnTo(ctx, n); err == nil && earlier > 0 {
 			_, _ = kvOf(conn).Compact(ctx, earlier) // the next one makes up for a failure
@@ -174,7 +176,7 @@ func (k *keyspace) keepCompacting() {
 // compareHashes asks every node for its hash at one revision. A node without a replica forwards the request.
 func (k *keyspace) compareHashes() {
 	err := retry(k.load.ctx, adminTimeout, func(ctx context.Context) error {
-		nodes := k.load.cfg.Nodes()
+		nodes := k.nodes()
 		revision, err := k.revision(ctx, nodes[0])
 		if err != nil {
 			return fmt.Errorf("node %d: %w", nodes[0].ID, err)

@@ -259,12 +259,11 @@ func (l *Load) random(name ...any) *rand.Rand {
 	return rand.New(rand.NewPCG(l.cfg.Seed, h.Sum64()))
 }
 
-// anyNode returns one of the current nodes.
+// anyNode returns one of the current members.
 func (l *Load) anyNode(r *rand.Rand) Node { return pick(r, l.cfg.Nodes()) }
 
-// nodeAfter returns the node that follows n among the current ones, or the first.
-func (l *Load) nodeAfter(n Node) Node {
-	nodes := l.cfg.Nodes()
+// nodeAfter returns the node that follows n among nodes, or the first.
+func nodeAfter(nodes []Node, n Node) Node {
 	return nodes[(slices.Index(nodes, n)+1)%len(nodes)]
 }
 

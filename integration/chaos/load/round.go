@@ -30,6 +30,12 @@ type round struct {
 	streams   identity.Provider
 	revisions *judge.Monotonic
 	logged    atomic.Int64 // the revision up to which seen.Log is complete
+	// seats is the number of writers, of readers and of watchers. rate is the requests per second of all writers and readers.
+	seats int
+	rate  float64
+	// moves keeps compactions out of the history. A standby learns of one only at its next poll, and until then it answers reads of
+	// the compacted revisions, which etcd's model forbids. Those answers are still checked.
+	moves bool
 
 	mu   sync.Mutex
 	seen judge.Round
@@ -37,7 +43,9 @@ type round struct {
 
 func (l *Load) startRounds(context.Context) error {
 	if l.cfg.Etcd {
-		l.tasks.Go(func() { l.playRound(rig.Default, func() {}) })
+		l.tasks.Go(func() {
+			l.newRound(l.newKeyspace(rig.Default, l.cfg.Nodes)).run(func() { <-l.running.Done() }, func() {})
+		})
 	} else {
 		l.tasks.Go(l.keepPlayingRounds)
 	}
@@ -56,7 +64,7 @@ func (l *Load) keepPlayingRounds() {
 		l.tasks.Go(func() {
 			defer func() { <-slots }()
 			if l.createKeyspace(name) {
-				l.playRound(name, func() { close(played) })
+				l.newRound(l.newKeyspace(name, l.cfg.Nodes)).run(l.awaitRound, func() { close(played) })
 			} else {
 				close(played)
 			}
@@ -89,12 +97,17 @@ func (l *Load) createKeyspace(name string) bool {
 	return false
 }
 
-// playRound runs the clients of a round in an empty keyspace, calls played, and judges the round.
-func (l *Load) playRound(name string, played func()) {
-	r := &round{
-		keyspace: l.newKeyspace(name), began: time.Now(), streams: identity.NewIDProvider(),
-		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+name), seen: judge.Round{Keyspace: name},
+// newRound returns a round in an empty keyspace, with a seat at each node.
+func (l *Load) newRound(k *keyspace) *round {
+	return &round{
+		keyspace: k, began: time.Now(), streams: identity.NewIDProvider(), seats: len(k.nodes()), rate: l.rateOf(Rounds),
+		revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+k.name), seen: judge.Round{Keyspace: k.name},
 	}
+}
+
+// run runs the clients until await returns, calls played, and judges the round.
+func (r *round) run(await, played func()) {
+	l := r.load
 	defer r.conns.close()
 	r.logged.Store(1)
 	if _, err := r.readAll(l.running); err != nil { // the model wants to see that the store is empty
@@ -104,7 +117,7 @@ func (l *Load) playRound(name string, played func()) {
 	logging, stopLogging := context.WithCancel(l.ctx)
 	var logger sync.WaitGroup
 	logger.Go(func() { r.keepLog(logging) })
-	r.play()
+	r.play(await)
 	played()
 	final, err := r.readAll(l.ctx)
 	for err == nil && r.logged.Load() < final.Header.Revision {
@@ -115,7 +128,7 @@ func (l *Load) playRound(name string, played func()) {
 	stopLogging()
 	logger.Wait()
 	if err != nil {
-		l.board.Reject(judge.Linearizable, "undecided: read keyspace %s back: %v", name, err)
+		l.board.Reject(judge.Linearizable, "undecided: read keyspace %s back: %v", r.name, err)
 		return
 	}
 	// A write that its client gave up on may have been applied after the final read.
@@ -124,36 +137,32 @@ func (l *Load) playRound(name string, played func()) {
 	l.board.Round(r.seen)
 }
 
-// play runs a writer, a reader and a watcher at each node, and one compactor, until the round's time is up.
-func (r *round) play() {
+// play runs a writer, a reader and a watcher for each seat, and one compactor, until await returns.
+func (r *round) play(await func()) {
 	l := r.load
 	ctx, cancel := context.WithCancel(l.running)
 	defer cancel()
-	nodes := l.cfg.Nodes()
-	pause := pauseFor(2*len(nodes), l.rateOf(Rounds))
+	nodes, pause := r.nodes(), pauseFor(2*r.seats, r.rate)
 	var clients sync.WaitGroup
-	for _, n := range nodes {
-		clients.Go(func() { r.newActor("writer", n).repeat(ctx, pause, (*actor).write) })
-		clients.Go(func() { r.newActor("reader", n).repeat(ctx, pause, (*actor).read) })
-		clients.Go(func() { r.newActor("watcher", n).repeat(ctx, retryDelay, func(a *actor) { a.listAndWatch(ctx) }) })
+	for seat := range r.seats {
+		n := nodes[seat%len(nodes)]
+		clients.Go(func() { r.newActor("writer", seat, n).repeat(ctx, pause, (*actor).write) })
+		clients.Go(func() { r.newActor("reader", seat, n).repeat(ctx, pause, (*actor).read) })
+		clients.Go(func() { r.newActor("watcher", seat, n).repeat(ctx, retryDelay, func(a *actor) { a.listAndWatch(ctx) }) })
 	}
-	clients.Go(func() { r.newActor("compactor", nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
-	if l.cfg.Etcd {
-		<-ctx.Done()
-	} else {
-		l.awaitRound()
-	}
+	clients.Go(func() { r.newActor("compactor", 0, nodes[0]).repeat(ctx, roundLength/5, (*actor).compact) })
+	await()
 	cancel()
 	clients.Wait()
 }
 
 // readAll asks one node after the other for all keys, until one answers or ctx ends.
 func (r *round) readAll(ctx context.Context) (*pb.RangeResponse, error) {
-	a := r.newActor("reader of all", r.load.cfg.Nodes()[0])
+	a := r.newActor("reader of all", 0, r.nodes()[0])
 	defer a.submitHistory()
 	err := ctx.Err()
 	for pause := time.Duration(0); r.load.pace(ctx, pause); pause = retryDelay {
-		a.node = r.load.nodeAfter(a.node)
+		a.node = nodeAfter(r.nodes(), a.node)
 		var all *pb.RangeResponse
 		if all, err = a.list(roundPrefix, 0, 0); err == nil {
 			return all, nil

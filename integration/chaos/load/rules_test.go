@@ -88,7 +88,7 @@ func TestSteadyMeasuresGaps(t *testing.T) {
 				l.running, l.stop = context.WithTimeout(l.ctx, 4*time.Second)
 				defer l.stop()
 				from := time.Now().Add(1030 * time.Millisecond)
-				l.runSteady(Steady, "g", outageStore{from: from, until: from.Add(outage), delay: delay, load: l})
+				l.newSteady(Steady, "g", outageStore{from: from, until: from.Add(outage), delay: delay, load: l}).start()
 				l.tasks.Wait()
 				if got := seen.longestGaps()["g"]; got < outage || got > outage+2*steadyInterval {
 					t.Errorf("an outage of %v with answers after %v shows as %v", outage, delay, got)

@@ -32,7 +32,7 @@ func (s *steady) writeRarely() {
 	r := l.random("sleeper", s.group)
 	for i, pause := 0, time.Duration(0); l.pace(l.running, pause); pause = jitter(r, sleeperInterval) {
 		woken, done := context.WithCancel(l.running)
-		for node := l.anyNode(r); l.pace(woken, 0); node = l.nodeAfter(node) {
+		for node := l.anyNode(r); l.pace(woken, 0); node = nodeAfter(s.nodes(), node) {
 			i++
 			n, i := node, i
 			l.tasks.Go(func() {

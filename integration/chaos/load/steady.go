@@ -56,6 +56,7 @@ type steady struct {
 	workload  Workload
 	group     string
 	store     store
+	nodes     func() []Node
 	writeLog  *judge.WriteLog
 	revisions *judge.Monotonic
 
@@ -69,22 +70,21 @@ type steady struct {
 // newSteady returns a writer that has not begun, whose keys Finish reads back.
 func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
-		load: l, workload: w, group: group, store: st,
+		load: l, workload: w, group: group, store: st, nodes: l.cfg.Nodes,
 		writeLog: l.board.NewWriteLog(group), revisions: l.board.NewMonotonic(judge.Fresh, "the revision of "+group),
 	}
 	l.readBacks = append(l.readBacks, s.readBack)
 	return s
 }
 
-func (l *Load) runSteady(w Workload, group string, st store) {
-	s := l.newSteady(w, group, st)
-	l.tasks.Go(s.keepWriting)
-	l.tasks.Go(s.keepAuditing)
+func (s *steady) start() {
+	s.load.tasks.Go(s.keepWriting)
+	s.load.tasks.Go(s.keepAuditing)
 }
 
 func (s *steady) keepWriting() {
 	l := s.load
-	node := l.anyNode(l.random("steady", s.group))
+	node := pick(l.random("steady", s.group), s.nodes())
 	var pause time.Duration
 	for i := 1; l.pace(l.running, pause); i++ {
 		began, n, succeeded := time.Now(), node, make(chan struct{})
@@ -98,7 +98,7 @@ func (s *steady) keepWriting() {
 		case <-succeeded:
 			pause = steadyInterval - time.Since(began)
 		case <-time.After(nextNodeAfter):
-			pause, node = 0, l.nodeAfter(node)
+			pause, node = 0, nodeAfter(s.nodes(), node)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func (s *steady) probeIfDue(key string) {
 	if !due {
 		return
 	}
-	for _, n := range s.load.cfg.Nodes() {
+	for _, n := range s.nodes() {
 		s.load.tasks.Go(func() {
 			var found history.Item
 			sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID}
@@ -165,7 +165,7 @@ func (s *steady) keepAuditing() {
 	l := s.load
 	r := l.random("audit", s.group)
 	for pause := auditInterval; l.pace(l.running, jitter(r, pause)); {
-		n := l.anyNode(r)
+		n := pick(r, s.nodes())
 		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
 			return s.audit(ctx, n)
 		})
@@ -187,7 +187,7 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 
 // readBack reads all keys at every node.
 func (s *steady) readBack() {
-	for _, n := range s.load.cfg.Nodes() {
+	for _, n := range s.nodes() {
 		if err := retry(s.load.ctx, refusalTimeout, func(ctx context.Context) error { return s.audit(ctx, n) }); err != nil {
 			s.load.board.Reject(judge.NothingLost, "undecided: %v", err)
 		}

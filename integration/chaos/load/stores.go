@@ -33,7 +33,7 @@ func (l *Load) startSteady(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		l.runSteady(Steady, k.name, keyspaceStore{k})
+		l.newSteady(Steady, k.name, keyspaceStore{k}).start()
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (l *Load) startSteadyKV(ctx context.Context) error {
 		groups[put.Group].shards[wire.ShardOf(key)] = true
 	}
 	for id, g := range groups {
-		l.runSteady(SteadyKV, fmt.Sprintf("group %d", id), g)
+		l.newSteady(SteadyKV, fmt.Sprintf("group %d", id), g).start()
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package load
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -36,9 +37,9 @@ type actor struct {
 	compacted int64
 }
 
-func (r *round) newActor(role string, n Node) *actor {
+func (r *round) newActor(role string, seat int, n Node) *actor {
 	return &actor{
-		round: r, node: n, random: r.load.random(r.name, role, n.ID),
+		round: r, node: n, random: r.load.random(r.name, role, seat),
 		history: model.NewAppendableHistory(r.streams), known: map[string]int64{},
 	}
 }
@@ -46,6 +47,9 @@ func (r *round) newActor(role string, n Node) *actor {
 func (a *actor) repeat(ctx context.Context, pause time.Duration, act func(*actor)) {
 	defer a.submitHistory()
 	for a.round.load.pace(ctx, jitter(a.random, pause)) {
+		if nodes := a.round.nodes(); !slices.Contains(nodes, a.node) { // it has left, or the clients have moved
+			a.node = pick(a.random, nodes)
+		}
 		act(a)
 	}
 }
@@ -197,12 +201,14 @@ func (a *actor) compact() {
 	if revision <= a.compacted {
 		return
 	}
-	a.compacted, a.node = revision, a.round.load.anyNode(a.random)
+	a.compacted, a.node = revision, pick(a.random, a.round.nodes())
 	var got *clientv3.CompactResponse
 	begin := a.now()
 	err := a.round.write(Rounds, a.node, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = kvOf(conn).Compact(ctx, revision)
 		return err
 	})
-	a.history.AppendCompact(revision, begin, a.now(), got, err)
+	if !a.round.moves {
+		a.history.AppendCompact(revision, begin, a.now(), got, err)
+	}
 }

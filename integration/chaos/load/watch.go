@@ -78,7 +78,7 @@ func (r *round) watch(ctx context.Context, n Node, w check.Watch) (pb.Watch_Watc
 
 // keepLog collects every event of the round. It resumes at the next node whenever a stream ends or stalls.
 func (r *round) keepLog(ctx context.Context) {
-	for n := r.load.anyNode(r.load.random(r.name, "log")); r.load.pace(ctx, nextNodeAfter); n = r.load.nodeAfter(n) {
+	for n := pick(r.load.random(r.name, "log"), r.nodes()); r.load.pace(ctx, nextNodeAfter); n = nodeAfter(r.nodes(), n) {
 		r.logAt(ctx, n)
 	}
 }

@@ -71,6 +71,14 @@ const (
 	BucketLoses    Kind = "bucket-loses" // the same holds for this one
 	LargeWrite     Kind = "large-write"
 
+	// In a run with one of these, a tenant lives at the cluster or at another site, and the other side follows it. Each but CutSites
+	// leaves the tenant at the side that was its standby.
+	Switch       Kind = "switch"         // the tenant moves there, back and there again
+	CrashSwitch  Kind = "crash-switch"   // the same, and the standby's leader dies at a named step of the first move
+	SourceKilled Kind = "source-killed"  // the standby is promoted while all nodes of the source are down
+	SourceCutOff Kind = "source-cut-off" // the standby is promoted while the source serves on behind a partition
+	CutSites     Kind = "cut-sites"
+
 	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
 	Sleep Kind = "sleep"
 )
@@ -120,6 +128,20 @@ const (
 	LargeBatch = "batch"     // one short command whose changes do not fit in memory
 	ManyKeys   = "keys"      // thousands of keys are put, read and deleted at once
 	Overwrite  = "overwrite" // all values are put again, which leads to a rewrite of the file and a new base
+)
+
+// The variants of Switch, SourceKilled and SourceCutOff say where the clients are when the switch begins.
+const (
+	Forwarded = "forwarded" // at the standby
+	Direct    = "direct"    // at the source, which they leave after the switch
+)
+
+// The variants of CutSites.
+const (
+	AllNodes  = "all nodes"
+	SomeNodes = "some nodes" // a minority of the cluster
+	Flapping  = "flapping"
+	Distant   = "distant" // packets are late, and some are lost
 )
 
 // class says what a fault may be combined with.
@@ -208,6 +230,12 @@ var table = []traits{
 	{BucketLoses, "keyspaces", mild, 1, 0, 0, []string{OldObjects, AllObjects, SomeObjects}},
 	{LargeWrite, "keyspaces", mild, 3, 0, 0, []string{ManyKeys, LargeBatch, Overwrite}},
 
+	{Switch, "standby", mild, 5, 0, 0, []string{Forwarded, Direct}},
+	{CrashSwitch, "standby", stops, 3, 0.1, 2, points(crashpoint.Switch()...)},
+	{SourceKilled, "standby", stops, 1, 0.1, 1, []string{Direct, Forwarded}},
+	{SourceCutOff, "standby", mild, 2, 0.1, 1, []string{Forwarded, Direct}},
+	{CutSites, "standby", mild, 3, 2, 8, []string{AllNodes, SomeNodes, Flapping, Distant}},
+
 	{Sleep, "sleep", mild, 0, 0, 0, nil},
 }
 
@@ -228,12 +256,18 @@ func (k Kind) Family() string { return k.traits().family }
 // IsOutage reports whether k is held until the keyspaces that have their majority have been judged.
 func (k Kind) IsOutage() bool { return k.Family() == "outage" }
 
+// Switches reports whether k makes the standby take over.
+func (k Kind) Switches() bool { return k.Family() == "standby" && k != CutSites }
+
+// losesSource reports whether k is a switch without the source.
+func (k Kind) losesSource() bool { return k == SourceKilled || k == SourceCutOff }
+
 // Destroys reports whether k loses data that the node had made durable.
 func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
 // extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows any step.
 func (k Kind) extra() time.Duration {
-	if k == SlowSyncs || k == BucketLoses {
+	if k == SlowSyncs || k == BucketLoses || k.losesSource() {
 		return 8 * time.Second
 	}
 	if k == DeadNode {
@@ -242,7 +276,7 @@ func (k Kind) extra() time.Duration {
 	if class := k.traits().class; class == destroy || class == moves {
 		return 4 * time.Second
 	}
-	if k.Family() == "crash" || k == PauseCut {
+	if k.Family() == "crash" || k == PauseCut || k.Switches() {
 		return 2 * time.Second
 	}
 	return 0

@@ -19,6 +19,8 @@ type planner struct {
 	deck []Kind
 	// members is the size of the cluster after the steps so far, and old how many of them run the released version.
 	members, old int
+	// away says that the steps so far leave the moving tenant at the other site.
+	away bool
 	// turns counts the faults of each kind, which chooses the variant.
 	turns map[Kind]int
 }
@@ -38,6 +40,8 @@ func (p *planner) step() (Step, bool) {
 	want := 1
 	switch {
 	case p.Alone:
+	case p.deck[0].Switches(): // a switch is worth its time only under other faults
+		want = maxFaults
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
 	case p.chance(1, 2): // status is judged only on a lone fault of a reported kind, so one of those comes first
@@ -51,12 +55,16 @@ func (p *planner) step() (Step, bool) {
 			i++
 		}
 	}
-	s.AtLeader = s.AtLeader || p.Alone || s.Faults[0].Kind == PauseCut
-	// A crash point is reached only under load.
-	s.Asleep = slices.Contains(p.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && p.chance(1, 8)
-	s.SlowSyncs = s.Faults[0].Kind == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
+	first := s.Faults[0].Kind
+	if first.Switches() && !p.Alone && slices.Contains(p.Kinds, CutSites) && p.chance(1, 3) {
+		p.add(&s, CutSites) // the deck alone would seldom bring the two together
+	}
+	s.AtLeader = s.AtLeader || p.Alone || first == PauseCut || first == CrashSwitch
+	// A crash point is reached only under load, and a switch is judged by its load.
+	s.Asleep = slices.Contains(p.Kinds, Sleep) && first.Family() != "crash" && !first.Switches() && p.chance(1, 8)
+	s.SlowSyncs = first == SlowSyncs || !p.Alone && slices.Contains(p.Kinds, SlowSyncs) && p.chance(1, 4)
 	s.AwaitReport = !p.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
-		slices.Contains(reported, s.Faults[0].Kind)
+		slices.Contains(reported, first)
 	return s, true
 }
 
@@ -81,6 +89,9 @@ func (p *planner) shuffle() {
 		p.deck = append(p.deck, slices.Repeat([]Kind{k}, weight)...)
 	}
 	p.rand.Shuffle(len(p.deck), func(i, j int) { p.deck[i], p.deck[j] = p.deck[j], p.deck[i] })
+	if i := slices.Index(p.deck, Switch); i >= 0 && p.turns[Switch] == 0 { // even a short run has one
+		p.deck[0], p.deck[i] = p.deck[i], p.deck[0]
+	}
 }
 
 // add adds a fault of kind k to s, if it goes with those that are there. The first always does.
@@ -98,7 +109,7 @@ func (p *planner) add(s *Step, k Kind) bool {
 	if f.Ranks, ok = p.ranks(s, f); !ok {
 		return false
 	}
-	if len(s.Faults) > 0 {
+	if len(s.Faults) > 0 || k == Switch && !p.Alone { // a switch is over so soon that it would otherwise miss the other faults
 		f.After = p.between(0, stagger.Seconds())
 	}
 	f.For, f.Seed = p.between(t.shortest, t.longest), p.rand.Uint64()
@@ -110,6 +121,7 @@ func (p *planner) add(s *Step, k Kind) bool {
 	case Leave:
 		p.members--
 	}
+	p.away = p.away != k.Switches()
 	return true
 }
 
@@ -130,13 +142,17 @@ func clash(a, b Kind) bool {
 	switch {
 	case b.Family() == "crash": // it comes first, because rank 0 is chosen to pass the point
 		return true
+	case b.Switches(): // it comes first too, because rank 0 is chosen to lead the tenant
+		return true
+	case a.losesSource() && y == moves: // the loss must cover all members, and the link must name them
+		return true
 	case a == PauseCut, b == PauseCut: // it tests something only if the others can replace the leader meanwhile
 		return true
 	case a.Family() == "placement", b.Family() == "placement": // the others must go on serving, which is judged
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
-	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
+	case (a == ImportKeyspace || a.Switches()) && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import or a new standby has one copy
 		return true
 	case x == mild || y == mild:
 		return a == b || a.Family() == b.Family() && (a.Family() == "clock" || a.Family() == "keyspaces")
@@ -160,9 +176,13 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	switch class := f.Kind.traits().class; {
 	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop, f.Kind.Family() == "keyspaces":
 		return nil, true
+	case f.Kind == Switch, f.Kind == SourceCutOff, f.Kind == SourceKilled && p.away, f.Kind == CrashSwitch && !p.away:
+		return nil, true // what they stop, if anything, is at the other site
+	case f.Kind == CutSites && f.Variant != SomeNodes:
+		return all, true
 	case f.Kind == Bridge:
 		return all[:1+(s.Members-1)/2], true
-	case class == cuts:
+	case class == cuts, f.Kind == CutSites:
 		return all[:1+p.rand.IntN((s.Members-1)/2)], true
 	case class == mild && f.Kind.Family() == "network":
 		return all, true
@@ -178,7 +198,7 @@ func (p *planner) ranks(s *Step, f Fault) ([]int, bool) {
 	switch f.Kind {
 	case KillMajority:
 		n = s.Members/2 + 1
-	case KillAll, PowerCutAll, DeadNameServer, ColdLogins:
+	case KillAll, PowerCutAll, SourceKilled, DeadNameServer, ColdLogins:
 		n = killable
 	case FlipBit, CutFile:
 		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.

@@ -73,10 +73,10 @@ const (
 	sleepTime, reportTime = 3 * time.Second, 2 * time.Second
 	// stagger bounds Fault.After. It is about an election, so that later faults meet the consequences of the first.
 	stagger = 2 * time.Second
-	// maxFaults bounds the faults of a step.
+	// maxFaults bounds the faults that a step takes from the deck.
 	maxFaults = 6
 	// outageInterval says which steps are outages. It is above the number of steps that an upgrade takes.
-	outageInterval = 15
+	outageInterval = 14
 )
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.

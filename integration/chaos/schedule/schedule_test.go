@@ -59,6 +59,8 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 			atLeast(5, k)
 		}
 		atLeast(10, Join, Drain, Leave)
+		atLeast(30, Switch, CrashSwitch)
+		atLeast(10, SourceKilled, SourceCutOff)
 		for _, k := range []Kind{SlowDisk, HungDisk, FullDisk, EIO, FlipBit, CutFile} {
 			atLeast(20, k)
 		}
@@ -120,6 +122,33 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 			case c.Spare && slices.Contains(ended, s.Members-1):
 				t.Errorf("seed %d: the spared node is stopped: %v", seed, s)
 			}
+		}
+	}
+}
+
+func TestFaultsOfASwitchHitTheRightSite(t *testing.T) {
+	for seed := range uint64(20) {
+		away := false
+		for _, s := range Plan(hour(seed)) {
+			f, others := s.Faults[0], s.Faults[1:]
+			switch {
+			case slices.ContainsFunc(others, func(o Fault) bool { return o.Kind.Switches() }):
+				t.Errorf("seed %d: the driver prepares only a switch that comes first: %v", seed, s)
+			case f.Kind.Switches() && slices.ContainsFunc(others, func(o Fault) bool { return o.Kind.Destroys() }):
+				t.Errorf("seed %d: the only replica of a new standby may be destroyed: %v", seed, s)
+			case f.Kind == SourceKilled && len(f.Ranks) != s.Members*one(!away), f.Kind == CrashSwitch && len(f.Ranks) != one(away):
+				t.Errorf("seed %d: the tenant is at the other site: %v, and the step is: %v", seed, away, s)
+			}
+			away = away != f.Kind.Switches()
+		}
+	}
+}
+
+func TestAShortRunHasASwitch(t *testing.T) {
+	kinds := slices.DeleteFunc(Kinds(), func(k Kind) bool { return k == Upgrade })
+	for seed := range uint64(20) {
+		if s := Plan(Config{Seed: seed, Time: 10 * time.Second, Nodes: 5, Replication: 3, Kinds: kinds})[0]; s.Faults[0].Kind != Switch {
+			t.Errorf("seed %d begins with: %v", seed, s)
 		}
 	}
 }

@@ -127,6 +127,24 @@ func TestWriteLogRejectsBadReads(t *testing.T) {
 	})
 }
 
+func TestWriteLogAllowsOnlyTheAnnouncedLoss(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var l WriteLog
+		l.Put("final", "v")(OK, 3)
+		l.Put("lost", "v")(OK, 4)
+		late := l.Put("acknowledged late", "v")
+		l.Lose(3, 100)
+		late(OK, 5)
+		l.Put("next", "v")(OK, 100)
+		time.Sleep(time.Second) // the reads begin after the writes
+		for key, mayBeMissing := range map[string]bool{"final": false, "lost": true, "acknowledged late": true, "next": false} {
+			if err := l.CheckRead(time.Now(), key, Item{}); (err == nil) != mayBeMissing {
+				t.Errorf("key %s is missing: %v", key, err)
+			}
+		}
+	})
+}
+
 func TestWriteLogForgetsOnlyWhatIsReplaced(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var l WriteLog

@@ -18,7 +18,8 @@ const retention = 5 * time.Minute
 type WriteLog struct {
 	mu     sync.Mutex
 	keys   map[string][]*Write
-	counts [3]int // by Outcome
+	counts [3]int     // by Outcome
+	lost   [][2]int64 // the arguments of Lose
 }
 
 // Write is one put, and what its client knows of it.
@@ -56,11 +57,23 @@ func (l *WriteLog) Put(key, value string) (done func(o Outcome, revision int64))
 	}
 }
 
-// newestBefore returns the index of the write with the highest revision among those acknowledged before t, or -1.
+// Lose records an announced loss of the revisions above final and below next. No read has to find their writes, even if they are
+// acknowledged after this call.
+func (l *WriteLog) Lose(final, next int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lost = append(l.lost, [2]int64{final, next})
+}
+
+func (l *WriteLog) isLost(revision int64) bool {
+	return slices.ContainsFunc(l.lost, func(span [2]int64) bool { return span[0] < revision && revision < span[1] })
+}
+
+// newestBefore returns the index of the write with the highest revision among those acknowledged before t and not lost, or -1.
 func (l *WriteLog) newestBefore(key string, t time.Time) int {
 	writes, newest := l.keys[key], -1
 	for i, w := range writes {
-		if w.Outcome == OK && w.End.Before(t) && (newest < 0 || w.Revision > writes[newest].Revision) {
+		if w.Outcome == OK && w.End.Before(t) && !l.isLost(w.Revision) && (newest < 0 || w.Revision > writes[newest].Revision) {
 			newest = i
 		}
 	}

@@ -14,7 +14,7 @@ const AlarmNoSpace = "NOSPACE"
 type KeyspaceStatus struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
-	// State is that of its group. It is "" in a report.
+	// State is that of its group. In a report it is "", or GroupFenced if the reporter's replica is fenced.
 	State string `json:"state"`
 	// Watches counts the open watches of clients.
 	Watches int64 `json:"watches"`

@@ -44,6 +44,8 @@ const (
 	GroupOK      = "ok"
 	// GroupSuspended takes the place of GroupOK for a suspended keyspace. Its group stays GroupOK.
 	GroupSuspended = "suspended"
+	// GroupFenced does so for a keyspace that refuses writes because another has taken over from it, unless it is suspended too.
+	GroupFenced = "fenced"
 )
 
 // The states of a replica.
@@ -68,7 +70,7 @@ const ReasonLeftClosed = "it is left closed (--leave-closed)"
 
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
 var (
-	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended}
+	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended, GroupFenced}
 	replicaStates = []string{"", ReplicaOK, ReplicaLagging, ReplicaStuck, ReplicaOutOfService, ReplicaEmpty, ReplicaDown, ReplicaUnknown}
 )
 

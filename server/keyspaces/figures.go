@@ -49,6 +49,9 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	if s.NoSpace && s.Quota-s.Size < MaxCommand {
 		k.Alarm = protocol.AlarmNoSpace
 	}
+	if machine.Fenced() && !n.host.View().IsSuspended(k.Group) { // the way back sets a fenced keyspace aside, and suspends it
+		k.State = protocol.GroupFenced
+	}
 }
 
 // SetBackupFigures has Figures ask f how far the backup of each keyspace with a local replica has come. f must not block. It returns

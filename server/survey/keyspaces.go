@@ -33,7 +33,7 @@ func (m *merger) mergeKeyspaces() {
 			list = append(list, protocol.KeyspaceStatus{Name: k.Name, Group: k.Group, State: g.State})
 		}
 	}
-	led := make([]bool, len(list))
+	led, fenced := make([]bool, len(list)), make([]bool, len(list))
 	for _, id := range m.reporters {
 		for _, k := range m.reports[id].Keyspaces {
 			i, listed := position[k.Group]
@@ -50,13 +50,27 @@ func (m *merger) mergeKeyspaces() {
 			}
 			// The leader's figures come first, because a replica that catches up counts old writes as new.
 			if leads := groupIn(m.view, k.Group).Leader == id; k.Measured && !led[i] && (leads || k.Revision > list[i].Revision) {
+				fenced[i] = k.State == protocol.GroupFenced
 				k.State, k.Watches, k.Usage, k.Backup = sum.State, sum.Watches, sum.Usage, sum.Backup
 				list[i], led[i] = k, leads
 			}
 		}
 	}
+	for i := range list {
+		if fenced[i] {
+			m.noteFenced(&list[i])
+		}
+	}
 	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0) // those that did not fit the report
+}
+
+// noteFenced keeps a fenced keyspace from being called ok. A worse state of its group stays, and then only the finding names the fence.
+func (m *merger) noteFenced(k *protocol.KeyspaceStatus) {
+	if k.State == protocol.GroupOK {
+		k.State = protocol.GroupFenced
+	}
+	m.fenced = append(m.fenced, k.Name)
 }
 
 // checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not delay a rolling restart.
@@ -75,6 +89,10 @@ func (m *merger) checkKeyspaces() {
 	}
 	if len(filling) > 0 {
 		m.addFinding(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
+	}
+	if len(m.fenced) > 0 {
+		m.addFinding(findings.KeyspaceFenced, "fenced by a switch, and refusing writes: "+Names("keyspace", m.fenced),
+			withName("send the clients to the keyspace that has taken over; then follow that with `flotilla keyspace follow NAME --from URLS`, or delete this one", m.fenced))
 	}
 }
 
@@ -126,7 +144,7 @@ func problem(k protocol.KeyspaceStatus) int {
 		return 3
 	case QuotaUsed(k) >= nearlyFull, k.Usage.Recent.Refusals > 0, k.Backup != nil && k.Backup.Error != "":
 		return 2
-	case k.State != protocol.GroupOK && k.State != protocol.GroupSuspended:
+	case k.State != protocol.GroupOK && k.State != protocol.GroupSuspended && k.State != protocol.GroupFenced:
 		return 1
 	}
 	return 0

@@ -41,6 +41,24 @@ func TestKeyspacesAreMerged(t *testing.T) {
 	}
 }
 
+func TestFencedKeyspaceIsNotCalledOK(t *testing.T) {
+	w := healthy(3)
+	for id := range w {
+		w[id].Keyspaces = []protocol.KeyspaceStatus{
+			{Name: "a", Group: 1, Measured: true, Revision: 1, State: protocol.GroupFenced},
+			{Name: "b", Group: 2, Measured: true, Revision: 1},
+		}
+	}
+	w[5].Keyspaces[1].State = protocol.GroupFenced // it has not heard that a switch was aborted
+	view := w.mergeAt(1)
+	if got := view.Keyspaces[0].State + " " + view.Keyspaces[1].State; got != "fenced ok" {
+		t.Errorf("the states are %q", got)
+	}
+	if len(view.Findings) != 1 || !strings.HasSuffix(view.Findings[0].Text, "refusing writes: keyspace a") || view.Verdict != protocol.Healthy {
+		t.Errorf("the verdict is %s, with the findings %+v", view.Verdict, view.Findings)
+	}
+}
+
 func TestManyKeyspacesFitAFrame(t *testing.T) {
 	for n, minimum := range map[wire.GroupID]int{10_000: 10_000, 1 << 14: 12_000} {
 		w := healthy(n)

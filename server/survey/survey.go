@@ -23,6 +23,8 @@ type merger struct {
 	failures  map[wire.NodeID]error
 	up        map[wire.NodeID]bool
 	view      *protocol.Status
+	// fenced has the names of the keyspaces from which another has taken over.
+	fenced []string
 }
 
 // Merge returns the view of the cluster. own is the report of the answering node, and failures says why nodes that were asked gave

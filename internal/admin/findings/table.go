@@ -50,6 +50,7 @@ var (
 	CompactionDiffers   = warning("compaction_differs", "The nodes have different auto-compaction flags, and some keyspace follows those flags.")
 	QuotasExceedDisk    = warning("quotas_exceed_disk", "The quotas of a node's keyspaces add up to more than its data and free disk space together.")
 	KeyspaceSuspended   = warning("keyspace_suspended", "A keyspace is suspended, and refuses all clients.")
+	KeyspaceFenced      = warning("keyspace_fenced", "A keyspace refuses writes, because another has taken over from it.")
 	KeyspaceMismatch    = warning("keyspace_mismatch", "A client dials the host name of one keyspace with the certificate of another.")
 	PasswordsLockedOut  = warning("passwords_locked_out", "A client with only a password was refused, because its keyspace has Auth off.")
 	UnsafeForProxy      = warning("unsafe_for_proxy", "Users log in over a certificate that would be unsafe in the hands of a proxy.")

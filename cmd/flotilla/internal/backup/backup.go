@@ -461,5 +461,5 @@ func LagUnknown(k protocol.KeyspaceStatus) bool {
 }
 
 func hasHealthyGroup(k protocol.KeyspaceStatus) bool {
-	return k.State == protocol.GroupOK || k.State == protocol.GroupSuspended
+	return k.State == protocol.GroupOK || k.State == protocol.GroupSuspended || k.State == protocol.GroupFenced
 }

@@ -3,6 +3,7 @@
 package etcd_test
 
 // TestCrossings draws administrative operations, faults and recoveries in any order, and holds the cluster against a model after each.
+// Some seeds have two sites. Each site has its own cluster, backup and model, and every step can happen at either.
 // TestClientsKeepTheirKeyspaceAndRights runs the same model with the steps about rights alone, and tries every client after each.
 //
 //	crossings_test.go         the tests, and how steps are drawn
@@ -10,12 +11,17 @@ package etcd_test
 //	crossingschecks_test.go   what must hold after each step
 //	crossingsrights_test.go   the clients, and what each may do
 //	crossingspages_test.go    the same for metrics and the browser of keys
-//	crossingstenants_test.go  steps: keyspaces, rights, settings, the backup and links
+//	crossingsstandby_test.go  what must hold of standbys and of fenced sources
+//	crossingstenants_test.go  steps: keyspaces, rights, settings and the backup
+//	crossingslinks_test.go    steps: following, switching and the way back
+//	crossingssites_test.go    the second site; steps: the loss of a site, or of the network between the two
+//	crossingsdeclared_test.go steps: declaring a standby site, and failing over all of it; what the declaration must do
 //	crossingsnodes_test.go    steps: members, groups and faults
 //	crossingsrecover_test.go  steps: recoveries, and what they may lose
 //	crossingsreads_test.go    the operations that change nothing
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -33,6 +39,7 @@ var (
 	firstCrossingSeed = flag.Uint64("crossing-seed", 1, "first seed of TestCrossings and TestClientsKeepTheirKeyspaceAndRights")
 	crossingSeeds     = flag.Uint64("crossing-seeds", 0, "how many seeds they run; 0 means a few, and more with the tag long")
 	crossingLength    = flag.Int("crossing-steps", 12, "how many steps a seed of TestCrossings draws")
+	crossingSites     = flag.Int("crossing-sites", 0, "how many sites each seed of TestCrossings has; 0 means two in every fifth seed")
 	crossingLog       = flag.Bool("crossing-log", false, "print the steps and the logs of the nodes")
 	rightsRounds      = flag.Int("rights-rounds", 1, "how often a seed of TestClientsKeepTheirKeyspaceAndRights goes through all its steps")
 )
@@ -54,7 +61,7 @@ type crossingStep struct {
 }
 
 func crossingSteps() []crossingStep {
-	return slices.Concat(keyspaceSteps, rightsSteps, settingSteps, linkSteps, memberSteps, faultSteps, recoverySteps)
+	return slices.Concat(keyspaceSteps, rightsSteps, settingSteps, linkSteps, siteSteps, declarationSteps, memberSteps, faultSteps, recoverySteps)
 }
 
 func rows(all ...*ops.Op) []*ops.Op { return all }
@@ -105,18 +112,18 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken := map[string]int{}
-	seeds := eachSeed(t, 10, 200, func(t *testing.T, seed uint64) {
-		w := newCrossing(t, seed, false)
+	seeds := eachSeed(t, 12, 200, func(t *testing.T, seed uint64) {
+		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
 		for range *crossingLength {
-			step, k := w.draw()
+			site, step, k := w.draw()
 			taken[step.name]++
-			w.take(step, k)
+			site.take(step, k)
 		}
 		w.windDown()
 	})
 	t.Log("steps taken:", taken)
 	for _, s := range crossingSteps() {
-		if seeds >= 1000 && taken[s.name] == 0 && s.name != "inherit" {
+		if seeds >= 1000 && *crossingSites == 0 && taken[s.name] == 0 && s.name != "inherit" {
 			t.Errorf("no seed has taken the step %q", s.name)
 		}
 	}
@@ -127,7 +134,7 @@ func TestCrossings(t *testing.T) {
 // Odd seeds run at the upgrade level of version 0.3.
 func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	eachSeed(t, 1, 5, func(t *testing.T, seed uint64) {
-		w := newCrossing(t, seed, true)
+		w := newCrossing(t, seed, 1, true)
 		deck := slices.Repeat([]string{
 			"create", "delete", "delete", "delete --revoke", "copy", "restore a file", "trust", "trust", "trust", "move clients", "distrust", "open",
 			"close", "suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on", "auth off", "reboot", "inherit", "create",
@@ -143,23 +150,37 @@ func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 
 // candidates returns the keyspaces that a step applies to, and its weight.
 func (w *crossing) candidates(s crossingStep) (all []*tenant, weight int) {
+	if !w.runs() && !slices.Contains(whileLost, s.name) {
+		return nil, 0
+	}
 	for _, k := range w.tenants {
-		if n := s.weight(w, k); n > 0 {
+		n := s.weight(w, k)
+		if k.hasLink() || w.twin(k).hasLink() {
+			n *= cmp.Or(crossesLinks[s.name], 1)
+		}
+		if n > 0 {
 			all, weight = append(all, k), max(weight, n)
 		}
 	}
 	return all, weight
 }
 
-func (w *crossing) draw() (crossingStep, *tenant) {
-	var pool []crossingStep
-	for _, s := range crossingSteps() {
-		_, weight := w.candidates(s)
-		pool = append(pool, slices.Repeat([]crossingStep{s}, weight)...)
+// draw chooses the next step among those of all sites.
+func (w *crossing) draw() (*crossing, crossingStep, *tenant) {
+	type choice struct {
+		site *crossing
+		step crossingStep
 	}
-	step := oneOf(w, pool...)
-	all, _ := w.candidates(step)
-	return step, oneOf(w, all...)
+	var pool []*choice
+	for _, site := range w.sites {
+		for _, s := range crossingSteps() {
+			_, weight := site.candidates(s)
+			pool = append(pool, slices.Repeat([]*choice{{site, s}}, weight)...)
+		}
+	}
+	drawn := oneOf(w, pool...)
+	all, _ := drawn.site.candidates(drawn.step)
+	return drawn.site, drawn.step, oneOf(w, all...)
 }
 
 func (w *crossing) takeIfApplies(name string) bool {
@@ -172,10 +193,10 @@ func (w *crossing) takeIfApplies(name string) bool {
 	return len(all) > 0
 }
 
-// take carries out a step, and checks the cluster. Each step has random numbers of its own, so one that needs more of them in a
+// take carries out a step, and checks all sites. Each step has random numbers of its own, so one that needs more of them in a
 // repetition does not change the rest.
 func (w *crossing) take(step crossingStep, k *tenant) {
-	w.history = append(w.history, step.name)
+	w.history = append(w.history, w.prefix()+step.name)
 	w.note("")
 	if len(w.history)%2 == 1 {
 		w.addAnyClient()
@@ -187,11 +208,21 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 
 // windDown ends the faults, so that no seed ends with a loss that nothing has looked at.
 func (w *crossing) windDown() {
-	for _, name := range []string{"heal", "bucket returns", "cluster recover"} {
-		if name != "cluster recover" || w.lacksQuorum() {
-			w.takeIfApplies(name)
+	for _, name := range []string{"the site returns", "heal", "bucket returns", "cluster recover", "reconnect the sites"} {
+		for _, site := range w.sites {
+			if name != "cluster recover" || site.lacksQuorum() {
+				site.takeIfApplies(name)
+			}
 		}
 	}
+}
+
+// prefix names the site in a message, if there are two.
+func (w *crossing) prefix() string {
+	if w.other == nil {
+		return ""
+	}
+	return w.name + ": "
 }
 
 // note adds details to the history of the present step.
@@ -212,8 +243,8 @@ func (w *crossing) must(err error) {
 		fmt.Fprintf(&steps, "\n%3d %s", i, s)
 	}
 	test, _, _ := strings.Cut(w.t.Name(), "/")
-	w.t.Fatalf("%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./server/etcd -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-steps %d -crossing-log",
-		err, w.seed, &steps, test, w.seed, *crossingLength)
+	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./server/etcd -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-log",
+		w.prefix(), err, w.seed, &steps, test, w.seed, len(w.sites), *crossingLength)
 }
 
 func (w *crossing) failf(format string, args ...any) {

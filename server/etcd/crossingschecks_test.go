@@ -33,27 +33,55 @@ const (
 	writeLease = 7
 	// putTimeout is long for a put that succeeds.
 	putTimeout = time.Second
+	// applyDelay is a few round trips between nodes, after which all replicas have applied what one has.
+	applyDelay = 10 * time.Millisecond
 	// shipRound is a little more than the time between two packs of a node.
 	shipRound = 5100 * time.Millisecond
 )
 
-// check holds the cluster against the model. It also writes to every keyspace that takes writes.
+// check holds each site that runs against its model. It also writes to every keyspace that takes writes.
 func (w *crossing) check() {
-	w.awaitCatalog()
+	sites := filtered(w.sites, (*crossing).runs)
+	atEach := func(check func(*crossing)) {
+		for _, site := range sites {
+			check(site)
+		}
+	}
+	atEach((*crossing).awaitCatalog)
+	if w.other != nil {
+		if slices.ContainsFunc(sites, func(w *crossing) bool { return !w.declared.IsZero() || !w.view().Standby().IsZero() }) {
+			time.Sleep(mirrorRound) // a declaration acts on the step
+		}
+		atEach(func(w *crossing) { w.eventually(time.Second, w.checkFences) })
+		atEach((*crossing).awaitMirror)
+	}
+	atEach((*crossing).checkNodes)
+	atEach(func(w *crossing) { w.eventually(time.Second, w.checkStandbys) })
+	atEach((*crossing).checkAdministration)
+	if !w.rightsOnly {
+		time.Sleep(shipRound) // the nodes ship the writes of this check
+		atEach((*crossing).checkCurrent)
+		atEach(func(w *crossing) { w.eventually(shipRound, w.checkBackup) })
+	}
+	atEach(func(w *crossing) { w.declared = w.view().Standby() })
+}
+
+// checkNodes checks the service of one node on each side of a partition.
+func (w *crossing) checkNodes() {
 	if away := w.in(cutOff); len(away) > 0 {
 		id := oneOf(w, away...)
 		w.eventually(time.Second, func() error { return w.checkService(id) })
 	}
 	id := w.anyNode()
 	w.eventually(time.Second, func() error { return w.checkService(id) })
+}
+
+// checkAdministration has the checks that need group 0.
+func (w *crossing) checkAdministration() {
 	if w.checkKV(); w.administrable() {
 		w.checkProperties()
 		w.checkClients()
 		w.checkOneRead()
-	}
-	if !w.rightsOnly {
-		time.Sleep(shipRound)
-		w.eventually(shipRound, w.checkBackup)
 	}
 }
 
@@ -67,7 +95,7 @@ func (w *crossing) awaitCatalog() {
 			return errOf(w.cluster.Node(id).Host.Admin().Revocations(w.within(crossingElection)))
 		})
 	}
-	time.Sleep(10 * time.Millisecond)
+	time.Sleep(applyDelay) // the nodes act on the new catalog
 }
 
 // checkService asks a node for the status, and then writes to each keyspace there. The error says where the two disagree, or that a keyspace
@@ -77,24 +105,25 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 	if err != nil {
 		return fmt.Errorf("node %d gives no status: %w", id, err)
 	}
+	mayPass = w.noteLinks()
 	view, isUp := w.cluster.Node(id).Host.View(), w.nodes[id] == up
 	for _, k := range w.tenants {
-		if group, _ := view.Keyspace(k.name); group != k.group && isUp && w.administrable() {
+		if group, _ := view.Keyspace(k.name); group != k.group && isUp && w.administrable() && !k.follows {
 			w.failf("node %d knows %s as group %d, want %d", id, k.name, group, k.group)
-		} else if group != k.group || !k.exists() {
+		} else if group != k.group || !k.exists() || k.forwards {
 			continue
 		}
 		says, state := takesWrites(&st, k.name)
-		due := isUp && w.hasQuorum(k.group) && !view.IsSuspended(k.group)
-		switch err := w.put(id, k); {
+		due := isUp && w.hasQuorum(k.group) && !view.IsSuspended(k.group) && !k.follows && k.fence == unfenced
+		err := w.put(id, k)
+		if k.follows || k.fence == fenced {
+			w.checkRefuses(id, k, err)
+		}
+		switch {
 		case says != (err == nil):
 			mayPass = errors.Join(mayPass, fmt.Errorf("node %d calls %s %s, and a put there returns %v", id, k.name, state, err))
-		case err == nil && k.follows:
-			w.failf("%s follows a source, and takes a write at node %d", k.name, id)
 		case err == nil:
 			mayPass = errors.Join(mayPass, w.checkKeys(id, k))
-		case due && k.follows:
-			mayPass = errors.Join(mayPass, w.checkStandby(k))
 		case due:
 			mayPass = errors.Join(mayPass, fmt.Errorf("%s has a quorum, and is %s at node %d: %w", k.name, state, id, err))
 		}
@@ -118,9 +147,10 @@ func takesWrites(st *client.Status, name string) (bool, string) {
 	if state != protocol.GroupShort && state != protocol.GroupLagging {
 		return state == protocol.GroupOK, state
 	}
-	// These two say only that some replica is missing or behind, and leave a suspension to its finding.
+	// These two say only that some replica is missing or behind, and leave a suspension or a fence to its finding.
 	return !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
-		return f.Code == findings.KeyspaceSuspended.Code && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
+		refuses := f.Code == findings.KeyspaceSuspended.Code || f.Code == findings.KeyspaceFenced.Code
+		return refuses && slices.Contains(strings.Fields(strings.ReplaceAll(f.Text, ",", "")), name)
 	}), state
 }
 
@@ -185,19 +215,6 @@ func (c *content) compare(keys map[string]int64, upTo int64) error {
 	}
 	if len(lacks)+len(surplus) > 0 {
 		return fmt.Errorf("it lacks the acknowledged writes %v, and has %v too many", slices.Sorted(slices.Values(lacks)), slices.Sorted(slices.Values(surplus)))
-	}
-	return nil
-}
-
-// checkStandby writes to the source, and looks for that at the standby.
-func (w *crossing) checkStandby(k *tenant) error {
-	key := w.nextKey()
-	r, err := pb.NewKVClient(w.source).Put(w.ctx(), &pb.PutRequest{Key: []byte(key), Value: []byte(key)})
-	w.must(err)
-	k.writes[key], k.revision = r.Header.Revision, r.Header.Revision
-	time.Sleep(crossingHeartbeat / 2)
-	if err := k.compare(w.stored(k.group).keys, k.revision); err != nil {
-		return fmt.Errorf("%s does not follow its source: %w", k.name, err)
 	}
 	return nil
 }
@@ -292,6 +309,7 @@ func (w *crossing) observe() seenCatalog {
 
 // checkProperties fails for a property that has changed although no step has asked for that.
 func (w *crossing) checkProperties() {
+	w.eventually(time.Second, w.noteLinks)
 	now := w.observe()
 	for _, k := range filtered(w.tenants, w.works) {
 		if err := k.compareHead(now.states[k.group].head); err != nil {
@@ -301,7 +319,7 @@ func (w *crossing) checkProperties() {
 	if len(w.catalogs) > 0 {
 		was := w.catalogs[len(w.catalogs)-1]
 		for _, p := range slices.Concat(slices.Collect(maps.Keys(was.values)), slices.Collect(maps.Keys(now.values))) {
-			if was.values[p] != now.values[p] && !w.asked[p] && !w.asked[propertyOf{p.keyspace, ""}] {
+			if was.values[p] != now.values[p] && !w.asked[p] && !w.asked[propertyOf{p.keyspace, ""}] && !w.changesByItself(p) {
 				w.failf("%s of %s has changed unasked, from %q to %q", p.name, cmp.Or(p.keyspace, "the cluster"), was.values[p], now.values[p])
 			}
 		}
@@ -313,6 +331,9 @@ func (w *crossing) checkProperties() {
 func (c *content) compareHead(h state.Head) error {
 	if h.Auth.Enabled != c.auth || h.Quota != c.quota {
 		return fmt.Errorf("it has Auth %t and the quota %d, want %t and %d", h.Auth.Enabled, h.Quota, c.auth, c.quota)
+	}
+	if c.fence == fenced && !h.Fenced() {
+		return errors.New("it has lost its fence")
 	}
 	return nil
 }
@@ -334,6 +355,9 @@ func writerOf(s *backup.State) func(io.Writer) error {
 
 // checkBackup restores the newest moment of each keyspace. That must have all writes of one with a quorum, and of any other what it had before.
 func (w *crossing) checkBackup() (mayPass error) {
+	if err := w.noteLinks(); err != nil {
+		return err
+	}
 	if view := w.view(); w.administrable() {
 		w.backup, w.life = view.Backup(), cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
 	}
@@ -400,6 +424,6 @@ func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
 	if !held || k.heldFrom == 0 {
 		k.heldFrom = s.Revision
 	}
-	k.held, k.heldIn = s.Revision, w.life
+	k.held, k.heldIn, k.heldFence = s.Revision, w.life, got.head.Fenced()
 	return nil
 }

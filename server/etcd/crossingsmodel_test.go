@@ -26,7 +26,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/testutil/probe"
 	"flotilla/mvcc"
 	"flotilla/mvcc/state"
@@ -41,8 +43,6 @@ const (
 	crossingElection  = 3 * crossingHeartbeat
 	// crossingPatience bounds each operation, and each wait for something that the model expects.
 	crossingPatience = 2 * time.Minute
-	// standbyName is the keyspace that may follow a source. No client of the model uses it.
-	standbyName = "standby"
 	// writePrefix begins the keys that the model counts.
 	writePrefix = "w/"
 )
@@ -62,6 +62,8 @@ type tenant struct {
 	forgotten bool
 	// saved are the terms that a restore from the backup must give back to the free name. It is nil if the model does not know them.
 	saved *terms
+	// bond is that to the other site's keyspace with this name.
+	bond bond
 }
 
 // terms are a keyspace's rules of access in the catalog.
@@ -75,16 +77,22 @@ func (k *tenant) exists() bool { return k.group != 0 }
 // content is what the model knows of the state of one group.
 type content struct {
 	// writes has the revision of each key that was written, or 0 if the write was not acknowledged and has not been seen.
-	writes                  map[string]int64
-	hasUsers, auth, follows bool
-	quota                   int64
-	// changed is the revision at which one of the four fields above last changed.
+	writes         map[string]int64
+	hasUsers, auth bool
+	quota          int64
+	// follows says that the keyspace is a standby, and forwards that it sends writes to its source. switched says that it has taken over,
+	// and that its link lasts.
+	follows, forwards, switched bool
+	// changed is the revision at which one of the fields above, other than writes, last changed.
 	changed int64
 	// labelled is the revision at which the keyspace got its name under nameKey, and the lease of the writes. It is 0 until then.
 	labelled int64
 	// heldFrom and held are the first and the last revision that were restored from the backup's life heldIn, since it last had a gap.
 	heldFrom, held int64
 	heldIn         string
+	// heldFence says that the keyspace was fenced at the revision held.
+	heldFence bool
+	fence     fenceState
 }
 
 // copied returns the content of a copy.
@@ -99,6 +107,9 @@ type storedState struct {
 	keys map[string]int64
 	// users has all users and roles, encoded.
 	users string
+	// leaseTTL is that of writeLease, or 0.
+	leaseTTL int64
+	link     linkwire.Link
 }
 
 func readStored(write func(io.Writer) error) (s storedState, err error) {
@@ -111,9 +122,18 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 		return s, err
 	}
 	s.head, s.keys = r.Head(), map[string]int64{}
+	if s.link, err = linkwire.Read([]byte(s.head.Link)); err != nil {
+		return s, err
+	}
+	lease := func(l state.Lease) error {
+		if l.ID == writeLease {
+			s.leaseTTL = l.TTL
+		}
+		return nil
+	}
 	user := func(u state.User) error { s.users += string(u.Append(nil)); return nil }
 	role := func(r state.Role) error { s.users += string(r.Append(nil)); return nil }
-	err = r.Visit(state.Visitor{User: user, Role: role, Record: func(record state.Record) error {
+	err = r.Visit(state.Visitor{Lease: lease, User: user, Role: role, Record: func(record state.Record) error {
 		var kv mvccpb.KeyValue
 		err := proto.Unmarshal(record.KV, &kv)
 		if strings.HasPrefix(string(kv.Key), writePrefix) && bytes.Equal(kv.Key, kv.Value) {
@@ -126,7 +146,14 @@ func readStored(write func(io.Writer) error) (s storedState, err error) {
 
 // content returns s as the model's content of a group.
 func (s storedState) content() *content {
-	return &content{writes: s.keys, hasUsers: s.users != "", auth: s.head.Auth.Enabled, quota: s.head.Quota, follows: s.head.Link != ""}
+	c := &content{
+		writes: s.keys, hasUsers: s.users != "", auth: s.head.Auth.Enabled, quota: s.head.Quota,
+		follows: s.link.Follows(), forwards: s.link.Follows() && s.link.Forward, switched: s.link.State == linkwire.Switched,
+	}
+	if s.head.Fenced() {
+		c.fence = fenced
+	}
+	return c
 }
 
 type nodeState int
@@ -142,26 +169,46 @@ const (
 	removed
 )
 
-// crossing is a cluster and its model.
-type crossing struct {
+// crossingRun is what the sites of one seed share.
+type crossingRun struct {
 	t      *testing.T
 	seed   uint64
 	random *rand.Rand
 	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks of all clients on all ways.
 	rightsOnly bool
 	history    []string
-
-	cluster *etcdtest.Cluster
 	// program is the highest upgrade level that a node knows if it starts now.
 	program level.Level
-	nodes   map[flotilla.NodeID]nodeState
-	ways    map[flotilla.NodeID]*waysToNode
-	heal    func()
+	// probes has that of each node which has started, among others that no node has got.
+	probes []*probe.Node
+	// writes counts the keys that were made up.
+	writes int
+
+	sites []*crossing
+	wan   wan
+	// credentials is the directory under which the links have theirs.
+	credentials string
+	// knowsTenants says that the sites have begun at the upgrade level at which a link recognizes a source that was restored.
+	knowsTenants bool
+}
+
+// crossing is the cluster of one site, and its model.
+type crossing struct {
+	*crossingRun
+	// other is the second site, or nil.
+	name  string
+	other *crossing
+
+	cluster *etcdtest.Cluster
+	// lastView is the catalog as it was when the site was lost.
+	lastView *catalog.View
+	// declared makes the site the standby of the other. A declaration that has ended stays here until the end of that step's check.
+	declared catalog.Standby
+	nodes    map[flotilla.NodeID]nodeState
+	ways     map[flotilla.NodeID]*waysToNode
+	heal     func()
 	// native is a client of the whole cluster, for the keys of kv.
 	native *client.Client
-	// source is the cluster that the standby follows, once that exists. switched says that the standby has fenced it.
-	source   *grpc.ClientConn
-	switched bool
 	// shutOut are the nodes that the last recovery has named, and witness is its first survivor.
 	shutOut []flotilla.NodeID
 	witness flotilla.NodeID
@@ -170,8 +217,7 @@ type crossing struct {
 	// contents has every keyspace that there has been. A recovery can bring back one that was deleted or replaced.
 	contents map[flotilla.GroupID]*content
 	// kv has the keys of kv, each with the index that its group had applied after it.
-	kv     map[string]int64
-	writes int
+	kv map[string]int64
 
 	cas     [2]*etcdtest.Authority
 	homes   [2]string
@@ -195,26 +241,36 @@ type programContext struct {
 }
 
 func (p programContext) Context() context.Context {
-	return probe.With(p.TB.Context(), &probe.Node{TopLevel: p.w.program})
+	node := &probe.Node{TopLevel: p.w.program}
+	p.w.probes = append(p.w.probes, node)
+	return probe.With(p.TB.Context(), node)
 }
 
 // newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the upgrade is not finalized.
-func newCrossing(t *testing.T, seed uint64, rightsOnly bool) *crossing {
+// A second site has three nodes, and begins as a standby.
+func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossing {
 	time.Sleep(27 * 365 * 24 * time.Hour) // a bubble begins in 2000, and the clock gives revisions from 2025 on
-	w := &crossing{
-		t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), rightsOnly: rightsOnly, bucket: filepath.Join(t.TempDir(), "bucket"),
-		ways: map[flotilla.NodeID]*waysToNode{}, contents: map[flotilla.GroupID]*content{}, kv: map[string]int64{}, asked: map[propertyOf]bool{},
-	}
+	run := &crossingRun{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), rightsOnly: rightsOnly, credentials: t.TempDir()}
+	w := run.newSite("")
 	nodes := oneOf(w, 3, 3, 3, 5)
 	if w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants); rightsOnly {
 		nodes, w.program = 2, []level.Level{level.Top, level.Tenants}[seed%2]
+	} else if sites == 2 {
+		nodes, w.program = 3, max(w.program, ops.Follow.Level)
 	}
 	begins := fmt.Sprintf("%d nodes of level %d", nodes, w.program)
-	w.history = []string{begins}
+	w.history, w.knowsTenants = []string{begins}, w.program >= level.Version05
 	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
+	if w.wan.connect = w.cluster.DialTCP; sites == 2 {
+		w.reachLinkLevel()
+		w.addSite()
+		w.other.reachLinkLevel()
+	}
 	if !rightsOnly && w.program != level.Top {
 		w.program = level.Top
-		w.coldStart(nil)
+		for _, site := range w.sites {
+			site.coldStart(nil)
+		}
 	}
 	for _, name := range tenantNames {
 		k := &tenant{name: name}
@@ -229,29 +285,44 @@ func newCrossing(t *testing.T, seed uint64, rightsOnly bool) *crossing {
 		}
 		w.addClient(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.homes[ca], namesNone: true})
 	}
-	if !rightsOnly {
-		w.tenants = append(w.tenants, &tenant{name: standbyName, content: &content{}})
-		w.makeKeys(oneOf(w, false, false, true))
-		w.configureBackup(nil)
+	for _, site := range filtered(w.sites, func(*crossing) bool { return !rightsOnly }) {
+		site.makeKeys(oneOf(w, false, false, true))
+		site.configureBackup(nil)
+	}
+	if east := w.other; east != nil {
+		east.cas = w.cas
+		begins += ", " + east.beginStandby()
 	}
 	w.check()
 	w.history[0] = begins
 	return w
 }
 
-// options are those of a cluster of the model. edit may change a node's configuration.
+// newSite returns the model of a site that has no cluster yet.
+func (r *crossingRun) newSite(name string) *crossing {
+	w := &crossing{
+		crossingRun: r, name: name, bucket: filepath.Join(r.t.TempDir(), "bucket"),
+		ways: map[flotilla.NodeID]*waysToNode{}, contents: map[flotilla.GroupID]*content{}, kv: map[string]int64{}, asked: map[propertyOf]bool{},
+	}
+	r.sites = append(r.sites, w)
+	return w
+}
+
+// options are those of the site's next cluster, which gets the addresses of its last. edit may change a node's configuration.
 func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Options {
-	return etcdtest.Options{Nodes: nodes, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }, Host: func(c *flotilla.Config) {
+	o := etcdtest.Options{Nodes: nodes, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }, DialSource: w.wan.dial, Replaces: w.cluster}
+	o.Host = func(c *flotilla.Config) {
 		if c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection; w.rightsOnly {
 			c.Replication = 1
 		}
 		if *crossingLog {
-			c.Logger = slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", c.NodeID)
+			c.Logger = slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", fmt.Sprint(w.name, c.NodeID))
 		}
 		if edit != nil {
 			edit(c)
 		}
-	}}
+	}
+	return o
 }
 
 // adopt makes c the cluster of the model.
@@ -350,7 +421,7 @@ func (w *crossing) eventually(pause time.Duration, try func() error) {
 	w.t.Helper()
 	err := try()
 	for deadline := time.Now().Add(crossingPatience); err != nil && time.Now().Before(deadline); err = try() {
-		time.Sleep(pause)
+		time.Sleep(pause) // the caller knows how soon another try can succeed
 	}
 	w.must(err)
 }
@@ -366,8 +437,11 @@ func (w *crossing) tenant(name string) *tenant {
 	return w.tenants[slices.IndexFunc(w.tenants, func(k *tenant) bool { return k.name == name })]
 }
 
-// view returns the newest catalog among the nodes that are up.
+// view returns the newest catalog among the nodes that are up, or the last one of a site that is lost.
 func (w *crossing) view() (newest *catalog.View) {
+	if !w.runs() {
+		return w.lastView
+	}
 	for _, id := range w.in(up) {
 		if v := w.cluster.Node(id).Host.View(); newest == nil || v.Applied > newest.Applied {
 			newest = v
@@ -434,4 +508,6 @@ func (w *crossing) works(k *tenant) bool {
 }
 
 // serves reports whether a keyspace that works takes writes.
-func (w *crossing) serves(k *tenant) bool { return w.works(k) && !k.suspended && !k.follows }
+func (w *crossing) serves(k *tenant) bool {
+	return w.works(k) && !k.suspended && !k.follows && k.fence == unfenced
+}

@@ -163,7 +163,10 @@ var faultSteps = []crossingStep{
 		w.awaitElections()
 	}},
 	{"cold start", nil, when(2, always), (*crossing).coldStart},
-	{"partition", nil, when(14, func(w *crossing) bool { return !w.partitioned() && len(w.in(up)) > 2 }), func(w *crossing, _ *tenant) {
+	// Healing ends all partitions of the network, so only one site has one at a time.
+	{"partition", nil, when(14, func(w *crossing) bool {
+		return !slices.ContainsFunc(w.sites, (*crossing).partitioned) && len(w.in(up)) > 2
+	}), func(w *crossing, _ *tenant) {
 		side := someOf(w, 1+w.random.IntN((len(w.in(up))-1)/2), w.in(up))
 		w.note("%v", side)
 		w.heal = w.cluster.Partition(side...)
@@ -197,6 +200,7 @@ var faultSteps = []crossingStep{
 	}},
 }
 
+// awaitElections sleeps until a group that has lost its leader has most likely elected another.
 func (w *crossing) awaitElections() { time.Sleep(2 * crossingElection) }
 
 func (w *crossing) kill(id flotilla.NodeID) {

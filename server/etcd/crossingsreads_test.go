@@ -28,6 +28,9 @@ func (w *crossing) checkOneRead() {
 	}
 	read, k, operator := oneOf(w, crossingReads...), oneOf(w, working...), w.operator()
 	w.eventually(crossingElection, func() error {
+		if err := w.noteLinks(); err != nil {
+			return err
+		}
 		if got, want, err := read.ask(w, operator, k); err != nil || !reflect.DeepEqual(got, want) {
 			return fmt.Errorf("%q for %s gives %v, want %v (%v)", read.op.Name, k.name, got, want, err)
 		}
@@ -113,7 +116,7 @@ var crossingReads = []crossingRead{
 	}},
 	{ops.ShowLink.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
 		l, err := ops.ShowLink.Call(w.ctx(), c, k.request())
-		return l.State == "following", k.follows, err
+		return []bool{l.State != "" && l.State != "switched", l.State == "switched"}, []bool{k.follows, k.switched}, err
 	}},
 }
 

@@ -55,6 +55,8 @@ type remains struct {
 	catalog flotilla.Index
 	// applied has the highest revision of each keyspace among the survivors, and the highest index of each other group.
 	applied map[flotilla.GroupID]int64
+	// fenced has the keyspaces whose fence the survivors know of.
+	fenced map[flotilla.GroupID]bool
 	// readsBucket says that the recovery knows of the backup, and can read it.
 	readsBucket bool
 }
@@ -62,6 +64,10 @@ type remains struct {
 func (w *crossing) survivors() remains {
 	view := w.view()
 	r := remains{catalog: view.Applied, applied: map[flotilla.GroupID]int64{}, readsBucket: w.backupRuns() && !view.Backup().IsZero()}
+	r.fenced = map[flotilla.GroupID]bool{}
+	for _, k := range filtered(w.tenants, func(k *tenant) bool { return k.fence == fenced && w.machine(k.group) != nil }) {
+		r.fenced[k.group] = w.stored(k.group).head.Fenced()
+	}
 	for g := range view.Live() {
 		_, replica := w.furthest(g.ID)
 		if r.applied[g.ID] = int64(replica.Applied); g.Kind == catalog.KeyspaceKind {
@@ -79,6 +85,11 @@ func (r remains) floor(w *crossing, k *tenant) int64 {
 		return max(r.applied[k.group], k.held)
 	}
 	return r.applied[k.group]
+}
+
+// keepsFence reports whether a recovery has the fence of a keyspace to work with.
+func (r remains) keepsFence(w *crossing, k *tenant) bool {
+	return r.fenced[k.group] || r.readsBucket && k.heldIn == w.life && k.heldFence
 }
 
 func (w *crossing) recoverCluster(*tenant) {
@@ -195,6 +206,9 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	if said.says("not carried over: the " + property.Backup) {
 		w.ask(nil, property.Backup)
 	}
+	if said.says("not carried over: the " + property.Standby) {
+		w.ask(nil, property.Standby)
+	}
 	w.awaitElections()
 	w.account(left, kv, said)
 }
@@ -238,7 +252,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	changed := len(possible) > 1 || said.says("repeated from the backup's later catalog")
 	for _, k := range w.tenants {
 		was := *k
-		w.accountKeyspace(k, left.floor(w, k), possible[0].groups[k.name] == k.group, said)
+		w.accountKeyspace(k, left, possible[0].groups[k.name] == k.group, said)
 		for words, name := range map[string]string{"the suspension of": property.Suspension, "the closing of": property.Open} {
 			if said.says("later catalog: " + words + " keyspace " + k.name) {
 				w.asked[propertyOf{k.name, name}] = true
@@ -266,13 +280,15 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 }
 
 // accountKeyspace is account for one name. known says that the catalog which was kept has the name's last keyspace, or its deletion.
-func (w *crossing) accountKeyspace(k *tenant, floor int64, known bool, said announcement) {
+func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said announcement) {
+	floor, keepsFence, was := left.floor(w, k), left.keepsFence(w, k), *k.content
 	group, _ := w.view().Keyspace(k.name)
 	back, named := said.keyspaces[k.name]
 	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
 	switch {
+	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group: // noteDeclared judges this
 	case known && !named && (!said.all || !k.exists()):
-		if group != k.group || k.exists() && !w.hasQuorum(group) {
+		if copiedAgain := k.follows && group > k.group; !copiedAgain && (group != k.group || k.exists() && !w.hasQuorum(group)) {
 			w.failf("the recovery has not named %s, which was group %d, and is group %d with a quorum: %t", k.name, k.group, group, w.hasQuorum(group))
 		}
 	case k.exists() && floor > 0 && !superseded:
@@ -280,8 +296,10 @@ func (w *crossing) accountKeyspace(k *tenant, floor int64, known bool, said anno
 			w.failf("%s is not back, although the survivors or the backup had it up to revision %d", k.name, floor)
 		}
 		w.accountWrites(k, group, floor)
+		w.accountLink(k, was, keepsFence, said.all)
 	default: // nothing is left of it, or the catalog has gone back to before it got its name or was deleted
 		w.asked[propertyOf{k.name, ""}] = true
+		w.noteReplaced(k, false)
 		if *k = (tenant{name: k.name, group: group, content: &content{writes: map[string]int64{}}, terms: k.terms, revision: k.revision}); back || k.exists() && !named {
 			w.awaitQuorum(k.name, group)
 			k.content = w.stored(group).content()
@@ -291,10 +309,7 @@ func (w *crossing) accountKeyspace(k *tenant, floor int64, known bool, said anno
 			delete(w.contents, 0)
 		}
 	}
-	if k.follows && w.switched { // its source is fenced
-		w.must(w.operator().ForceDeleteKeyspace(w.ctx(), k.name))
-		w.deleted(k)
-	} else if k.quota == 0 && w.works(k) {
+	if k.quota == 0 && w.works(k) {
 		w.setQuota(k)
 	}
 }
@@ -306,14 +321,16 @@ func (w *crossing) awaitQuorum(name string, group flotilla.GroupID) {
 		}
 		return errOf(w.cluster.Node(w.anyNode()).Host.Group(group).Query(w.within(crossingElection), mvccwire.Request(mvccwire.OpSummary, nil)))
 	})
-	time.Sleep(10 * time.Millisecond)
+	time.Sleep(applyDelay) // the model reads a replica, which need not be the one that has answered
 }
 
 // accountWrites checks that a keyspace has come back with all up to the revision floor.
 func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64) {
 	w.awaitQuorum(k.name, group)
 	got := w.stored(group)
-	if err := k.compare(got.keys, floor); err != nil {
+	if got.link.Follows() { // it may have more from its source by now, or a new copy, so noteCopy judges its keys
+		maps.DeleteFunc(k.writes, func(_ string, revision int64) bool { return revision > floor })
+	} else if err := k.compare(got.keys, floor); err != nil {
 		w.failf("the survivors or the backup had %s up to revision %d, but after the recovery %v", k.name, floor, err)
 	}
 	now := *k.content
@@ -323,7 +340,7 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 			w.asked[propertyOf{k.name, name}] = true
 		}
 	}
-	if now.writes = got.keys; now.follows { // it gets the rest from its source
+	if now.writes = got.keys; now.follows {
 		now.writes = k.writes
 	}
 	if floor < now.labelled {
@@ -337,19 +354,23 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 
 // adoptTerms takes the access to a name from a catalog that has lost changes. If the backup had those, it must let nobody in again.
 func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
-	view := w.view()
-	k.terms, k.forgotten = terms{}, !certauth.IsKeyspaceName(view, k.name)
-	if g, _ := view.FindGroup(k.group); k.exists() {
-		k.open, k.suspended = g.Access.Open, g.Access.Suspended
-		for ca := range w.cas {
-			k.trusts[ca] = slices.Contains(g.Access.Authorities, catalog.Authority(w.cas[ca].Certificate.Raw))
-		}
-	}
+	k.terms, k.forgotten = w.termsOf(k.group), !certauth.IsKeyspaceName(w.view(), k.name)
 	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] || k.trusts[1] && !was.trusts[1]
-	if saved && was.exists() && k.exists() && widened {
+	if saved && was.exists() && k.exists() && widened && !(k.follows && w.covers(k.name)) {
 		w.failf("the backup had %+v for %s, and the recovery gives it %+v", was.terms, k.name, k.terms)
 	}
 	w.asked[propertyOf{k.name, property.Trust}] = true // it may have the CAs that two catalogs share
+}
+
+// termsOf returns what the catalog has for a keyspace, or nothing for the group 0 of a free name.
+func (w *crossing) termsOf(group flotilla.GroupID) (t terms) {
+	if g, _ := w.view().FindGroup(group); group != 0 {
+		t.open, t.suspended = g.Access.Open, g.Access.Suspended
+		for ca := range w.cas {
+			t.trusts[ca] = slices.Contains(g.Access.Authorities, catalog.Authority(w.cas[ca].Certificate.Raw))
+		}
+	}
+	return t
 }
 
 // adoptRevocations is adoptTerms for the certificates, and for the keyspaces that the CAs are bound to.

@@ -138,7 +138,7 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, en
 func (w *crossing) checkClients() {
 	const metrics, browser, ways = len(protocols), len(protocols) + 1, len(protocols) + 2
 	judged := func(k *tenant) bool {
-		return !k.forgotten && (!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 || k.suspended))
+		return !k.forgotten && (!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
 	}
 	clients := filtered(w.clients, func(c *modelClient) bool { return c.keyspace != "" && judged(w.tenant(c.keyspace)) })
 	if !w.rightsOnly {
@@ -152,7 +152,7 @@ func (w *crossing) checkClients() {
 			case way == metrics:
 				w.checkMetrics(c, id)
 			case way == browser:
-				w.checkBrowser(c, id, filtered(w.tenants[:len(tenantNames)], judged))
+				w.checkBrowser(c, id, filtered(w.tenants, judged))
 			default:
 				w.checkConnection(c, id, way)
 			}

@@ -8,7 +8,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"maps"
 	"slices"
@@ -26,16 +25,15 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/server/backup"
-	"flotilla/server/etcd/etcdtest"
 )
 
 // Two properties for which package property has no constant.
 const usersProperty, levelProperty = "Auth", "upgrade level"
 
-// onTenant returns the weight function of a step for any keyspace but the standby, while group 0 has a quorum.
+// onTenant returns the weight function of a step for a keyspace, while group 0 has a quorum.
 func onTenant(weight int, applies func(*crossing, *tenant) bool) func(*crossing, *tenant) int {
 	return func(w *crossing, k *tenant) int {
-		return weightIf(k.name != standbyName && w.administrable() && applies(w, k), weight)
+		return weightIf(w.administrable() && !w.awaitsCopy(k) && applies(w, k), weight)
 	}
 }
 
@@ -50,7 +48,7 @@ func nameTaken(_ *crossing, k *tenant) bool { return k.exists() }
 func nameFree(_ *crossing, k *tenant) bool  { return !k.exists() }
 
 // originals are the keyspaces from which another can be made.
-func (w *crossing) originals() []*tenant { return filtered(w.tenants[:len(tenantNames)], w.serves) }
+func (w *crossing) originals() []*tenant { return filtered(w.tenants, w.serves) }
 
 func canBeCopy(w *crossing, k *tenant) bool { return canBeMade(w, k) && len(w.originals()) > 0 }
 func canBeMade(w *crossing, k *tenant) bool { return !k.exists() && w.takesGroups() }
@@ -85,16 +83,11 @@ var keyspaceSteps = []crossingStep{
 		w.must(err)
 		w.born(k, made.Group, from.copied())
 	}},
-	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, _ *tenant) bool { return w.takesGroups() && len(w.originals()) > 0 }), func(w *crossing, k *tenant) {
-		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
-		w.note("of %s to", from.name)
-		w.must(w.machine(from.group).WriteState(file))
-		made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: true, Replace: true})
-		w.must(err)
-		w.restored(k, made.Group, from.copied())
-	}},
-	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op), onTenant(8, func(w *crossing, k *tenant) bool {
-		return w.takesGroups() && w.backupRuns() && w.lastKeyspaceOf(k).heldIn == w.life
+	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, k *tenant) bool {
+		return w.takesGroups() && len(w.originals()) > 0 && (!k.follows || w.works(k))
+	}), (*crossing).restoreFile},
+	{"restore from the backup", rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op), onTenant(8, func(w *crossing, k *tenant) bool {
+		return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.life
 	}), (*crossing).restoreFromBackup},
 	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {
 		w.note("%s", k.name)
@@ -117,6 +110,7 @@ func deletion(name string, op *ops.Op, call func(*client.Client, context.Context
 
 func (w *crossing) deleted(k *tenant) {
 	w.ask(k)
+	w.twin(k).bond = tenantDeleted
 	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group}
 }
 
@@ -137,7 +131,11 @@ func (w *crossing) restored(k *tenant, group flotilla.GroupID, c *content) {
 	w.ask(k, property.Quota, usersProperty)
 	// A connection may have streams in every keyspace that trusts its certificate, so it is closed when any of them stops.
 	w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && k.trusts[c.ca] })
+	w.carryLink(k, c)
 	w.named(k, group, c)
+	if k.switched && w.asked[propertyOf{k.name, property.Link}] {
+		k.switched = w.stored(group).content().switched
+	}
 }
 
 func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
@@ -155,6 +153,29 @@ func (w *crossing) setQuota(k *tenant) {
 	w.writes++
 	k.quota, k.changed = 1<<30+int64(w.writes)<<20, k.revision
 	w.must(w.operator().SetKeyspaceQuota(w.ctx(), k.name, k.quota))
+}
+
+// restoreFile gives a name the state of a keyspace, or its export. An export is a snapshot of etcd, which has neither a quota nor alarms.
+func (w *crossing) restoreFile(k *tenant) {
+	from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
+	c, exported := from.copied(), w.works(k) && oneOf(w, false, true)
+	if exported {
+		w.note("(an export)")
+		c.quota = k.quota
+		w.must(errOf(w.operator().ExportKeyspace(w.ctx(), from.name, file)))
+	} else {
+		w.must(w.machine(from.group).WriteState(file))
+	}
+	w.note("of %s to", from.name)
+	made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{State: !exported, Replace: true})
+	if k.follows {
+		if w.note("%s", k.name); w.unlessRefused(err, protocol.ClassPrecondition) {
+			w.failf("a restore has replaced the standby %s", k.name)
+		}
+		return
+	}
+	w.must(err)
+	w.restored(k, made.Group, c)
 }
 
 // restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the command line does.
@@ -219,8 +240,8 @@ var rightsSteps = []crossingStep{
 		w.note("%s", k.name)
 		w.noteRevoked(k, false)
 	}},
-	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.auth }), (*crossing).switchAuth},
-	{"auth off", nil, onTenant(2, func(w *crossing, k *tenant) bool { return w.serves(k) && k.auth }), (*crossing).switchAuth},
+	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && !k.auth }), (*crossing).switchAuth},
+	{"auth off", nil, onTenant(2, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && k.auth }), (*crossing).switchAuth},
 	// Where the rule of version 0.3 gives the same binding, the catalog becomes as that version would have left it.
 	{"inherit", nil, onCluster(1, func(w *crossing) bool { return w.rightsOnly }), func(w *crossing, _ *tenant) {
 		ca := oneOf(w, 0, 1)
@@ -368,39 +389,4 @@ func (w *crossing) forgetSaved() {
 	for _, k := range w.tenants {
 		k.saved = nil
 	}
-}
-
-func standbyFollows(w *crossing, k *tenant) bool { return k.follows && w.works(k) }
-
-var linkSteps = []crossingStep{
-	{"follow", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
-		return weightIf(k.name == standbyName && w.source == nil && w.administrable() && w.takesGroups() && w.view().Level() >= ops.Follow.Level, 5)
-	}, func(w *crossing, k *tenant) {
-		source := w.cluster.Beside(etcdtest.Options{Host: w.options(1, nil).Host})
-		source.Create("default")
-		w.source = source.Dial(1, "default")
-		made, err := ops.Follow.Call(w.ctx(), w.importer(), ops.FollowRequest{Keyspace: k.name, Source: ops.Source{Endpoints: []string{source.URL(1)}}})
-		w.must(err)
-		w.born(k, made.Group, &content{follows: true})
-	}},
-	{"compare", rows(ops.Compare.Op), func(w *crossing, k *tenant) int { return weightIf(standbyFollows(w, k), 3) }, func(w *crossing, k *tenant) {
-		c, err := ops.Compare.Call(w.ctx(), w.operator(), ops.CompareRequest{Keyspace: k.name, Hash: true})
-		if w.must(err); !c.Equal {
-			w.failf("the standby differs from its source: %+v", c)
-		}
-	}},
-	{"switch and finish", rows(ops.PlanSwitch.Op, ops.Switch.Op, ops.PlanPromotion.Op, ops.Promote.Op, ops.Finish.Op), func(w *crossing, k *tenant) int {
-		return weightIf(standbyFollows(w, k), 3)
-	}, func(w *crossing, k *tenant) {
-		w.ask(k, property.Link)
-		for _, command := range []ops.Command[ops.SwitchRequest, ops.Switchover]{ops.PlanSwitch, ops.Switch, ops.PlanPromotion, ops.Promote} { // the last two find it switched
-			s, err := command.Call(w.ctx(), w.operator(), ops.SwitchRequest{Keyspace: k.name, IgnoreWriters: true})
-			if err = errors.Join(err, s.Failure()); err != nil {
-				w.must(fmt.Errorf("%w: %+v", err, s))
-			}
-		}
-		w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: k.name})))
-		k.follows, k.changed, w.switched = false, k.revision, true
-		time.Sleep(crossingHeartbeat)
-	}},
 }

@@ -1,0 +1,265 @@
+//go:build integration
+
+package etcd_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+)
+
+// A link joins two keyspaces with the same name, one at each site. The model calls each the twin of the other.
+
+// bond is what the model knows about the twin of a keyspace that has a link, or had one.
+type bond int
+
+const (
+	// unknownBond demands nothing but a true status. The twin may or may not be the tenant that the link was made to.
+	unknownBond bond = iota
+	// sameTenant says that the twin is that tenant, however often it was restored or recovered. The link must follow or fence it.
+	sameTenant
+	// tenantDeleted says that the tenant was deleted there. The link must keep its copy, and leave a new keyspace of that name alone.
+	tenantDeleted
+	// reversed says that the twin has begun to follow this keyspace. The link must leave it alone, and may end by itself.
+	reversed
+)
+
+// fenceState says whether a keyspace has stopped taking writes because its twin has taken over.
+type fenceState int
+
+const (
+	unfenced fenceState = iota
+	// fencePossible says that the keyspace may be fenced at any moment, or that the model cannot tell whether it is.
+	fencePossible
+	fenced
+)
+
+// crossesLinks has the steps that are drawn more often for a keyspace that has a link or is the source of one, and how much more often.
+var crossesLinks = map[string]int{
+	"restore a file": 10, "restore from the backup": 3, "delete": 10, "create": 5, "suspend": 4, "resume": 4, "quota": 3, "trust": 3, "compact": 3,
+	"auth on": 2, "cluster restore --from the backup": 8, "cluster restore --from directories": 3,
+}
+
+func (k *tenant) hasLink() bool { return k.follows || k.switched }
+
+// leads reports whether a keyspace works, and so has a leader that runs its link.
+func (w *crossing) leads(k *tenant) bool { return w.works(k) && !k.suspended }
+
+// canFollow reports whether the twin of a name could be followed now.
+func (w *crossing) canFollow(k *tenant) bool {
+	return w.other != nil && w.administrable() && w.takesGroups() && !k.suspended && !w.wan.isCut() && w.other.serves(w.twin(k))
+}
+
+// mustFollow reports whether nothing keeps a standby from being current.
+func (w *crossing) mustFollow(k *tenant) bool {
+	return k.follows && k.bond == sameTenant && w.leads(k) && w.canFollow(k) && w.reachesSource(k)
+}
+
+// mustFence reports whether nothing keeps a switched keyspace from fencing its source.
+func (w *crossing) mustFence(k *tenant) bool {
+	return k.switched && k.bond == sameTenant && w.leads(k) && w.other.leads(w.twin(k)) && w.reachesSource(k)
+}
+
+// sourceIsLost reports whether no node of the site can reach the other one.
+func (w *crossing) sourceIsLost() bool { return w.wan.isCut() || !w.other.runs() }
+
+var linkSteps = []crossingStep{
+	{"follow", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
+		return weightIf(!k.exists() && !w.covers(k.name) && w.canFollow(k), 15)
+	}, (*crossing).follow},
+	// It gives the link the URLs of today's members, and turns forwarding on or off.
+	{"follow again", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
+		if !k.follows || k.bond != sameTenant || !w.works(k) || !w.canFollow(k) {
+			return 0
+		}
+		return 8 + weightIf(!w.reachesSource(k), 80)
+	}, func(w *crossing, k *tenant) {
+		w.ask(k, property.Link)
+		k.forwards, k.changed = !k.forwards, k.revision
+		w.must(errOf(w.callFollow(k, k.forwards)))
+	}},
+	{"compare", rows(ops.Compare.Op), func(w *crossing, k *tenant) int { return weightIf(w.mustFollow(k), 10) }, func(w *crossing, k *tenant) {
+		request := ops.CompareRequest{Keyspace: k.name, Hash: oneOf(w, false, true)}
+		w.note("%s --hash=%t", k.name, request.Hash)
+		c, err := ops.Compare.Call(w.ctx(), w.operator(), request)
+		if w.must(err); !c.Equal {
+			w.failf("the standby differs from its source: %+v", c)
+		}
+	}},
+	{"switch", rows(ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
+		return weightIf(k.follows && w.leads(k), 5+weightIf(w.mustFollow(k), 30))
+	}, func(w *crossing, k *tenant) { w.switchOver(k, false) }},
+	{"switch --source-lost", rows(ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
+		if !k.follows || !w.leads(k) {
+			return 0
+		}
+		return 5 + weightIf(!w.mustFollow(k), 20) + weightIf(w.sourceIsLost(), 150)
+	}, func(w *crossing, k *tenant) { w.switchOver(k, true) }},
+	{"finish", rows(ops.Finish.Op), func(w *crossing, k *tenant) int { return weightIf(k.switched && w.leads(k), 15) }, func(w *crossing, k *tenant) {
+		w.ask(k, property.Link)
+		request := ops.FinishRequest{Keyspace: k.name, Force: oneOf(w, false, true)}
+		w.note("--force=%t", request.Force)
+		err := errOf(ops.Finish.Call(w.ctx(), w.operator(), request))
+		if request.Force {
+			w.must(err)
+		}
+		if w.unlessRefused(err, protocol.ClassPrecondition) {
+			k.switched, k.changed = false, k.revision
+			w.awaitCatalog()
+		}
+	}},
+	{"go back", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
+		return weightIf(k.fence == fenced && w.works(k) && !w.covers(k.name) && w.canFollow(k), 70)
+	}, (*crossing).goBack},
+}
+
+func (w *crossing) callFollow(k *tenant, forward bool) (ops.Followed, error) {
+	w.note("--forward=%t", forward)
+	source := ops.Source{Endpoints: w.other.urls(), Credentials: w.credentialsFor(k.name), Forward: forward}
+	return ops.Follow.Call(w.ctx(), w.importer(), ops.FollowRequest{Keyspace: k.name, Source: source})
+}
+
+// follow makes a free name the standby of its twin.
+func (w *crossing) follow(k *tenant) {
+	w.ask(k)
+	forward := oneOf(w, false, true)
+	made, err := w.callFollow(k, forward)
+	w.must(err)
+	w.becameStandby(k, made, forward)
+}
+
+func (w *crossing) becameStandby(k *tenant, made ops.Followed, forward bool) {
+	k.bond, w.twin(k).bond, k.revision = sameTenant, reversed, 0
+	w.interrupt(func(*modelClient) bool { return true })
+	w.named(k, made.Group, &content{follows: true, forwards: forward})
+}
+
+// goBack makes a fenced keyspace the standby of the one that has taken over. Where the nodes may not know that both are the same tenant,
+// they may refuse, and the operator deletes the fenced keyspace first.
+func (w *crossing) goBack(k *tenant) {
+	w.ask(k, property.Link, property.Alarms, property.Quota, usersProperty)
+	forward := oneOf(w, false, true)
+	made, err := w.callFollow(k, forward)
+	if w.knowsTenants && w.twin(k).bond == sameTenant {
+		w.must(err)
+	}
+	if w.unlessRefused(err, protocol.ClassPrecondition) {
+		w.becameStandby(k, made, forward)
+		return
+	}
+	w.must(w.operator().DeleteKeyspace(w.ctx(), k.name))
+	w.deleted(k)
+	w.follow(k)
+}
+
+// switchOver has a standby take over, right after a write at its source.
+func (w *crossing) switchOver(k *tenant, sourceLost bool) {
+	w.ask(k, property.Link, usersProperty)
+	request := ops.SwitchRequest{Keyspace: k.name, IgnoreWriters: !sourceLost || oneOf(w, false, true), SourceLost: sourceLost}
+	expected := w.expectSwitch(k, request)
+	if oneOf(w, false, true) {
+		plan, err := ops.PlanSwitch.Call(w.ctx(), w.operator(), request)
+		if err = errors.Join(err, plan.Failure()); plan.Switched || expected.mustPass && err != nil || expected.mustFail && err == nil {
+			w.failf("the dry run gives %+v (%v), want %+v", plan, err, expected)
+		}
+	}
+	result, err := ops.Switch.Call(w.ctx(), w.operator(), request)
+	if err = errors.Join(err, result.Failure()); err != nil {
+		err = fmt.Errorf("%w: %+v", err, result.Checks)
+	}
+	if w.awaitCatalog(); w.noteSwitch(k, expected, err) != (err == nil) {
+		w.failf("the switch returns %v, and %s has switched: %t", err, k.name, k.switched)
+	}
+}
+
+// expectedSwitch is what the model knows before a switch.
+type expectedSwitch struct {
+	sourceLost, mustPass, mustFail bool
+	// inherited says that the link came with a restored cluster, so that a promotion fences nothing.
+	inherited bool
+}
+
+// expectSwitch also writes to the source, so that the standby has something to lose.
+func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
+	if twin := w.twin(k); w.other.serves(twin) {
+		_ = w.other.put(w.other.anyNode(), twin) // the model notes whether it was acknowledged
+	}
+	link := w.stored(k.group).link
+	e := expectedSwitch{sourceLost: q.SourceLost, inherited: link.Cause == linkwire.CauseInherited}
+	if q.SourceLost {
+		// Members that the link does not name might be running, and only the operator can rule that out.
+		ports, _ := source.CutKeyspace(link.Endpoints)
+		namesAll := len(ports) >= 3 && slices.Equal(ports, w.other.urls())
+		e.mustPass = w.sourceIsLost() && w.whole() && w.leads(k) && link.State == linkwire.Following && (namesAll || q.IgnoreWriters)
+		e.mustFail = w.mustFollow(k)
+	} else {
+		e.mustPass, e.mustFail = w.mustFollow(k) && w.other.whole(), w.sourceIsLost() || k.bond == tenantDeleted
+	}
+	return e
+}
+
+// noteSwitch looks whether a standby has switched, and takes that into the model. refusal is what the command has said against it.
+func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switched bool) {
+	w.eventually(crossingHeartbeat, func() error { return w.noteCopy(k) })
+	got, twin := w.stored(k.group), w.twin(k)
+	if switched = !got.link.Follows(); switched && e.mustFail || !switched && e.mustPass {
+		w.failf("%s has switched: %t, want %+v (%v)", k.name, switched, e, refusal)
+	}
+	if !switched {
+		w.note("(%s is refused: %.200v)", k.name, refusal)
+		return false
+	}
+	k.follows, k.forwards, k.switched = false, false, true
+	if !e.sourceLost { // nothing may be lost, not even the lease
+		k.writes, k.labelled, k.hasUsers, k.auth, twin.fence = maps.Clone(twin.writes), twin.labelled, twin.hasUsers, twin.auth, fenced
+	}
+	if k.bond == sameTenant { // the tenant's clients come here with the revisions that they saw at the source
+		k.revision = max(k.revision, twin.revision)
+	}
+	if k.changed = k.revision; e.sourceLost && e.inherited {
+		k.bond = unknownBond
+	}
+	return true
+}
+
+// noteReplaced records at the twin that a keyspace has got another state, by a restore or a recovery. recognizable says that it is still
+// the same tenant.
+func (w *crossing) noteReplaced(k *tenant, recognizable bool) {
+	if twin := w.twin(k); !recognizable || !w.knowsTenants && twin.bond == sameTenant {
+		twin.bond = unknownBond
+	}
+}
+
+// carryLink gives the content c, with which a restore has replaced k, the link and the fence that must have stayed.
+func (w *crossing) carryLink(k *tenant, c *content) {
+	c.follows, c.forwards, c.switched, c.fence = false, false, k.switched, max(min(c.fence, fencePossible), k.fence)
+	if w.noteReplaced(k, k.exists()); k.exists() && !w.works(k) { // no replica may have answered
+		c.fence = min(c.fence, fencePossible)
+		w.ask(k, property.Link, property.Alarms)
+	}
+	if c.fence != k.fence {
+		w.ask(k, property.Alarms)
+	}
+}
+
+// accountLink is account for the link and the fence of a keyspace that a recovery has brought back. was is the model before.
+func (w *crossing) accountLink(k *tenant, was content, keepsFence, clusterRestored bool) {
+	if w.noteReplaced(k, true); k.follows != was.follows {
+		k.bond = unknownBond
+	}
+	if k.fence = was.fence; !keepsFence && was.fence != unfenced {
+		k.fence = fencePossible
+		w.asked[propertyOf{k.name, property.Alarms}] = true
+	}
+	if clusterRestored && k.hasLink() { // the restore may be a drill, which must do nothing to the source
+		k.forwards, k.switched = false, false
+		w.asked[propertyOf{k.name, property.Link}] = true
+	}
+}

@@ -5,6 +5,7 @@ package moving
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -14,6 +15,8 @@ import (
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -129,36 +132,32 @@ func (s *site) upgrade(m *rig.Member, to *rig.Program) {
 		s.w.requireAlive()
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		_, err := s.fetch(ctx, m, "/health")
-		return err
+		conn := s.conn(m)
+		defer conn.Close()
+		// etcd 3.4 answers /health through an entry of API v2, at which 3.6 panics. A read checks its login only after it has waited for the log.
+		if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("any")}); !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+			return err
+		}
+		return nil
 	})
-}
-
-func (s *site) fetch(ctx context.Context, m *rig.Member, path string) (fields map[string]any, _ error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Addr+path, nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s: %s", path, response.Status)
-	}
-	return fields, json.NewDecoder(response.Body).Decode(&fields)
 }
 
 func (s *site) awaitClusterVersion(version string) {
 	s.t.Helper()
 	for _, m := range s.Members {
 		s.w.within(rig.Timeout, "the cluster version "+version, func(ctx context.Context) error {
-			fields, err := s.fetch(ctx, m, "/version")
-			if got := fmt.Sprint(fields["etcdcluster"]); err == nil && !strings.HasPrefix(got, version) {
-				err = fmt.Errorf("member %d has %s", m.ID, got)
+			request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.Addr+"/version", nil)
+			must(s.t, err)
+			response, err := http.DefaultClient.Do(request)
+			if err != nil {
+				return err
 			}
-			return err
+			defer response.Body.Close()
+			var got struct{ EtcdCluster string }
+			if err := json.NewDecoder(response.Body).Decode(&got); err != nil || strings.HasPrefix(got.EtcdCluster, version) {
+				return err
+			}
+			return fmt.Errorf("member %d has %s", m.ID, got.EtcdCluster)
 		})
 	}
 }

@@ -23,6 +23,8 @@ const (
 	checkingMembers  = "checking the source's other members"
 )
 
+const retiredSource = "a restore has replaced the source, and the node that answers has not heard of it"
+
 // sourceWatch finds out whether the source is still where its tenant writes. Its fields belong to the goroutine of runner.watchSource.
 type sourceWatch struct {
 	*runner
@@ -82,7 +84,7 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 // was asked, or has it afterwards.
 func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
 	if s.Retired {
-		return "a restore has replaced the source, and the node that answers has not heard of it"
+		return retiredSource
 	}
 	own := slices.Concat(before.Unlifted, after.Unlifted, []uint64{before.Attempt, after.Attempt})
 	for _, member := range s.Fences {
@@ -137,4 +139,19 @@ func (r *runner) movedProblem() error {
 		}
 	}
 	return nil
+}
+
+// checkSoleWriter fails if the tenant may take writes that the followed member lacks, and that a switch would lose. The alarms have a
+// check of their own.
+func (r *runner) checkSoleWriter(ctx context.Context) error {
+	if p := r.problemSet.all()[checkingMembers]; p.Kind != "" {
+		return &p
+	}
+	return r.withMember(ctx, func(ctx context.Context, member *source.Client) error {
+		standing, err := member.Standing(ctx)
+		if standing.Retired {
+			return &Problem{Moved, retiredSource}
+		}
+		return err
+	})
 }

@@ -264,6 +264,7 @@ func TestStandbyIsNotCurrentIfClientsMayWriteElsewhere(t *testing.T) {
 		}
 		id, _ := a.running().Host.View().Keyspace("default")
 		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(true))) // as a node that is cut off from group 0 sees a restore
+		b.wantSwitch(despiteWriters, "source")
 		wantMoved("a restore has replaced")
 		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Retire(false)))
 		b.awaitCurrent()
@@ -274,6 +275,7 @@ func TestStandbyIsNotCurrentIfClientsMayWriteElsewhere(t *testing.T) {
 		b.follow(link.Options{Endpoints: append(a.endpoints(), other.endpoints()...)})
 		other.setProxies(pass)
 		wantMoved("another cluster takes writes")
+		b.wantSwitch(despiteWriters, "source")
 		other.setProxies(refuse)
 		b.awaitCurrent()
 

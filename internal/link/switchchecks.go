@@ -152,6 +152,9 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 	if err == nil {
 		p.oldEtcd, err = p.hasOldEtcd(ctx)
 	}
+	if err == nil {
+		err = p.checkSoleWriter(ctx)
+	}
 	if err != nil && problemFromError(err).Kind == Suspended {
 		return failed("the source is suspended, so its last revisions cannot be read: to lose nothing, run `flotilla keyspace resume` at its " +
 			"cluster and switch again, which fences it; or take over as it is with --source-lost")

@@ -21,5 +21,6 @@
 //	lost_test.go      --source-lost, and a source that returns
 //	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long
 //	backlog_test.go   what catching up costs the source; tag long
+//	twosites_test.go  a site that is lost and comes back; tenants_test.go has its clients; tag long
 //	figures_test.go   the lag, the cost to the source, and idle standbys
 package moving

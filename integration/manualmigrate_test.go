@@ -45,22 +45,28 @@ func (r *pageRunner) migrate(blocks []block) {
 }
 
 // failOver follows the page on standbys. Site A is a cluster of one node with a CA of its own, at the ports of the old etcd.
+// Its client must find at the end what it has written there, and what it has written at site B in between.
 func (r *pageRunner) failOver(blocks []block) {
 	r.must(`flotilla cert init --out site-a-ca
-		flotilla cert node --ca site-a-ca --node-id 1 --host 127.0.0.1 --out site-a-node
+		mkdir machine-site-a
+		flotilla cert node --ca site-a-ca --node-id 1 --host 127.0.0.1 --out machine-site-a/tls
 		flotilla cert client --ca site-a-ca --out site-a-admin
-		flotilla cert client --ca site-a-ca --keyspace prod --out at-a
-		flotilla cert client --ca ca --keyspace prod --out at-b`)
-	site := r.start(fmt.Sprintf("flotilla serve --bootstrap --node-id 1 --data site-a --tls-dir site-a-node --etcd-tls --etcd-listen %s --listen %s --http %s",
-		r.address(oldEtcdPorts), r.address(oldEtcdPorts+1), r.address(oldEtcdPorts+2)))
-	r.running["node site-a"] = site
-	r.await(step{"site A", "ready ..."}, site.output)
-	r.must("flotilla keyspace create prod --endpoints %s --tls-dir site-a-admin", r.address(oldEtcdPorts+1))
-	const etcdctl = "etcdctl --endpoints https://%s --cacert %[2]s/ca.crt --cert %[2]s/client.crt --key %[2]s/client.key %s"
-	r.must(etcdctl, "site-a:2379", "at-a", "put written at-site-a")
-	r.runBlocks(blocks)
-	if out := r.must(etcdctl, "10.0.0.1:2379", "at-b", "put written at-site-b --prev-kv"); !strings.Contains(out, "at-site-a") {
-		r.t.Errorf("the standby lacks the write of site A: %s", out)
+		flotilla cert client --ca site-a-ca --keyspace prod --out tenant
+		cat ca/ca.crt >>tenant/ca.crt`)
+	r.write("machine-site-a/flotilla.yaml", r.localize(fmt.Sprintf(
+		"node-id: 1\ninitial-cluster: 1=site-a:7400\ndata: machine-site-a/data\nlisten: site-a:7400\netcd-listen: site-a:2379\netcd-tls: true\nhttp: %s\n",
+		r.address(oldEtcdPorts+2))))
+	r.controlNodes("start-node site-a")
+	r.must("flotilla keyspace create prod staging --endpoints site-a:7400 --tls-dir site-a-admin")
+	const etcdctl = "etcdctl --endpoints https://%s --cacert tenant/ca.crt --cert tenant/client.crt --key tenant/client.key %s"
+	r.must(etcdctl, "site-a:2379", "put first at-site-a")
+	returns := slices.IndexFunc(blocks, func(b block) bool { return b.text == "start-node site-a" })
+	r.runBlocks(blocks[:returns])
+	r.must(etcdctl, "10.0.0.1:2379", "put second at-site-b")
+	r.runBlocks(blocks[returns:])
+	r.must(etcdctl, "site-a:2379", "put third at-site-a")
+	if out := strings.Fields(r.must(etcdctl, "site-a:2379", "get '' --prefix --keys-only")); !slices.Equal(out, []string{"first", "second", "third"}) {
+		r.t.Errorf("site A has the keys %q", out)
 	}
 }
 

@@ -82,7 +82,7 @@ func (r *pageRunner) localize(text string) string {
 		"go run ./examples/service", fmt.Sprint("service -port ", r.port), "go run ./examples/", "", "go run ./cmd/", "",
 		"/etc/flotilla", r.path("machine-1"), "/mnt/", r.path("mnt") + "/", "old-etcd:2379", r.address(oldEtcdPorts),
 		"etcd-1:2379", r.address(oldEtcdPorts), "etcd-2:2379", r.address(oldEtcdPorts + 1), "etcd-3:2379", r.address(oldEtcdPorts + 2),
-		"site-a:2379", r.address(oldEtcdPorts),
+		"site-a:2379", r.address(oldEtcdPorts), "site-a:7400", r.address(oldEtcdPorts + 1),
 	}
 	for id := 1; id <= 9; id++ {
 		host := fmt.Sprint("10.0.0.", id)

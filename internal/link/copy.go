@@ -22,8 +22,8 @@ type copyProgress struct {
 }
 
 // copyOrWait brings the keyspace up to date from a snapshot of the source. cause is why the stream cannot go on, or nil if there is no
-// good copy to lose. It returns the errors that came before the snapshot, and those for which step waits by itself: a restored source,
-// and a quota that has filled. After any other it waits, and returns nil.
+// good copy to lose. It returns the errors that came before the snapshot, and those that step deals with: the first sign of a restored
+// source, and a quota that has filled. After any other it backs off, because each try costs the source a snapshot, and returns nil.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota, replays := f.machine.Summary().Quota, errors.Is(cause, errLongBacklog)
 	_, _, caughtUp := f.lag.read(time.Now(), f.revision())
@@ -36,8 +36,8 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	} else {
 		err = f.copySnapshot(ctx, cause)
 	}
-	switch fetched := f.copying.bytes.Swap(0); {
-	case ctx.Err() != nil, err != nil && (fetched == 0 || problemFromError(err).Kind == Restored):
+	switch fetched, unrecorded := f.copying.bytes.Swap(0), leaderStateOf(f.link()).Restored == ""; {
+	case ctx.Err() != nil, err != nil && (fetched == 0 || unrecorded && problemFromError(err).Kind == Restored):
 		return err
 	case replays && (err == nil || errors.Is(err, mvccwire.ErrNoSpace) && f.machine.Summary().NoSpace):
 		f.recopy = 0

@@ -58,7 +58,7 @@ const (
 	// watchBatch is the number of revisions that etcd sends to a watch that is behind, each time it has read the whole backlog.
 	watchBatch = 1000
 	// Reading an event for a watch counts as eventCost bytes of a snapshot, plus half the event's own size, and sending it counts as
-	// sendPasses readings. That is about three times the CPU time measured at etcd, because the size of a backlog is only estimated.
+	// sendPasses readings. That is several times the CPU time measured at etcd, because the size of a backlog is only estimated.
 	eventCost  = 1500
 	sendPasses = 2
 	// minSnapshotCost is what a snapshot counts at least, in bytes, so that a short burst at a small source does not end the watch.

@@ -31,7 +31,7 @@ func TestCatchingUpCostsOneSnapshot(t *testing.T) {
 			for _, outage := range []struct {
 				revisions         int
 				paused, compacted bool
-			}{{revisions: 900}, {revisions: 5000}, {revisions: 9000}, {revisions: size(30_000, 200_000)}, {revisions: 30_000, paused: true}, {revisions: 2000, compacted: true}} {
+			}{{revisions: 900}, {revisions: 5000}, {revisions: size(60_000, 200_000)}, {revisions: 60_000, paused: true}, {revisions: 2000, compacted: true}} {
 				if outage.paused {
 					w.target.pause(node)
 				} else {

@@ -120,6 +120,7 @@ func TestCrossings(t *testing.T) {
 			site.take(step, k)
 		}
 		w.windDown()
+		t.Log(strings.Join(w.history, "; "))
 	})
 	t.Log("steps taken:", taken)
 	for _, s := range crossingSteps() {

@@ -262,9 +262,9 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	w.history, w.knowsTenants = []string{begins}, w.program >= level.Version05
 	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
 	if w.wan.connect = w.cluster.DialTCP; sites == 2 {
-		w.reachLinkLevel()
+		w.reachLevel()
 		w.addSite()
-		w.other.reachLinkLevel()
+		w.other.reachLevel()
 	}
 	if !rightsOnly && w.program != level.Top {
 		w.program = level.Top

@@ -4,6 +4,7 @@ package etcd_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -14,7 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/source"
 	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport/pki"
@@ -49,15 +50,17 @@ func (w *crossing) beginStandby() (history string) {
 	return history
 }
 
-// reachLinkLevel takes the cluster that has started last to the upgrade level that links need, as version 0.4 would have. By itself
-// a new cluster goes only to the highest level of this version.
-func (w *crossing) reachLinkLevel() {
+// reachLevel waits until the cluster that has started last is at the upgrade level of its program. By itself a new cluster goes only to
+// the highest level of this version, so any other is proposed, as an older version would have.
+func (w *crossing) reachLevel() {
 	started := filtered(w.probes, func(p *probe.Node) bool { return p.ProposeMeta != nil })
 	w.eventually(time.Second, func() error {
-		if w.view().Level() >= ops.Follow.Level {
+		if w.view().Level() >= w.program {
 			return nil
+		} else if w.program == level.Top {
+			return errors.New("a new cluster does not reach the highest upgrade level")
 		}
-		return errOf(started[len(started)-1].ProposeMeta(w.ctx(), catalog.RaiseLevel{To: ops.Follow.Level}.Append(nil)))
+		return errOf(started[len(started)-1].ProposeMeta(w.ctx(), catalog.RaiseLevel{To: w.program}.Append(nil)))
 	})
 	w.awaitCatalog()
 }

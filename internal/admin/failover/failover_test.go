@@ -165,6 +165,17 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 	}
 }
 
+// A standby that copies its source again keeps the old copy for a day. The keyspaces of the fake cluster are all of group 0.
+func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
+	site, err := Find(t.Context(), newFakeCluster("a", "a-replaced-0", "b-replaced-7"), Choice{Following: []string{siteA}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(site.Tenants) != 2 || site.Tenants[0].Name != "a" || site.Tenants[1].Name != "b-replaced-7" {
+		t.Errorf("the site has %s", namesOf(site.Tenants))
+	}
+}
+
 func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, began := newFakeCluster(append(numbered(1000), "hung")...), time.Now()

@@ -101,6 +101,7 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	}
 	for _, k := range keyspaces {
 		switch {
+		case strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)): // an old copy keeps its link, but has no clients and cannot switch
 		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
 			s.Tenants = append(s.Tenants, tenantOf(k))
 		case k.Measured:

@@ -210,6 +210,15 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "fenced-called-ok", Breaks: "calls a keyspace ok although another has taken over from it",
+		Killer: "server/survey TestFencedKeyspaceIsNotCalledOK",
+		Edits: []Edit{{
+			"server/survey/keyspaces.go",
+			"if fenced[i] {",
+			"if fenced[i] && !FAULT {",
+		}},
+	},
+	{
 		Name: "link-leases-run-out", Breaks: "lets the leases run out while the keyspace follows",
 		Killer: "server/keyspaces TestLifecycleOfALinkedKeyspace",
 		Edits: []Edit{{

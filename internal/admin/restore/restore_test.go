@@ -210,7 +210,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 	}
 	var all []string
 	for _, p := range property.Tenant {
-		if p.Rules[property.FreeName] == property.Saved && len(p.Fields) > 0 && strings.HasPrefix(p.Fields[0], "Group.") {
+		if p.Rules[property.FreeName] == property.Saved && !p.Bookkeeping && len(p.Fields) > 0 && strings.HasPrefix(p.Fields[0], "Group.") {
 			all = append(all, p.Name)
 		}
 	}

@@ -29,7 +29,7 @@ func TestThereAndBack(t *testing.T) {
 	twoSites(t, 3, 1, func(t *testing.T, a, b *site) {
 		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "default"))
 		a.fill("prod", "paused")
-		a.apply("keyspaces: [{name: prod, quota: 1Gi, settings: {replication: 3}}, {name: paused, suspended: true}]")
+		a.apply("keyspaces: [{name: prod, quota: 1Gi, settings: {replication: 2, read-replicas: 1}}, {name: paused, suspended: true}]")
 		ofA, ofB := a.certificate(ofKeyspace("prod")), b.certificate(ofKeyspace("young"))
 		b.apply("%s", a.declaration(""))
 		a.apply("%s", b.declaration(""))
@@ -60,7 +60,7 @@ func TestThereAndBack(t *testing.T) {
 		a.wantValue(ofA, "prod", "at b")
 		a.ok(nil, a.put(ofB, "young", "at a"))
 		a.wantRefusal(a.certificate(ofKeyspace("paused")), "paused", "suspended")
-		if got := a.terms("prod"); got.Quota != 3<<30 || got.Settings["replication"] != "3" {
+		if got := a.terms("prod"); got.Quota != 3<<30 || got.Settings["read-replicas"] != "1" {
 			t.Errorf("back at the larger site: %+v", got)
 		}
 

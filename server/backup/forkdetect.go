@@ -150,6 +150,12 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 		s.loadWatermarks(ctx, t)
 	}
 	if known.Fork == "" {
+		if s.verifyPieces(ctx, t, known.Unverified) == "" {
+			return nil
+		}
+		// A peer may have shipped the piece after this node asked for the positions. If the leader's clock was ahead, its commands
+		// are then later than the piece, as those of another history would be.
+		s.fetchAllPositions(ctx, t)
 		if known.Fork = s.verifyPieces(ctx, t, known.Unverified); known.Fork == "" {
 			return nil
 		}

@@ -113,6 +113,29 @@ func TestRevertedClusterBeginsANewIncarnation(t *testing.T) {
 	}
 }
 
+// A piece has the shipper's time if the leader's clock was ahead, so its commands look later than it is. The jump also makes that leader
+// list the folder again, and if it is slow, it finds a piece whose position it has not heard of.
+func TestPieceThatAPeerRemembersIsNoFork(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.apply(g, put("k", "v", 0))
+		c.wait(2 * shipInterval)
+		s := c.leader(g)
+		at, _, _ := s.tracker.position(g)
+		s.tracker.mu.Lock()
+		delete(s.tracker.positions, g)
+		s.tracker.mu.Unlock()
+		last := extent{Group: g, Name: "a", To: at.Index, Revision: at.Revision, Last: time.Now().Add(-2 * maxClockSkew).UnixMilli()}
+		h, _ := s.lockForkDetector()
+		h.unverified[g] = unverifiedPiece{last, time.Now().UnixMilli()}
+		h.mu.Unlock()
+		c.wait(3 * shipInterval)
+		if forks := c.files("forks/*"); len(forks) > 0 || s.isUnverified(g) {
+			t.Errorf("the folder has the forks %v, and the piece is unverified: %v", forks, s.isUnverified(g))
+		}
+	})
+}
+
 // The objects of a reverted cluster are put into the folder of its first incarnation, as version 0.3 would have shipped them.
 func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {

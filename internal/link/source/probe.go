@@ -270,6 +270,9 @@ func (p probe) connect(ctx context.Context, m *member) error {
 	}
 	defer a.turn.unlock()
 	if !a.at.After(oldest) || a.onlyFor != nil && a.onlyFor != p.known {
+		if ended(ctx) { // the outcome would not count, so every link whose probe ends now would dial
+			return m.errorf(Unreachable, "no connection in time: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
+		}
 		began := time.Now()
 		dialing, cancel := context.WithTimeout(ctx, lastTimeout)
 		defer cancel()

@@ -41,7 +41,7 @@ type Standbys interface {
 }
 
 // StandbyRequest has the source read at this moment, unless Cached is set. The reply then is what the leader of group 0 has found when
-// it last could, and has only the declaration if it never could. That needs no source, and no wait for one that is lost.
+// it last could, and has only the declaration and a problem if it never could. That needs no source, and no wait for one that is lost.
 type StandbyRequest struct{ Cached bool }
 
 // IssuersRequest has the arguments of steward.Admin.SetIssuers.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
@@ -47,7 +48,11 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
 }
 
-// lastPlan returns only the declaration if the leader has no plan for it, or does not answer.
+// noLastPlan is all that a failover can be told of its source if group 0 has got another leader since the loss.
+const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named, and the copy of a " +
+	"deleted one switches too; compare `flotilla keyspace list` with your tenants"
+
+// lastPlan returns only the declaration and noLastPlan if the leader has no plan for it, or does not answer.
 func (k *Keeper) lastPlan(ctx context.Context) ops.StandbyPlan {
 	ctx, cancel := context.WithTimeout(ctx, lastPlanTimeout)
 	defer cancel()
@@ -57,7 +62,7 @@ func (k *Keeper) lastPlan(ctx context.Context) ops.StandbyPlan {
 			return p
 		}
 	}
-	return ops.StandbyPlan{Declared: d}
+	return ops.StandbyPlan{Declared: d, Problems: []string{noLastPlan}}
 }
 
 // Plan implements ops.Standbys.
@@ -147,7 +152,11 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if held := c.heldBack(); len(held) > 0 {
 		c.problems.add(heldBack, held...)
 	}
-	p = c.plan(terms.changed())
+	changed := terms.changed()
+	if len(c.mirror(nil).Changes(k.host.View())) > 0 { // a revocation that is not here yet may concern any copy
+		changed = slices.Sorted(maps.Keys(c.local))
+	}
+	p = c.plan(changed)
 	p.Warnings = append(p.Warnings, terms.plan.Unmet...)
 	if terms.refusal != nil {
 		p.Warnings = append(p.Warnings, survey.Names("keyspace", terms.untrusted)+": the clients of a CA would be refused here: "+terms.refusal.Error())

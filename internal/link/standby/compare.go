@@ -36,14 +36,15 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// deletedNames includes those whose certificates are revoked, because a revocation takes a name off the list of deleted ones.
+// deletedNames includes those whose certificates the cluster has revoked, because a revocation takes a name off the list of deleted ones.
+// A revocation that it has only copied proves nothing: a rebuilt cluster gets those from its own standby.
 func deletedNames(s *ops.Site) map[string]bool {
 	deleted := map[string]bool{}
 	for _, name := range s.Former {
 		deleted[name] = true
 	}
 	for _, r := range s.Revocations {
-		if r.Kind == catalog.RevokedKeyspace {
+		if r.Kind == catalog.RevokedKeyspace && r.Origin == 0 {
 			deleted[r.Name] = true
 		}
 	}
@@ -87,7 +88,7 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 		switch p := (pair{name, c.local[name], c.remote[name]}); {
 		case !d.Covers(name):
 		case p.there != nil && (!p.there.Known || p.here != nil && !p.here.Known):
-			c.problems.add(unanswered, name)
+			c.compareUnanswered(p)
 		case p.here == nil:
 			c.compareAbsent(p, hadName(name))
 		case p.here.link.Follows():
@@ -103,6 +104,14 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 
 func (c *comparison) needsCopy(name string) {
 	c.follow, c.incomplete = append(c.follow, name), append(c.incomplete, name)
+}
+
+// compareUnanswered is for a keyspace of which no replica answers at one side. Its access is in the catalog, so a copy still gets that.
+func (c *comparison) compareUnanswered(p pair) {
+	c.problems.add(unanswered, p.name)
+	if p.here != nil && p.here.link.Follows() && p.here.isLinkedTo(p.there) {
+		c.copies = append(c.copies, p)
+	}
 }
 
 func (c *comparison) compareAbsent(p pair, hadName bool) {
@@ -194,10 +203,16 @@ func (c *comparison) isCopy(name string) bool {
 // plan returns c as the reply of a command. changed has the keyspaces whose terms differ, sorted.
 func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	p := ops.StandbyPlan{
-		Declared: c.declared, Copy: c.incomplete, Primary: c.primary, Orphans: c.problems.names[deletedThere],
+		Declared: c.declared, Copy: slices.Clone(c.incomplete), Primary: c.primary, Orphans: c.problems.names[deletedThere],
 		Problems: c.problems.sentences(), Warnings: c.warnings(),
 	}
 	p.Declared.Life = c.there.Life
+	for _, name := range c.problems.names[unanswered] {
+		if c.local[name] == nil {
+			p.Copy = append(p.Copy, name)
+		}
+	}
+	slices.Sort(p.Copy)
 	for _, cause := range []cause{ownData, emptyInTheWay, followsAnother, sourceFollows, sourceFenced} {
 		p.Conflicts = append(p.Conflicts, c.problems.names[cause]...)
 	}

@@ -155,7 +155,7 @@ func (l *loop) copyTerms(ctx context.Context, c *comparison, copies []pair) (cha
 		c.problems.add(heldBack, held...)
 		return nil, l.local.Mirror(ctx, c.mirror(nil))
 	}
-	if c.there.Life != c.declared.Life {
+	if c.there.Life != c.declared.Life && c.seesAllOriginals() {
 		if err := l.acceptLife(ctx, c); err != nil {
 			return nil, err
 		}

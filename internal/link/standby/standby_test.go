@@ -235,6 +235,10 @@ func TestARebuiltSourceDeletesAndLoosensNothing(t *testing.T) {
 
 		a.stop()
 		rebuilt := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster { o.Replaces = a.Cluster; return a.Beside(o) })
+		b.awaitFinding("standby_orphan", "paused")
+		if settle(); b.view().Standby().Life == rebuilt.view().Life() {
+			t.Error("the source is accepted before it has its keyspaces, whose access would then be copied unchecked")
+		}
 		rebuilt.apply("keyspaces: [{name: paused, open: true}]")
 		b.awaitFinding("standby_orphan", "keyspace prod: the source lacks it")
 		settle()
@@ -256,6 +260,10 @@ func TestARestoredSourceLoosensNothingUntilItIsAccepted(t *testing.T) {
 		earlier := b.view().Standby()
 		earlier.Life += 2
 		b.apply("standby: none")
+		a.ok(nil, a.admin.Revoke(a.ctx(), certauth.RevocationOf(a.certificate(ofKeyspace("default")).Leaf)))
+		if p, err := b.prepare("%s", file); err != nil || !slices.Equal(p.Standby.Update, []string{"default"}) {
+			t.Errorf("a copy that lacks a revocation counts as current: %v", err)
+		}
 		a.apply("keyspaces: [{name: default, suspended: false}]")
 		b.ok(ops.SetStandby.Call(b.ctx(), b.admin, earlier))
 		b.awaitFinding("standby_incomplete", "keyspace default: the source was rebuilt or restored")
@@ -283,6 +291,9 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 			t.Errorf("right after the declaration, the findings are %q", b.findings())
 		}
 		b.awaitFinding("source_unreachable")
+		if p := b.show(ops.StandbyRequest{Cached: true}); !strings.Contains(fmt.Sprint(p.Problems), "no list") {
+			t.Errorf("a failover would not be told that the source's keyspaces are unknown: %+v", p)
+		}
 		leader, err := b.Node(1).Host.Group(0).WaitLeader(b.ctx())
 		b.ok(leader, err)
 		b.cut.Store(1 << leader) // the others take over

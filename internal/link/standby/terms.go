@@ -178,6 +178,12 @@ func (c *comparison) heldBack() (names []string) {
 	return names
 }
 
+// seesAllOriginals reports whether heldBack could judge every copy. It cannot while a rebuilt source has yet to restore a keyspace.
+func (c *comparison) seesAllOriginals() bool {
+	mayBeCopy := func(name string) bool { k := c.local[name]; return k != nil && (!k.Known || k.link.Follows()) }
+	return len(c.problems.names[missingThere]) == 0 && !slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy)
+}
+
 // changed returns the keyspaces that the plan changes, sorted.
 func (t *termsPlan) changed() []string {
 	names := slices.Collect(maps.Keys(t.issuers))

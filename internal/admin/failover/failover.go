@@ -91,6 +91,9 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 			break
 		}
 	}
+	if s.declared && ctx.Err() == nil {
+		s.addLatecomers(ctx)
+	}
 	return nil
 }
 

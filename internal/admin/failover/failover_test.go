@@ -25,7 +25,7 @@ const (
 )
 
 // fakeCluster answers by the name of a keyspace. One that begins with "served" has a source that answers, "copying" has no data,
-// "hung" gets no answer, "flaky" aborts its first switch, and "etcd" follows another source.
+// "hung" gets no answer, "flaky" aborts its first switch, "etcd" follows another source, and "twin" follows the keyspace a.
 type fakeCluster struct {
 	names []string
 	// plan, if set, answers for a cluster with a declaration.
@@ -49,6 +49,9 @@ func (c *fakeCluster) Keyspaces(context.Context) (list []protocol.KeyspaceStatus
 		l := &protocol.KeyspaceLink{State: "following", Source: []string{siteA + "/keyspace/" + name}}
 		if strings.HasPrefix(name, "etcd") {
 			l.Source = []string{"https://etcd:2379"}
+		}
+		if name == "twin" {
+			l.Source = []string{siteA + "/keyspace/a"}
 		}
 		if _, done := c.switched[name]; done {
 			l.State = "switched"
@@ -236,6 +239,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 	}{
 		"none":                            {ops.StandbyPlan{}, false, "", "", ErrUndeclared},
 		"all are current":                 {ops.StandbyPlan{Declared: declared}, false, "a b", "", nil},
+		"a copy has other addresses":      {ops.StandbyPlan{Declared: declared, Current: []string{"a", "b", "etcd"}}, false, "a b etcd", "", nil},
 		"one was deleted at the source":   {ops.StandbyPlan{Declared: declared, Orphans: []string{"b"}}, true, "a", "", nil},
 		"one has no copy":                 {ops.StandbyPlan{Declared: declared, Copy: []string{"new"}}, false, "", "new", ErrNotReady},
 		"one lacks a change of access":    {ops.StandbyPlan{Declared: declared, Update: []string{"b"}}, false, "", "b", ErrNotReady},
@@ -245,7 +249,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				cluster := newFakeCluster("a", "b", "etcd", "excepted")
+				cluster := newFakeCluster("a", "b", "etcd", "excepted", "twin")
 				cluster.plan = func(q ops.StandbyRequest) ops.StandbyPlan {
 					if q.Cached != c.lost {
 						t.Errorf("asked with %+v", q)
@@ -284,6 +288,22 @@ func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
 		}
 		if err := site.Switch(t.Context(), Options{}); err != nil || len(cluster.switched) != 2 {
 			t.Errorf("switched %v: %v", cluster.switched, err)
+		}
+	})
+}
+
+func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, plan := newFakeCluster("a"), ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
+		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan { return plan }
+		site, err := Find(t.Context(), cluster, Choice{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		plan.Current = []string{"late"}
+		err = site.Switch(t.Context(), Options{})
+		if failed := namesOf(site.Filter((*Tenant).Failed)); err != nil || len(cluster.switched) != 1 || failed != "late" {
+			t.Errorf("switched %v, failed %q: %v", cluster.switched, failed, err)
 		}
 	})
 }

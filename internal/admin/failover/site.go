@@ -17,6 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -61,6 +62,8 @@ type Site struct {
 	Progress func(done string, n, total int)
 
 	cluster Cluster
+	// declared says that the cluster's declaration has chosen the keyspaces.
+	declared bool
 }
 
 // Tenant is a keyspace of a site, with the result of the last command for it.
@@ -82,7 +85,7 @@ func (t *Tenant) Pending() bool { return !t.Switched && t.Skipped == "" }
 // Failed reports whether the last command for t has ended with an error or a failed check.
 func (t *Tenant) Failed() bool { return t.Err != nil || t.Failure() != nil }
 
-// Find lists the keyspaces of a site. A keyspace that follows another source is never among them. Find bounds its own time.
+// Find lists the keyspaces of a site. A keyspace that follows another source is never pending. Find bounds its own time.
 func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, findTimeout, protocol.NoAnswer(findTimeout))
 	defer cancel()
@@ -93,26 +96,37 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 		if plan, err = readPlan(ctx, c, choice); err != nil {
 			return nil, err
 		}
-		s.Source, s.Notes = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings)
+		s.Source, s.Notes, s.declared = plan.Declared.Of, slices.Concat(plan.Problems, plan.Warnings), true
 	}
 	keyspaces, err := c.Keyspaces(ctx)
 	if err != nil {
 		return nil, err
 	}
+	copies := slices.Concat(plan.Current, plan.Update)
 	for _, k := range keyspaces {
 		switch {
 		case strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)): // an old copy keeps its link, but has no clients and cannot switch
-		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
+		case k.Link != nil && slices.Contains(copies, k.Name): // its link may have other addresses than the declaration
 			s.Tenants = append(s.Tenants, tenantOf(k))
+		case k.Link != nil && shareAMember(k.Link.Source, s.Source):
+			t := tenantOf(k)
+			// A second follower of a keyspace must not take its place. If the URLs name no keyspace, only the plan can tell.
+			_, original := source.CutKeyspace(k.Link.Source)
+			if s.declared && !t.Switched && original != k.Name && (original != "" || len(copies) > 0) {
+				t.Skipped = "it does not follow the source's keyspace of its own name"
+			}
+			s.Tenants = append(s.Tenants, t)
+		case k.Link != nil && k.Link.State != linkwire.Switched.String() && plan.Declared.Covers(k.Name):
+			s.Tenants = append(s.Tenants, &Tenant{Name: k.Name, Skipped: "it follows other addresses than those of the declaration"})
 		case k.Measured:
 		case plan.Declared.Covers(k.Name):
 			s.Tenants = append(s.Tenants, absentTenant(k.Name, "none of its replicas answers: see `flotilla status`"))
-		case plan.Declared.IsZero():
+		case !s.declared:
 			s.Notes = append(s.Notes, fmt.Sprintf("keyspace %s is left out, because none of its replicas says whether it has a source", k.Name))
 		}
 	}
 	switch {
-	case !plan.Declared.IsZero():
+	case s.declared:
 		s.applyPlan(plan, choice)
 	case len(s.Tenants) == 0:
 		return nil, fmt.Errorf("%w %s", ErrNoFollower, strings.Join(s.Source, ","))
@@ -159,7 +173,7 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 		for _, name := range names {
 			if t := byName[name]; t == nil {
 				s.Tenants = append(s.Tenants, absentTenant(name, why))
-			} else if !choice.SourceLost { // the last plan before a loss may be older than the link
+			} else if !choice.SourceLost || t.Skipped != "" { // the last plan before a loss may be older than the link
 				*t = *absentTenant(name, why)
 			}
 		}
@@ -171,6 +185,21 @@ func (s *Site) applyPlan(plan ops.StandbyPlan, choice Choice) {
 	fail(plan.Copy, "its first copy is not complete: wait until `flotilla status` stops warning of that")
 	fail(plan.Conflicts, "it gets no copy here: see `flotilla status`")
 	fail(plan.Update, "it lacks the latest quota, settings or access of its original: see `flotilla status`")
+}
+
+// addLatecomers adds as failures the keyspaces that the source has got since Find. They would stay behind unnoticed otherwise.
+func (s *Site) addLatecomers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, protocol.MaxTimeout)
+	defer cancel()
+	plan, err := ops.ShowStandby.Call(ctx, s.cluster, ops.StandbyRequest{})
+	if err != nil || plan.Failure != "" {
+		s.Notes = append(s.Notes, "the source could not be asked for keyspaces that were created meanwhile: run the command again")
+	}
+	for _, name := range slices.Concat(plan.Copy, plan.Update, plan.Current) {
+		if !slices.ContainsFunc(s.Tenants, func(t *Tenant) bool { return t.Name == name }) {
+			s.Tenants = append(s.Tenants, absentTenant(name, "it was created at the source during the failover"))
+		}
+	}
 }
 
 func absentTenant(name, why string) *Tenant {

@@ -70,7 +70,7 @@ func followText(q ops.FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", bundle.Redact(from[strings.LastIndex(from, "@")+1:]))
 	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
-	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Anew, " --anew") + textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
 }
 
 func standbyText(q catalog.Standby) (keyspace, target string) {

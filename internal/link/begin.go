@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/util/syncutil"
@@ -37,12 +39,28 @@ var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.con
 //
 // If the keyspace follows that source already, Follow changes the link's options, and has a diverged copy replaced. If the source has
 // taken over from the keyspace and fenced it, the keyspace becomes its standby (wayback.go).
-func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flotilla.Imported, _ error) {
+func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.Imported, error) {
+	return m.follow(ctx, name, o, true)
+}
+
+// follow is Follow. mayPassOn lets another node do the work if this one cannot reach the source.
+func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn bool) (none flotilla.Imported, _ error) {
 	settings, err := o.settings()
 	if err = cmp.Or(catalog.CheckKeyspaceName(name), err); err != nil {
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
+	if slices.ContainsFunc(settings.Endpoints, func(url string) bool { return strings.Contains(url, source.KeyspacePath) }) {
+		// A leader of version 0.4 could not dial it, and the link would stand still.
+		if err := m.host.View().Require(level.Version05, "a URL that names a keyspace"); err != nil {
+			return none, err
+		}
+	}
 	info, err := m.identify(ctx, settings)
+	if err != nil && mayPassOn {
+		if node := m.findNodeFor(ctx, settings, err); node != 0 {
+			return followService.Call(ctx, m.host, node, followRequest{name, o})
+		}
+	}
 	if corrected, handled, err := m.correctAddress(ctx, name, settings, o, info, err); handled {
 		return corrected, err
 	}
@@ -163,6 +181,8 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 	case !same && !o.Anew && !sameTenant(info.Tenant, tenant, l.ClusterID):
 		return none, conflictf("keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
 			"another name, or add --anew to give up the copy", name, l.ClusterID, info.ClusterID)
+	case !same && !o.Anew && wentBack(l, revision, info.Revision):
+		return none, conflictf("%s; to give up the copy, add --anew", successorBehind)
 	}
 	if !o.Anew {
 		if _, err := configureService.call(ctx, m, id, s); err != nil {

@@ -23,20 +23,21 @@
 //
 // Following:
 //
-//	begin.go    checking a source, and making or changing a link
-//	address.go  correcting a link while its source is down, or after the switch
-//	wayback.go  turning a fenced keyspace into the standby of the one that has taken over
-//	follow.go   the loop that connects, copies or waits
-//	copy.go     copying a snapshot
-//	session.go  one connection to one member, and the probes of that member
-//	stream.go   receiving revisions, and replaying them in batches
-//	queue.go    the revisions between those two steps
-//	backlog.go  catching up from a snapshot where a watch would cost etcd more
-//	history.go  whether the source continues the history of the copy
-//	lineage.go  checking that by the keys alone
-//	mirror.go   polling for what no watch shows; compactions
-//	leases.go   leases
-//	users.go    users and roles
+//	begin.go      checking a source, and making or changing a link
+//	elsewhere.go  passing that to a node that reaches the source
+//	address.go    correcting a link while its source is down, or after the switch
+//	wayback.go    turning a fenced keyspace into the standby of the one that has taken over
+//	follow.go     the loop that connects, copies or waits
+//	copy.go       copying a snapshot
+//	session.go    one connection to one member, and the probes of that member
+//	stream.go     receiving revisions, and replaying them in batches
+//	queue.go      the revisions between those two steps
+//	backlog.go    catching up from a snapshot where a watch would cost etcd more
+//	history.go    whether the source continues the history of the copy
+//	lineage.go    checking that by the keys alone
+//	mirror.go     polling for what no watch shows; compactions
+//	leases.go     leases
+//	users.go      users and roles
 //
 // What all voters see of the source:
 //

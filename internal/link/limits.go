@@ -117,6 +117,8 @@ const (
 	maxInterruptions = 3
 	// identifyTimeout bounds the check of a new source.
 	identifyTimeout = 9 * time.Second
+	// maxOtherNodes bounds the nodes that repeat such a check after it has failed, since a wrong password costs the source a hash at each.
+	maxOtherNodes = 4
 	// maxObservations bounds the times that are kept for the lag.
 	maxObservations = 1024
 	// maxReasonBytes bounds a sentence that is stored in the link.

@@ -76,6 +76,8 @@ func (m *Manager) serve() {
 	addressService.serve(m, (*runner).serveAddress)
 	surveyService.serve(m, (*runner).serveSurvey)
 	probeService.Serve(m.host, m.serveProbe)
+	identifyService.Serve(m.host, m.serveIdentify)
+	followService.Serve(m.host, m.serveFollow)
 }
 
 // Close ends the runners and waits for them. The links go on at the next leaders.
@@ -97,9 +99,10 @@ func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.T
 	defer r.cancel()
 	defer context.AfterFunc(m.ctx, r.cancel)()
 	if m.add(r) {
+		// The limit ends only after remove, because a call that r still serves may set one.
+		defer r.group.LimitLeaders(nil)
 		defer m.remove(r)
 		r.group.LimitLeaders([]flotilla.NodeID{m.host.NodeID()}) // until the first survey has shown which voters reach the source
-		defer r.group.LimitLeaders(nil)
 		r.run()
 	}
 }

@@ -18,6 +18,15 @@ import (
 
 const copyingSuccessor = "copying the source's successor"
 
+// successorBehind is the leaderState.Restored of a copy that only an operator may give up.
+const successorBehind = "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"
+
+// wentBack reports whether a keyspace of the source's tenant is, or has been, behind a copy. A restore raises the revision, so
+// this keyspace may be an earlier one, and the copy the only place that has the later writes.
+func wentBack(l linkwire.Link, copied, theirs int64) bool {
+	return l.Replays() && (theirs < copied || leaderStateOf(l).Restored == successorBehind)
+}
+
 // urlAnswer is what answers at one of the source's URLs, whichever cluster that is.
 type urlAnswer struct {
 	source.Standing
@@ -91,11 +100,14 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 	}
 	w.searchDelay = min(max(2*w.searchDelay, time.Second), recheckRestored)
 	delay := w.searchDelay
-	if found.serves() {
+	switch l := w.link(); {
+	case found.serves() && !wentBack(l, w.revision(), found.revision):
 		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found)) // after a success the runner is about to end with its group
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
-	} else {
+	case found.serves() && leaderStateOf(l).Restored != successorBehind: // it is stored, because later writes there hide it
+		w.setProblem(copyingSuccessor, w.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Restored = successorBehind }))
+	default:
 		w.setProblem(copyingSuccessor, nil)
 	}
 	w.nextSearch = time.Now().Add(delay)

@@ -110,9 +110,9 @@ func (w *testCluster) archived() (path string) {
 }
 
 // rebuild replaces a cluster that was killed by one from an archive, at the same etcd address.
-func (w *testCluster) rebuild(path string) {
+func (w *testCluster) rebuild(path string, bump int64) {
 	w.Cluster = w.Beside(etcdtest.Options{Replaces: w.Cluster, Host: func(cfg *flotilla.Config) {
-		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: 1e9}))
+		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{Archive: path, Dir: cfg.Dir, NodeID: 1, Nodes: cfg.InitialCluster, TLS: cfg.TLS, BumpRevision: bump}))
 		cfg.InitialCluster = nil
 	}})
 	w.source = w.client(1, "default")
@@ -148,6 +148,12 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 		var state bytes.Buffer
 		a.ok(state.ReadFrom(a.saved("default")))
 		for _, restoreSource := range []func(){
+			func() { a.Kill(1); a.rebuild(path, 1e9) },
+			func() { // a recovery in place
+				id, _ := a.running().Host.View().Keyspace("default")
+				a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())))
+				a.put("k", "saved")
+			},
 			func() { a.restore("default", bytes.NewReader(state.Bytes()), false) },
 			func() {
 				a.ok(nil, a.running().Host.Admin().DeleteKeyspace(ctx, "default"))
@@ -156,7 +162,6 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 					Confirm: func(bool) error { return nil }, Data: func() io.Reader { return bytes.NewReader(state.Bytes()) },
 				}))
 			},
-			func() { a.Kill(1); a.rebuild(path) },
 		} {
 			a.put("k", "mistake")
 			b.awaitValue("mistake")
@@ -168,11 +173,36 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 				t.Fatalf("group %d should be kept for a day: %+v", old, kept)
 			}
 		}
+	})
+}
 
-		id, _ := a.running().Host.View().Keyspace("default")
-		a.ok(a.running().Host.Group(id).Propose(ctx, mvccwire.Recover(revisions.Fresh(0, time.Now()), time.Now().UnixMilli())))
-		a.put("k", "recovered in place")
-		b.awaitValue("recovered in place")
+func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		path := a.archived()
+		for _, value := range []string{"1", "2", "only at b"} {
+			a.put("k", value)
+		}
+		b.awaitValue("only at b")
+		a.Kill(1)
+		a.rebuild(path, 0)
+		b.wantKept(link.Restored, "only at b")
+		for range 4 { // the source passes the revision of the copy
+			a.put("k", "later")
+		}
+		b.wantKept(link.Restored, "only at b")
+		_, err := b.tryFollow("copy", link.Options{Endpoints: b.endpoints()})
+		b.wantErrorWith("add --anew", err)
+
+		a.Kill(1)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		b.setProxies(refuse)
+		a.rebuild(path, 0)
+		a.put("k", "only at a")
+		b.setProxies(pass)
+		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
+		if notes, err := a.tryFollow("default", b.backTo("copy")); !strings.Contains(notes, "until you delete it") {
+			t.Errorf("the way back says %q, %v", notes, err)
+		}
 	})
 }
 
@@ -219,6 +249,8 @@ func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 		raise(level.Numbered)
 		w.put("k", "saved")
 		saved := w.saved("default")
+		_, err := w.tryFollow("copy", link.Options{Endpoints: []string{w.endpoints()[0] + "/keyspace/default"}})
+		w.wantErrorWith("a URL that names a keyspace", err)
 		w.follow(link.Options{})
 		w.put("k", "mistake")
 		w.awaitValue("mistake")
@@ -245,7 +277,7 @@ func TestRebuiltSourceIsFencedAndAStrangerIsNot(t *testing.T) {
 		b.awaitProblem(link.Unfenced)
 
 		a.Kill(1)
-		a.rebuild(path)
+		a.rebuild(path, 1e9)
 		b.source = a.source
 		b.awaitCurrent() // the restore has raised the source's revision, but that is no write
 		b.wantWriter("copy")

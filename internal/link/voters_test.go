@@ -114,6 +114,16 @@ func TestLeaderThatIsCutOffHandsOverOnce(t *testing.T) {
 	})
 }
 
+func TestNodeThatIsCutOffPassesFollowOn(t *testing.T) {
+	behindFirewall(t, link.Options{}, func(w *testCluster, f *nodeFirewall) {
+		f.block(1) // it takes the commands
+		w.ok(w.tryFollow("second", link.Options{Endpoints: w.endpoints()}))
+		f.block(1, 2, 3)
+		_, err := w.tryFollow("third", link.Options{Endpoints: w.endpoints()})
+		w.wantErrorWith("unreachable", err)
+	})
+}
+
 func TestSuccessorLiftsAndRaisesTheFence(t *testing.T) {
 	behindFirewall(t, link.Options{}, func(w *testCluster, f *nodeFirewall) {
 		leader := w.Leader("copy")

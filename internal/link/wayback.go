@@ -96,6 +96,9 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	if err != nil || !slices.Contains(fencesOf(head), successor.Attempt) || head.Auth.Revision > max(successor.AuthRevision, 1) {
 		return false
 	}
+	if head.Revision < successor.Final { // it has gone back, so its last revisions may be others than those that were copied
+		return false
+	}
 	written, err := writtenAfter(ctx, keysOfGroup(m.host.Group(id)), successor.Final, head.Revision, head.Compacted)
 	return err == nil && !written
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -36,8 +37,7 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	if err != nil {
 		return a, err
 	}
-	cache := &r.conn.authCache
-	safe := minor > 5 || minor == 5 && cache.wasEnabled
+	safe := minor > 5 || minor == 5 && time.Since(r.conn.authCache.enabled) < authStaysOn
 	if !safe {
 		if a.Enabled, err = r.isEnabled(ctx); err != nil {
 			return a, err
@@ -47,7 +47,9 @@ func (r *authReader) auth(ctx context.Context) (a Auth, _ error) {
 	if safe {
 		a, err = authStatus(ctx, r.logged)
 	}
-	cache.wasEnabled = a.Enabled
+	if r.conn.authCache.enabled = (time.Time{}); a.Enabled {
+		r.conn.authCache.enabled = time.Now()
+	}
 	return a, err
 }
 

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
@@ -17,8 +18,8 @@ type authCache struct {
 	index  uint64
 	auth   *Auth
 	access *Access
-	// wasEnabled is the last answer to whether Auth is on, however old.
-	wasEnabled bool
+	// enabled is when Auth was last known to be on.
+	enabled time.Time
 }
 
 // authReader reads users and roles of etcd, and counts the entries that it adds to the log.

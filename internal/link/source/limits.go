@@ -40,6 +40,10 @@ const (
 	// maxFileBytes bounds a file of credentials.
 	maxFileBytes = 1 << 20
 
+	// authStaysOn is how long a connection relies on having seen Auth on. It outlasts the time between two polls, and is too short for an
+	// operator to turn Auth off and roll a member back to etcd 3.4.
+	authStaysOn = 15 * time.Second
+
 	// probeRetry is the wait before a probe asks a member again.
 	probeRetry = time.Second
 	// readTimeout is how long a probe waits for the files of credentials.

@@ -27,7 +27,7 @@ import (
 // purpose, so a member refuses them before it reads any key, and none enters the log.
 
 const (
-	// MaxRequestBytes and MaxTxnOps are the highest limits that Settings tells apart. No keyspace can allow more.
+	// MaxRequestBytes and MaxTxnOps are the highest limits that RequestBytes and TxnOps report. No keyspace can allow more.
 	MaxRequestBytes = 4 << 20
 	MaxTxnOps       = 1 << 16
 	// NoQuota is the quota of an etcd that has switched it off.

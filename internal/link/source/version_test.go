@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -83,6 +84,20 @@ func TestAuthStatusIsSentOnlyWhereNoMemberCanDieOfIt(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A connection to a member that the link does not follow may be idle for weeks.
+func TestAuthStatusIsNotSentBecauseAuthWasOnLongAgo(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		f, c, index := fakeEtcd(t, etcdVersions{member: 5, cluster: 5, authOn: true})
+		check(t, errOf(c.Auth(t.Context())))
+		f.on("Range", answerAs(fakeClusterID)) // Auth is off, as before a rollback to 3.4
+		index.Add(1)
+		time.Sleep(20 * time.Second)
+		if auth, err := c.Auth(t.Context()); err != nil || auth.Enabled || f.count("AuthStatus") != 1 {
+			t.Errorf("got %+v, %v after %d calls of AuthStatus", auth, err, f.count("AuthStatus"))
+		}
+	})
 }
 
 func TestPollingTheUsersOfAnIdleEtcdWritesNothing(t *testing.T) {

@@ -38,7 +38,8 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
 				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
 				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"),
-				cmdline.Toggle("anew", "replace the keyspace by a new copy, although the source was restored or is another one; the old content is set aside"),
+				&cli.BoolFlag{Name: "anew", DisableDefaultText: true, Usage: "replace the keyspace by a new copy, although the source was restored " +
+					"or is another one; the old content is set aside"},
 				shell.YesFlag()),
 			Action: sh.Action(keyspaceFollow),
 		},
@@ -78,11 +79,12 @@ func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
 
 func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
+	anew := s.On("anew") && !s.Inherited(s.Find("anew")) // the variable belongs to the backup's flag, and must not give up a copy
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
 		switched := was.State == linkwire.Switched.String()
 		was.Source.Forward = was.Source.Forward && !switched // it has no meaning after the switch
-		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota, Anew: s.On("anew")}
+		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota, Anew: anew}
 		switch {
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err

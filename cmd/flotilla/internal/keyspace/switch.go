@@ -29,7 +29,8 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
 			cmdline.Toggle("dry-run", "run the checks, and change nothing at the source"),
 			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
-			cmdline.Toggle("ignore-writers", "switch although the source has writers, which keep their locks at an etcd; with --source-lost, although it may be running"),
+			cmdline.Toggle("ignore-writers", "switch although the source has writers, which keep their locks at an etcd; "+
+				"with --source-lost, promote although members that no node can ask may be taking writes"),
 			cmdline.Toggle("source-lost", "promote a standby without its source, which loses the writes that it lacks"),
 			cmdline.Text("bump-revision", "", "with --source-lost, raise the revision by at least `N` (default: as a restore does)"),
 			cmdline.Toggle("yes", strictYesHelp)),

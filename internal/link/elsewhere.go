@@ -1,0 +1,60 @@
+package link
+
+import (
+	"context"
+	"slices"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+)
+
+// An operator does not choose the node that takes the command follow. If that node lacks the credentials or stands behind a firewall, it
+// passes the command to a node that reaches the source.
+
+var (
+	// identifyService fails unless the node could follow a source. followService has it carry out Follow, without passing that on.
+	identifyService = peerrpc.NewService("link.identify", peerrpc.Record[linkwire.Source](&leaderCodec), peerrpc.Empty)
+	followService   = peerrpc.NewService("link.follow", peerrpc.Record[followRequest](&leaderCodec), peerrpc.Record[flotilla.Imported](&leaderCodec))
+)
+
+type followRequest struct {
+	Name    string
+	Options Options
+}
+
+// findNodeFor returns another node that reaches a source, or 0. failure is what this node has got there. It asks only active nodes,
+// because a new keyspace has its first replica where it is made.
+func (m *Manager) findNodeFor(ctx context.Context, s linkwire.Source, failure error) flotilla.NodeID {
+	if kind := source.KindOf(failure); kind != source.Credentials && kind != source.Unreachable {
+		return 0
+	}
+	view := m.host.View()
+	others := slices.DeleteFunc(m.host.Reached(), func(id flotilla.NodeID) bool {
+		node, _ := view.Topology.Find(id)
+		return id == m.host.NodeID() || node.State != catalog.NodeActive
+	})
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	for a := range identifyService.Each(ctx, m.host, others[:min(len(others), maxOtherNodes)], s) {
+		if a.Err == nil {
+			return a.Node
+		}
+	}
+	return 0
+}
+
+func (m *Manager) serveIdentify(ctx context.Context, _ flotilla.NodeID, s linkwire.Source) (peerrpc.None, error) {
+	ctx, cancel := mergeContexts(ctx, m.ctx)
+	defer cancel()
+	_, err := m.identify(ctx, s)
+	return peerrpc.None{}, err
+}
+
+func (m *Manager) serveFollow(ctx context.Context, _ flotilla.NodeID, q followRequest) (flotilla.Imported, error) {
+	ctx, cancel := mergeContexts(ctx, m.ctx)
+	defer cancel()
+	return m.follow(ctx, q.Name, q.Options, false)
+}

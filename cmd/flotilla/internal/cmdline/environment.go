@@ -21,7 +21,7 @@ func EnvName(flag string) string {
 // outlives the command that it was set for.
 var dangerous = []string{
 	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted", "partial", "stale", "finalize",
-	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact", "without-backup", "all", "anew",
+	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact", "without-backup", "all",
 }
 
 // Inherited reports whether x comes from the environment, or from a file that the environment names.

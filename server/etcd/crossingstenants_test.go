@@ -110,7 +110,9 @@ func deletion(name string, op *ops.Op, call func(*client.Client, context.Context
 
 func (w *crossing) deleted(k *tenant) {
 	w.ask(k)
-	w.twin(k).bond = tenantDeleted
+	if twin := w.twin(k); twin.bond != reversed || twin.follows { // a link that has seen its source turn around may still end by itself
+		twin.bond = tenantDeleted
+	}
 	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group}
 }
 

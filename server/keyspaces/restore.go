@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"flotilla"
@@ -234,6 +235,9 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 		_, err := capture.WriteTo(w)
 		return etcdfile.Summary{}, err
 	}
+	if machine.Fenced() {
+		write = unfenced(write)
+	}
 	revision = cmp.Or(revision, capture.Revision)
 	var lost []state.Lease
 	if revision < capture.Revision {
@@ -256,6 +260,17 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 		s.Notes = append(s.Notes, fmt.Sprintf("leases that had keys then and have ended since are granted again for %d s: %d in all", regrantedTTL, len(lost)))
 	}
 	return s, err
+}
+
+// unfenced returns a producer of the state that produce writes, without its fences. A copy is a new tenant, from which no keyspace has
+// taken over.
+func unfenced(produce producer) producer {
+	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
+		return copyState(w, r, func(h *state.Head) ([]string, error) {
+			h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), state.Alarm.IsFence)
+			return nil, nil
+		})
+	})
 }
 
 // HashKeyspace prefers the local replica.

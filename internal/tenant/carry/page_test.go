@@ -44,7 +44,7 @@ A keyspace that [follows a source](follow.md) takes no writes of its own after a
 | cluster | The keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost' does not fence the source. A keyspace that was switching has diverged. One that had switched loses its link, which is then missing. |
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or none of its
-replicas answers, only a fence in the saved state comes back.
+replicas answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.
 
 ## What is missing
 

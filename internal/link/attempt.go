@@ -20,6 +20,8 @@ const (
 	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait between two tries.
 	abortTimeout = 2 * time.Second
 	abortRetry   = 100 * time.Millisecond
+	// lastCompactionTimeout is how much of the pause the copying of the source's compact revision may take.
+	lastCompactionTimeout = 250 * time.Millisecond
 )
 
 // attempt is one try to fence the source and take over. Its leader may fail or be deposed at any step, and any request may take
@@ -142,10 +144,16 @@ func (a *attempt) raiseAlarm(ctx context.Context) error {
 	return err
 }
 
-// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm without one.
+// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm without one. It also copies a
+// compaction that the source has made since the last poll.
 func (a *attempt) drain(ctx context.Context) (err error) {
-	a.final, err = a.catchUp(ctx)
-	return err
+	if a.final, err = a.catchUp(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, lastCompactionTimeout)
+	defer cancel()
+	_ = a.withMember(ctx, a.mirrorCompaction) // without it the keyspace only keeps more history, which is no reason to abort
+	return nil
 }
 
 // recheck also keeps two standbys of one source from both taking over. Each lists the alarms after it has raised its own, so at

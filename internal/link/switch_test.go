@@ -118,8 +118,10 @@ func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
 		w.ok(nil, w.interrupt(t.Context(), crashpoint.SwitchBegun, func() {
 			w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 30}))
 			w.put("late", "1")
-			w.put("late", "2")
+			w.ok(w.source.Compact(t.Context(), &pb.CompactionRequest{Revision: w.put("late", "2")}))
 		}))
+		_, err := w.copy.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), Revision: 2})
+		w.wantErrorWith("compacted", err)
 		w.wantWriter("copy")
 		w.awaitEqual()
 		if r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 7}); err != nil || r.GrantedTTL != 30 || r.TTL < 29 {

@@ -26,7 +26,8 @@ var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 var problems = []protocol.Finding{
 	emit.Finding(findings.SourceDisarmed, "", "stop whatever has lifted the fence, or shut the source down; `flotilla keyspace switch NAME` checks the fence"),
 	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),
-	emit.Finding(findings.SourceWritten, "", "copy what you need from the source, shut it down, and run `flotilla keyspace finish NAME --force`"),
+	emit.Finding(findings.SourceWritten, "", "copy what you need from the source; then make it the standby of this cluster, "+
+		"or shut it down for good and run `flotilla keyspace finish NAME --force`"),
 	emit.Finding(findings.SourceUnfenced, "", "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"),
 	emit.Finding(findings.LinkDiverged, "", "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"),
 	emit.Finding(findings.SourceRestored, "", "the keyspace may have writes that the source has lost; to give them up, run `flotilla keyspace follow NAME --anew`"),
@@ -120,10 +121,19 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 // Findings has one finding for each kind of problem of the links that this node leads. All are warnings, because a source is no part of
 // the cluster, and must not block a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
-	if led := a.led(); len(led) > 0 {
-		return findingsOf(a.Keyspaces.Host().NodeID(), led, a.Keyspaces.Host().View().Standby().Of...)
+	led := a.led()
+	if len(led) == 0 {
+		return nil
 	}
-	return nil
+	declared := a.Keyspaces.Host().View().Standby()
+	for _, k := range led {
+		// The standby reports a deleted source as standby_orphan, and the advice to correct the URLs would mislead.
+		l, _ := a.Keyspaces.LocalLink(k.Group)
+		if SourceDeleted(l) && declared.Covers(k.Name) && slices.Equal(l.Endpoints, source.OfKeyspace(declared.Of, k.Name)) {
+			k.Link.Problems = slices.DeleteFunc(k.Link.Problems, func(p protocol.LinkProblem) bool { return Kind(p.Code) == Replaced })
+		}
+	}
+	return findingsOf(a.Keyspaces.Host().NodeID(), led, declared.Of...)
 }
 
 // SiteUnreachable returns the finding for the declared source of a standby. It names no node and no keyspace, so the status of the
@@ -153,9 +163,12 @@ func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus, declared ..
 			continue
 		}
 		f.Node, f.Text = self, fmt.Sprintf("keyspace %s, led by node %d: %s", names[0], self, texts[0])
-		if len(names) == 1 {
+		switch {
+		case len(names) == 1:
 			f.Next = strings.ReplaceAll(f.Next, "NAME", names[0])
-		} else {
+		case Kind(f.Code) == Written:
+			f.Text += "; `flotilla keyspace show NAME` names what is lacking in " + survey.Names("keyspace", names[1:])
+		default:
 			f.Text += "; likewise " + survey.Names("keyspace", names[1:])
 		}
 		list = append(list, f)

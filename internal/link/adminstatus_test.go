@@ -62,6 +62,14 @@ func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 	}
 }
 
+func TestTheRevisionsOfOneKeyspaceAreNotGivenForOthers(t *testing.T) {
+	written := measuredStatus(report(linkwire.Switched, 0, Written))
+	list := findingsOf(1, []protocol.KeyspaceStatus{{Name: "a", Link: written}, {Name: "b", Link: written}})
+	if len(list) != 1 || !strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
+		t.Errorf("findings: %v", list)
+	}
+}
+
 func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 	var led []protocol.KeyspaceStatus
 	for i := range 1000 {

@@ -120,6 +120,7 @@ func (o Options) settings() (s linkwire.Source, _ error) {
 	withState := s
 	withState.Options = leaderStateCodec.Marshal(&leaderState{
 		Restored: string(make([]byte, maxReasonBytes)), Discard: 1 << 32, Coverage: coverage{1 << 63, 1 << 63, 1 << 8, 1 << 8}, Tenant: 1 << 63,
+		Deleted: true,
 	})
 	return s, withState.Check()
 }

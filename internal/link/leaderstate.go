@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla"
+	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -21,6 +22,8 @@ type leaderState struct {
 	Coverage coverage `record:",optional"`
 	// Tenant is the tenant id of that keyspace, if it has told one. It is stored from upgrade level 5 on.
 	Tenant uint64 `record:",optional"`
+	// Deleted says that the source's cluster has deleted that keyspace. Only a declared standby stores it, which needs level 5.
+	Deleted bool `record:",optional"`
 }
 
 var leaderStateCodec = record.Codec{Limits: record.Limits{"note": maxReasonBytes}}
@@ -49,6 +52,23 @@ func (r *runner) configure(ctx context.Context, edit func(*linkwire.Source, *lea
 	}
 	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Configure, Source: l.Source})
 	return err
+}
+
+// SourceDeleted reports whether l follows a keyspace that Manager.SetSourceDeleted has recorded as deleted.
+func SourceDeleted(l linkwire.Link) bool { return l.Follows() && leaderStateOf(l).Deleted }
+
+type deletedRequest struct{ Deleted bool }
+
+var deletedService = newLeaderService[deletedRequest, peerrpc.None]("link.deleted")
+
+// SetSourceDeleted stores in the link of keyspace id whether its source was deleted. The cluster must be at level 5.
+func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, deleted bool) error {
+	_, err := deletedService.call(ctx, m, id, deletedRequest{deleted})
+	return err
+}
+
+func (r *runner) serveDeleted(ctx context.Context, q deletedRequest) (peerrpc.None, error) {
+	return peerrpc.None{}, r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Deleted = q.Deleted })
 }
 
 // recordRestored stores why the source counts as restored, or with "" that it no longer does. The first reason stays.

@@ -74,6 +74,7 @@ func (m *Manager) serve() {
 	finishService.serve(m, (*runner).serveFinish)
 	settleService.serve(m, (*runner).serveSettle)
 	addressService.serve(m, (*runner).serveAddress)
+	deletedService.serve(m, (*runner).serveDeleted)
 	surveyService.serve(m, (*runner).serveSurvey)
 	probeService.Serve(m.host, m.serveProbe)
 	identifyService.Serve(m.host, m.serveIdentify)

@@ -109,9 +109,9 @@ func (m *member) handshakeError(err error, s *secrets) error {
 	case wrongName:
 		return m.errorf(Credentials, "%w: use a name of its certificate in the URL, or in the file server-name", err)
 	case unverified:
-		return m.errorf(Credentials, "%w: the directory of --credentials needs the CA of its certificate as ca.crt", err)
+		return m.errorf(Credentials, "%w: the directory of credentials needs the CA of its certificate as ca.crt", err)
 	case alerted && s.certificate == nil:
-		return m.errorf(Credentials, "%w: for mTLS, the directory of --credentials needs client.crt and client.key", err)
+		return m.errorf(Credentials, "%w: for mTLS, the directory of credentials needs client.crt and client.key", err)
 	case alerted:
 		return m.errorf(Credentials, "%w: it does not accept the client certificate", err)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):

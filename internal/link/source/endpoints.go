@@ -24,7 +24,7 @@ var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
 func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
 	all := strings.Join(typed, ",")
 	if strings.ContainsAny(all, "@?") { // before splitting, because a password may contain separators
-		return nil, errors.New("a source's URL cannot have a user, a password or a query: put the files `user` and `password` into the directory of --credentials")
+		return nil, errors.New("a source's URL cannot have a user, a password or a query: put the files `user` and `password` into the directory of credentials")
 	}
 	lower, scheme := strings.ToLower(all), "http"
 	switch plain, secure := strings.Contains(lower, "http://"), strings.Contains(lower, "https://"); {

@@ -113,7 +113,7 @@ const tooLargePrefix = "grpc: received message larger than max"
 func classify(s *status.Status) (_ Kind, advice string) {
 	switch code, text := s.Code(), s.Message(); {
 	case slices.Contains(loginTexts, text):
-		return Credentials, "the directory of --credentials needs the files user and password, or a client certificate"
+		return Credentials, "the directory of credentials needs the files user and password, or a client certificate"
 	case slices.Contains(deniedTexts, text):
 		return Credentials, "the user, or the common name of the client certificate, needs the role root"
 	case text == rpctypes.ErrAuthFailed.Error(), strings.HasPrefix(text, "auth: authentication failed"):

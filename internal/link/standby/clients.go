@@ -38,15 +38,15 @@ func (c *comparison) clientCertificates() string {
 	if !slices.ContainsFunc(c.there.Issuers, func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }) {
 		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
 	}
-	return fmt.Sprintf("a certificate that cluster %s has issued for one keyspace opens its copy here, with the same role; "+
-		"those for the whole cluster, such as an administrator's, do not work here", c.there.Issuers[0].Cluster)
+	return "a certificate that the source has issued for one keyspace opens its copy here, with the same role; " +
+		"those for the whole cluster, such as an administrator's, do not work here"
 }
 
 func (c *comparison) serverCertificates() (list []string) {
 	here, there := c.here.Port, c.there.Port
 	if !c.verifiedAlike() {
-		list = append(list, "the source's clients cannot verify the server certificate here, which is of another CA: add that CA to the file "+
-			"that they verify with, or start the nodes here with an --etcd-cert from the CA that they know")
+		list = append(list, "a client that knows only the source's CA cannot verify the server certificate here, which is of another: unless "+
+			"you have done so, add that CA to the file that clients verify with, or start the nodes here with an --etcd-cert from the CA that they know")
 	}
 	names := &x509.Certificate{DNSNames: here.Names}
 	uncovered := slices.DeleteFunc(slices.Clone(there.Names), func(name string) bool {

@@ -34,7 +34,7 @@ func (keeper Commands) Show(ctx context.Context, q ops.StandbyRequest) (ops.Stan
 		return ops.StandbyPlan{}, err
 	}
 	if q.Cached {
-		return k.lastPlan(ctx), nil
+		return k.lastPlan(ctx)
 	}
 	return k.plan(ctx, k.host.View().Standby())
 }
@@ -48,21 +48,22 @@ func (k *Keeper) serveLastPlan(context.Context, flotilla.NodeID, peerrpc.None) (
 	return *cmp.Or(k.last.Load(), &ops.StandbyPlan{}), nil
 }
 
-// noLastPlan is all that a failover can be told of its source if group 0 has got another leader since the loss.
-const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named, and the copy of a " +
-	"deleted one switches too; compare `flotilla keyspace list` with your tenants"
+// noLastPlan is what a failover is told if group 0 has got another leader since the loss.
+const noLastPlan = "the leader of group 0 has no list of the source's keyspaces, so one that had no copy yet is not named; " +
+	"compare `flotilla keyspace list` with your tenants"
 
-// lastPlan returns only the declaration and noLastPlan if the leader has no plan for it, or does not answer.
-func (k *Keeper) lastPlan(ctx context.Context) ops.StandbyPlan {
-	ctx, cancel := context.WithTimeout(ctx, lastPlanTimeout)
+// lastPlan returns only the declaration, the stored orphans and noLastPlan if the leader has no plan for it, or does not answer.
+func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
+	asking, cancel := context.WithTimeout(ctx, lastPlanTimeout)
 	defer cancel()
 	d := k.host.View().Standby()
-	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(ctx); err == nil {
-		if p, _ := lastPlanService.Call(ctx, k.host, leader, peerrpc.None{}); withoutLife(p.Declared).Equal(withoutLife(d)) {
-			return p
+	if leader, err := k.host.Group(wire.MetadataGroup).WaitLeader(asking); err == nil {
+		if p, _ := lastPlanService.Call(asking, k.host, leader, peerrpc.None{}); withoutLife(p.Declared).Equal(withoutLife(d)) {
+			return p, nil
 		}
 	}
-	return ops.StandbyPlan{Declared: d, Problems: []string{noLastPlan}}
+	orphans, err := k.storedOrphans(ctx)
+	return ops.StandbyPlan{Declared: d, Orphans: orphans, Problems: []string{noLastPlan}}, err
 }
 
 // Plan implements ops.Standbys.
@@ -119,6 +120,17 @@ func optionsOf(d catalog.Standby, name string) link.Options {
 	return link.Options{Endpoints: source.OfKeyspace(d.Of, name), Credentials: d.Credentials}
 }
 
+// adviceOn names the likely mistakes in a new declaration whose source cannot be reached. The stored one has worked before.
+func adviceOn(err error, d, stored catalog.Standby) (advice string) {
+	if source.KindOf(err) != source.Unreachable || slices.Equal(d.Of, stored.Of) && d.Credentials == stored.Credentials {
+		return ""
+	}
+	if d.Credentials == "" {
+		advice = "; a source with TLS needs `credentials`, a directory that `flotilla cert client --role standby` has made with its CA"
+	}
+	return advice + "; `of` takes the TCP ports of the source's --etcd-listen, and not the UDP ports that flotilla's commands use"
+}
+
 // plan is a pass that changes nothing. It also looks at the keyspaces that have no copy yet.
 func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	p := ops.StandbyPlan{Declared: d}
@@ -131,7 +143,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 		_, err = r.readSource(ctx)
 	}
 	if err != nil {
-		p.Failure = err.Error()
+		p.Failure = err.Error() + adviceOn(err, d, k.host.View().Standby())
 		return p, nil
 	}
 	if _, err := r.readLocal(ctx); err != nil {

@@ -147,7 +147,7 @@ func (c *comparison) compareFollower(p pair) {
 		if p.there != nil && !p.there.link.Follows() {
 			c.problems.add(followsAnother, p.name)
 		}
-	case p.there == nil && c.deleted[p.name]:
+	case p.there == nil && (c.deleted[p.name] || link.SourceDeleted(l)): // a rebuilt source has forgotten its deletions
 		c.problems.add(deletedThere, p.name)
 	case p.there == nil:
 		c.problems.add(missingThere, p.name)

@@ -110,9 +110,10 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		l.last.Store(new(c.plan(nil)))
 	}
 	l.digest.Store(new(l.there.Digest))
+	unstored := l.storeOrphans(ctx, c)
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
-	if l.settled = (time.Time{}); err == nil && len(changed) == 0 && len(c.follow) == 0 {
+	if l.settled = (time.Time{}); err == nil && unstored == nil && len(changed) == 0 && len(c.follow) == 0 {
 		l.settled = time.Now()
 	}
 	return err == nil && len(changed) > 0 || l.queue.busy()

@@ -155,10 +155,12 @@ func TestTheRoleStandbyCannotWrite(t *testing.T) {
 		for file, want := range map[string]string{
 			b.declaration(""): "this cluster itself",
 			strings.Replace(a.declaration(""), "credentials: \"", "credentials: \"/missing", 1): "must exist at every node",
-			"standby: {of: ['127.0.0.1:1']}":                       "unreachable",
-			a.declaration("keyspaces: [Prod]"):                     "can match no keyspace",
-			a.declaration("") + "keyspaces: [{name: prod}]":        "an empty one would be in the way",
-			"standby: {of: ['https://127.0.0.1:1/keyspace/prod']}": "names one keyspace",
+			"standby: {of: ['127.0.0.1:1']}":                                             "unreachable",
+			"standby: {of: ['127.0.0.1:2']}":                                             "not the UDP ports",
+			fmt.Sprintf("standby: {of: [%s]}", strings.TrimPrefix(a.URL(1), "https://")): "needs `credentials`",
+			a.declaration("keyspaces: [Prod]"):                                           "can match no keyspace",
+			a.declaration("") + "keyspaces: [{name: prod}]":                              "an empty one would be in the way",
+			"standby: {of: ['https://127.0.0.1:1/keyspace/prod']}":                       "names one keyspace",
 		} {
 			if _, err := b.prepare("%s", file); !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want %s", file, err, want)
@@ -221,6 +223,48 @@ func TestTermsFollowTheSource(t *testing.T) {
 		if _, back := a.view().Keyspace("prod-new"); back || !slices.Equal(b.show(ops.StandbyRequest{}).Orphans, []string{"prod-new"}) {
 			t.Errorf("back at the source: %t; %+v", back, b.show(ops.StandbyRequest{}))
 		}
+	})
+}
+
+func TestADeletionAtTheSourceOutlastsARestart(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("back", "gone")
+		b.apply("%s", a.declaration(""))
+		b.awaitCopies("back", "default", "gone")
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "back"))
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "gone"))
+		b.awaitFinding("standby_orphan", "back", "gone")
+		if settle(); len(b.findings()) != 1 {
+			t.Errorf("one cause has the findings %q", b.findings())
+		}
+		a.fill("back")
+		b.awaitFinding("source_replaced", "keyspace back")
+
+		a.stop()
+		b.stop()
+		b.restart()
+		b.awaitFinding("source_unreachable")
+		if p := b.show(ops.StandbyRequest{Cached: true}); !slices.Equal(p.Orphans, []string{"gone"}) {
+			t.Errorf("a failover would get the plan %+v", p)
+		}
+	})
+}
+
+func TestACopyOfAFencedKeyspaceTakesWrites(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		b.apply("%s", a.declaration(""))
+		b.awaitCopies("default")
+		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "default")
+		made, err := a.admin.CopyKeyspace(a.ctx(), "default", "look", 0)
+		if a.ok(made, err); strings.Contains(fmt.Sprint(made.Notes), "fenced") {
+			t.Errorf("the notes are %q", made.Notes)
+		}
+		admin := a.certificate(pki.AllRights())
+		a.ok(nil, a.put(admin, "look", "new"))
+		if a.put(admin, "default", "stray") == nil {
+			t.Error("the original has lost its fence")
+		}
+		b.awaitCopies("look")
 	})
 }
 

@@ -27,7 +27,7 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
 			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"), followingFlag(),
 			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
-			cmdline.Toggle("dry-run", "run the checks, and change nothing at the source"),
+			cmdline.Toggle("dry-run", "only run the checks; they change no data, but etcd commits a few entries and logs a harmless error about a lease"),
 			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
 			cmdline.Toggle("ignore-writers", "switch although the source has writers, which keep their locks at an etcd; "+
 				"with --source-lost, promote although members that no node can ask may be taking writes"),

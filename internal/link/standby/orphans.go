@@ -1,0 +1,46 @@
+package standby
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/internal/link"
+	"flotilla/internal/replica/guard"
+)
+
+// A failover must leave out the copy of a tenant that was deleted at the source. By then the source is lost, and group 0 may have
+// another leader. So the deletion is stored in the copy's link.
+
+// storeOrphans records the deletions that c has found, and takes one back once the source has a keyspace of that name again.
+func (k *Keeper) storeOrphans(ctx context.Context, c *comparison) error {
+	ctx, cancel := context.WithTimeout(ctx, pollInterval) // a copy without a quorum must not delay the next pass for long
+	defer cancel()
+	var storing errgroup.Group
+	storing.SetLimit(maxCopies)
+	for name, here := range c.local {
+		stored := link.SourceDeleted(here.link)
+		if stored && c.remote[name] != nil && c.isCopy(name) || !stored && slices.Contains(c.problems.names[deletedThere], name) {
+			storing.Go(func() error {
+				return guard.Catch(func() error { return k.cfg.Links.SetSourceDeleted(ctx, here.Group, !stored) })
+			})
+		}
+	}
+	return storing.Wait()
+}
+
+// storedOrphans returns the copies whose links have a deletion recorded, sorted.
+func (k *Keeper) storedOrphans(ctx context.Context) (names []string, _ error) {
+	here, err := k.cfg.Keyspaces.Site(ctx, k.cfg.Port(), nil)
+	if err != nil {
+		return nil, err
+	}
+	for name, copied := range sidesOf(here) {
+		if link.SourceDeleted(copied.link) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}

@@ -12,7 +12,7 @@ var (
 	// mayCallRaw matches the files that implement calls, and those that use flotilla as other programs do.
 	mayCallRaw = regexp.MustCompile(`^(call\.go$|internal/cluster/peerrpc/|examples/|integration/)`)
 	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service, an ops.Command, net/http or log/slog.
-	notAHost = regexp.MustCompile(`[sS]ervice$|^op$|^ops\.|^mux$|^http$|\.Handler$`)
+	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^mux$|^http$|\.Handler$`)
 )
 
 // A raw Host.Handle, Host.Call or Group.Call encodes by hand, so nothing makes its two ends agree. The test goes by names, because

@@ -40,11 +40,13 @@ const (
 	writeKeys                          // write them
 	inspect                            // read what only administrators may
 	administer                         // change what only they may
+	fence                              // raise and lift alarms, and renew any lease
+	readSite                           // read the description of the whole cluster
 
 	nothing    permissions = 0
 	limited                = mayReach | mayLogIn | change
 	readOnly               = mayReach | mayLogIn | readKeys | inspect
-	everything             = mayReach | mayLogIn | change | readKeys | writeKeys | inspect | administer
+	everything             = mayReach | mayLogIn | change | readKeys | writeKeys | inspect | administer | fence
 )
 
 // methodRequests has a request for every method, and what it needs. Each targets what seedSecret has created. <x> stands for x in base64.
@@ -62,7 +64,7 @@ var methodRequests = map[string]struct {
 
 	"Lease/LeaseGrant":      {limited, `{"ID":7,"TTL":600}`},
 	"Lease/LeaseRevoke":     {writeKeys, `{"ID":7}`},
-	"Lease/LeaseKeepAlive":  {writeKeys, `{"ID":7}`},
+	"Lease/LeaseKeepAlive":  {fence, `{"ID":7}`},
 	"Lease/LeaseTimeToLive": {readKeys, `{"ID":7,"keys":true}`},
 	"Lease/LeaseLeases":     {readKeys, `{}`},
 
@@ -75,7 +77,7 @@ var methodRequests = map[string]struct {
 	"Election/Observe":  {readKeys, `{"name":"<seen>"}`},
 
 	"Maintenance/Status":     {mayLogIn, `{}`},
-	"Maintenance/Alarm":      {administer, `{"action":"DEACTIVATE","alarm":"NOSPACE"}`},
+	"Maintenance/Alarm":      {fence, `{"action":"DEACTIVATE","alarm":"NOSPACE"}`},
 	"Maintenance/Hash":       {inspect, `{}`},
 	"Maintenance/HashKV":     {inspect, `{}`},
 	"Maintenance/Defragment": {administer, `{}`},
@@ -87,6 +89,7 @@ var methodRequests = map[string]struct {
 	"Cluster/MemberRemove":   {inspect, `{}`},
 	"Cluster/MemberUpdate":   {inspect, `{}`},
 	"Cluster/MemberPromote":  {inspect, `{}`},
+	"Site/Describe":          {readSite, `{}`},
 	"Health/Check":           {nothing, `{}`},
 	"Health/List":            {nothing, `{}`},
 	"Health/Watch":           {nothing, `{}`},
@@ -112,7 +115,7 @@ var methodRequests = map[string]struct {
 
 var (
 	inBase64 = regexp.MustCompile(`<[^>]*>`)
-	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace`)
+	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace|a standby needs a certificate`)
 )
 
 // endpoint is a port of a node, with the TLS configuration of its client, or nil.
@@ -228,15 +231,16 @@ func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *et
 	loopback, unsafe := anotherPort(t, c, n, etcd.Config{Plain: true}), anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
 	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
 	all := []testCaller{
-		{"administrator", admin, "on", "", everything},
-		{"administrator as app", admin, "on", app, limited},
+		{"administrator", admin, "on", "", everything | readSite},
+		{"administrator as app", admin, "on", app, limited | readSite},
 		{"tenant", tenant, "on", "", everything},
 		{"tenant as app", tenant, "on", app, limited},
 		{"tenant with another's token", tenant, "other", other, nothing},
 		{"reader", reader, "on", "", readOnly},
 		{"reader as root", reader, "on", root, readOnly},
 		{"reader as app", reader, "on", app, mayReach | mayLogIn},
-		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly},
+		{"reader of all", ours(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "off", "", readOnly | readSite},
+		{"standby", ours(pki.StandbyRights()), "on", "", readOnly | fence | readSite},
 		{"metrics as root", ours(pki.Rights{Scope: pki.ScopeMetrics}), "on", root, nothing},
 		{"certificate of root", foreign("root"), "on", "", everything},
 		{"certificate of app", foreign("app"), "on", "", limited},

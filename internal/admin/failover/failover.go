@@ -129,7 +129,7 @@ func (o Options) decide(checked []*Tenant) (ready []*Tenant, _ error) {
 // step is one command for each of several keyspaces, of which up to limit run at once. Without a timeout, each may take any time.
 type step struct {
 	done    string
-	command ops.Command[ops.SwitchRequest, ops.Switchover]
+	op      ops.Command[ops.SwitchRequest, ops.Switchover]
 	limit   int
 	timeout time.Duration
 }
@@ -143,7 +143,7 @@ func (s *Site) call(ctx context.Context, p step, q ops.SwitchRequest, tenants []
 		}
 		own := q
 		own.Keyspace = t.Name
-		t.Switchover, err = p.command.Call(ctx, s.cluster, own)
+		t.Switchover, err = p.op.Call(ctx, s.cluster, own)
 		return err
 	})
 }

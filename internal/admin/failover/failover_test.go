@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -152,7 +152,7 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 		"that with --partial":               {"a served1 served2", Options{Request: lost, Partial: true}, "a", "served1 served2", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				cluster := newFakeCluster(strings.Fields(c.keyspaces)...)
 				site, err := cluster.failOver(t.Context(), c.options)
 				if !errors.Is(err, c.err) {
@@ -180,7 +180,7 @@ func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
 }
 
 func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		cluster, began := newFakeCluster(append(numbered(1000), "hung")...), time.Now()
 		if _, err := cluster.failOver(t.Context(), Options{Request: lost}); err != nil || len(cluster.switched) != 1000 {
 			t.Fatalf("%d have switched: %v", len(cluster.switched), err)
@@ -192,7 +192,7 @@ func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
 }
 
 func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		cluster := newFakeCluster(numbered(100)...)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -215,7 +215,7 @@ func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
 }
 
 func TestOnlyAQuietPeriodForbidsWritersAndOnlyTheDryRunCompares(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		for _, quiet := range []uint32{0, 1000} {
 			cluster := newFakeCluster("a")
 			_, err := cluster.failOver(t.Context(), Options{Request: ops.SwitchRequest{QuietMS: quiet}})
@@ -248,7 +248,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 		"the source has no list of names": {ops.StandbyPlan{Declared: declared, Failure: "down"}, false, "", "", ErrUnreadable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
 				cluster := newFakeCluster("a", "b", "etcd", "excepted", "twin")
 				cluster.plan = func(q ops.StandbyRequest) ops.StandbyPlan {
 					if q.Cached != c.lost {
@@ -271,7 +271,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 }
 
 func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		cluster, copied := newFakeCluster("a"), time.Now().Add(4*time.Second)
 		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan {
 			p := ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
@@ -293,7 +293,7 @@ func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
 }
 
 func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		cluster, plan := newFakeCluster("a"), ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
 		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan { return plan }
 		site, err := Find(t.Context(), cluster, Choice{})

@@ -264,6 +264,11 @@ func everyCaller(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *et
 				testCaller{name + " with the token of a keyspace without users", d, "off", tokens["anybody@off"], nothing})
 		}
 	}
+	for i := range all {
+		if all[i].endpoint == loopback { // that port trusts every local process with the cluster, and users guard only their keyspace
+			all[i].allowed |= readSite
+		}
+	}
 	return all
 }
 

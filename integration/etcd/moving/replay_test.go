@@ -250,12 +250,13 @@ func (r *replay) switchAndCheck(lastRound int) {
 	user := roundUser(lastRound)
 	_, err := r.source.client().UserChangePassword(r.boundedContext(), user, "last")
 	must(r.t, err)
+	leases := r.source.list(listLeases) // a fenced keyspace tells no client about its leases
 	result := r.switchOver()
 	if final := r.source.revision(); result.Final != final {
 		r.t.Errorf("the switch names the final revision %d, and the source has %d", result.Final, final)
 	}
 	r.requireSame("hashes", hashAt(result.Final))
-	r.requireSame("leases", listLeases)
+	must(r.t, firstDifference(r.target.list(listLeases), leases))
 	client := r.target.client()
 	for password, want := range map[string]error{"first": rpctypes.ErrAuthFailed, "last": nil} {
 		if _, err := client.Authenticate(r.boundedContext(), user, password); !errors.Is(err, want) {

@@ -144,11 +144,15 @@ func (s *samples) longestGaps() map[string]time.Duration {
 }
 
 func TestNoFalseAlarm(t *testing.T) {
-	for _, run := range []struct {
+	runs := []struct {
 		name      string
 		server    *rig.Program
 		workloads []Workload
-	}{{"flotilla", rig.Flotilla, nil}, {"etcd", rig.Etcd, nil}, {"round on etcd", rig.Etcd, []Workload{Rounds}}} {
+	}{{"etcd", rig.Etcd, nil}, {"round on etcd", rig.Etcd, []Workload{Rounds}}, {"flotilla", rig.Flotilla, nil}}
+	if testenv.Quick() { // the gate's chaos run judges flotilla with all workloads
+		runs = runs[:1]
+	}
+	for _, run := range runs {
 		t.Run(run.name, func(t *testing.T) {
 			c, cfg := cluster(t, run.server)
 			var seen samples

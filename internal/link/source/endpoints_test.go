@@ -22,7 +22,7 @@ func TestEndpointsAsPeopleTypeThem(t *testing.T) {
 	}
 	for typed, want := range map[string]string{
 		" , ":                               "no URL",
-		"https://root:" + secret + ",x@a":   "--credentials",
+		"https://root:" + secret + ",x@a":   "directory of credentials",
 		"http://a,https://b":                "mix",
 		"unix:///run/etcd.sock":             "over TCP",
 		"https://a/v3":                      "path",

@@ -178,11 +178,11 @@ func (s surveyResult) failureOf(v voterView) string {
 // memberWarnings names the members that no URL leads to, and the URLs that serve no voter although the source works.
 func (s surveyResult) memberWarnings(c coverage, unnamed []source.Member) (list []warning) {
 	if !c.complete() {
-		text := c.String()
+		clauses := []string{c.String()}
 		for _, m := range unnamed[:min(len(unnamed), enoughMembers)] {
-			text += fmt.Sprintf("; none has led to member %x, which advertises %q", m.ID, m.URL)
+			clauses = append(clauses, fmt.Sprintf("none has led to member %x, which advertises %q", m.ID, m.URL))
 		}
-		list = append(list, warning{Problem{MembersMissed, text}, "members", surveyInterval})
+		list = append(list, warning{Problem{MembersMissed, strings.Join(clauses, "; ")}, "members", surveyInterval})
 	}
 	for i, url := range s.endpoints {
 		if _, node := s.find(i, ""); node != 0 || s.best() < served {

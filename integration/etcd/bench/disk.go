@@ -141,22 +141,27 @@ func (c *cluster) awaitDiskIdle(ctx context.Context) (busy time.Duration, err er
 func (c *cluster) keptMiB() (float64, error) { return keptMiB(c.Members...) }
 
 // keptMiB returns the blocks that a node's files take, as the mean of the nodes.
-func keptMiB(nodes ...*rig.Member) (float64, error) {
-	var bytes int64
+func keptMiB(nodes ...*rig.Member) (mean float64, err error) {
 	for _, m := range nodes {
-		err := filepath.Walk(m.Data, func(_ string, info fs.FileInfo, err error) error {
-			if err == nil {
-				bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
-			} else if !errors.Is(err, fs.ErrNotExist) { // the node removes files meanwhile
-				return err
-			}
-			return nil
-		})
+		mib, err := folderMiB(m.Data)
 		if err != nil {
 			return 0, err
 		}
+		mean += mib / float64(len(nodes))
 	}
-	return float64(bytes) / (1 << 20) / float64(len(nodes)), nil
+	return mean, nil
+}
+
+func folderMiB(path string) (mib float64, err error) {
+	err = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			mib += float64(info.Sys().(*syscall.Stat_t).Blocks*512) / (1 << 20)
+		} else if !errors.Is(err, fs.ErrNotExist) { // the node removes files meanwhile
+			return err
+		}
+		return nil
+	})
+	return mib, err
 }
 
 // peakDuring runs work, and returns the highest value that gauge showed meanwhile and at the end.

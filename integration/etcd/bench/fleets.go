@@ -42,7 +42,7 @@ func fleets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := checkOpenFiles(cells); err != nil {
+	if err := checkOpenFiles(cells, *maxEtcds); err != nil {
 		return err
 	}
 	return withSite(func(s *site) error {
@@ -84,7 +84,7 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 }
 
 // checkOpenFiles refuses at once a cell that would otherwise fail much later, and only with a timeout.
-func checkOpenFiles(cells []subject) error {
+func checkOpenFiles(cells []subject, maxEtcds int) error {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return err
@@ -92,7 +92,7 @@ func checkOpenFiles(cells []subject) error {
 	const otherFiles, perEtcd = 200, 15
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
-		if cell.Tenants <= *maxEtcds {
+		if cell.Tenants <= maxEtcds {
 			files = 2*files + perEtcd*cell.Tenants
 		}
 		if uint64(files+otherFiles) > limit.Cur {

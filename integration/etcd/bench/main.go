@@ -3,7 +3,7 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, loss, large, growth, replace and chart.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing, loss, large, growth, replace and chart.
 // CPU and memory are those of all nodes together.
 package main
 
@@ -40,6 +40,7 @@ var scenarios = []scenario{
 	{"fleet", onFlotilla(fleet)},
 	{"leases", onFlotilla(leases)},
 	{"fleets", fleets},
+	{"sizing", sizing},
 	{"noisy", onFlotilla(noisy)},
 	{"guesses", onFlotilla(guesses)},
 	{"create", onFlotilla(create)},
@@ -55,7 +56,7 @@ var scenarios = []scenario{
 }
 
 // onlyByName are the scenarios that need root, much disk or the figures of other runs.
-var onlyByName = []string{"fleets", "loss", "large", "growth", "replace", "chart"}
+var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replace", "chart"}
 
 func main() {
 	log.SetFlags(0)
@@ -101,7 +102,7 @@ func parseArguments() (chosen []scenario) {
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *samples, *neighbours, *noisyClients, *noisyMiB,
 		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB,
-		*replaceMiB, *replaceRate) < 1 || min(*duration, *putTimeout, *quietFor, *window, *recovery) <= 0 {
+		*replaceMiB, *replaceRate, *sizingTenants) < 1 || min(*sizingFor, *sizingEvery, *duration, *putTimeout, *quietFor, *window, *recovery) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {

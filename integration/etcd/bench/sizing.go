@@ -1,0 +1,249 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/bench/bars"
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
+
+	"github.com/prometheus/procfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+var (
+	sizingTenants = flag.Int("busy", 30, "sizing: tenants, each with the load of a busy kube-apiserver")
+	sizingFor     = flag.Duration("for", time.Hour, "sizing: length of the run; SIGINT or SIGTERM ends it early, with its result")
+	sizingEvery   = flag.Duration("every", 3*time.Minute, "sizing: time between two lines of figures")
+)
+
+// These are the rules of docs/reference/sizing.md for what a busy kube-apiserver adds to a node.
+const (
+	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 13, 16, 12
+	ruleAllowedMiB                             = 46
+)
+
+// The figures of one node. The first three are counters, and the others are gauges.
+const (
+	nodeCores    = "cores"
+	nodeSyncs    = "syncs of the log a second"
+	nodeWritten  = "GiB written a day"
+	nodeMemory   = "memory, MiB"
+	nodeLog      = "log, MiB"
+	nodeFiles    = "keyspaces' files, MiB"
+	nodeDisk     = "disk, MiB"
+	nodeOpen     = "open files"
+	meanSuffix   = ", mean"
+	peakSuffix   = ", peak"
+	secondsInDay = 24 * 60 * 60
+)
+
+// nodeUse follows one node through the run.
+type nodeUse struct {
+	*rig.Member
+	first, last, sum, peak sample
+	began, at              time.Time
+	polls                  float64
+}
+
+// sizing runs busy tenants for a long time, and prints what each node takes beside what the rules give. The load compacts as
+// Kubernetes does. Requests that fail are counted, so that the run survives a busy machine.
+func sizing(ctx context.Context) error {
+	cell := subject{Scenario: "sizing", Load: "busy", Tenants: *sizingTenants, Active: *sizingTenants}
+	if err := checkOpenFiles([]subject{cell}, 0); err != nil {
+		return err
+	}
+	return withSite(func(s *site) (err error) {
+		run := &sizingRun{deployment: &deployment{system: rig.Flotilla, site: s, cell: cell}, causes: map[string]int64{}}
+		defer func() { err = errors.Join(err, run.close()) }()
+		if err := run.start(ctx); err != nil {
+			return err
+		}
+		for _, m := range run.members() {
+			run.nodes = append(run.nodes, &nodeUse{Member: m, sum: sample{}, peak: sample{}})
+		}
+		if err := run.poll(ctx); err != nil {
+			return err
+		}
+		err = run.playAll(ctx)
+		run.print()
+		if ctx.Err() != nil {
+			fmt.Println("The run was ended early, so keys and events were not checked.")
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		checked, err := run.load.Check(ctx)
+		if err == nil {
+			fmt.Printf("%d keys and %d events are right.\n", checked.Keys, checked.Events)
+		}
+		return err
+	})
+}
+
+// sizingRun is the state of the scenario sizing.
+type sizingRun struct {
+	*deployment
+	nodes            []*nodeUse
+	sizesMiB         []float64 // the largest size that each keyspace had at the end of an interval
+	answered, missed int64
+	causes           map[string]int64
+	played           time.Duration
+	allSyncs         float64 // a second, of all nodes and files; 0 if the kernel does not count them
+}
+
+func (run *sizingRun) playAll(ctx context.Context) error {
+	run.sizesMiB = make([]float64, run.cell.Tenants)
+	before, err := run.read()
+	for began := time.Now(); err == nil && run.played < *sizingFor; run.played = time.Since(began) {
+		var r workload.Result
+		interval := min(*sizingEvery, *sizingFor-run.played)
+		_, err = peakDuring(min(interval, 2*time.Second), func() (float64, error) { return 0, run.poll(ctx) }, func() (err error) {
+			r, err = run.play(ctx, interval)
+			return err
+		})
+		run.answered, run.missed = run.answered+r.All.Count, run.missed+r.Missed
+		for cause, n := range r.Causes {
+			run.causes[cause] += n
+		}
+		if after, readErr := run.read(); readErr == nil {
+			run.allSyncs = after.since(before, r)[syncsName]
+		}
+		run.readSizes(ctx)
+		err = errors.Join(err, run.report(time.Since(began), r))
+	}
+	return err
+}
+
+func (run *sizingRun) poll(ctx context.Context) (err error) {
+	for _, n := range run.nodes {
+		err = errors.Join(err, n.poll(ctx))
+	}
+	return err
+}
+
+func (n *nodeUse) poll(ctx context.Context) error {
+	proc, err := procfs.NewProc(n.Pid())
+	if err != nil {
+		return err
+	}
+	open, openErr := proc.FileDescriptorsLen()
+	u, usageErr := usageOf([]*rig.Member{n.Member})
+	disk, diskErr := folderMiB(n.Data)
+	log, logErr := folderMiB(filepath.Join(n.Data, "log"))
+	files, filesErr := folderMiB(filepath.Join(n.Data, "keyspaces"))
+	syncs, syncsErr := n.Metric(ctx, "flotilla_log_fdatasyncs_total")
+	if err := errors.Join(openErr, usageErr, diskErr, logErr, filesErr, syncsErr); err != nil {
+		return fmt.Errorf("node %d: %w", n.ID, err)
+	}
+	n.at, n.last = time.Now(), sample{
+		nodeCores: u.cpuSeconds, nodeSyncs: syncs, nodeWritten: u.writtenMiB / 1024 * secondsInDay,
+		nodeMemory: u.anonymousMiB, nodeLog: log, nodeFiles: files, nodeDisk: disk, nodeOpen: float64(open),
+	}
+	if n.polls++; n.first == nil {
+		n.began, n.first = n.at, n.last
+	}
+	for name, value := range n.last {
+		n.sum[name], n.peak[name] = n.sum[name]+value, max(n.peak[name], value)
+	}
+	return nil
+}
+
+// figures has the counters as rates since the first poll, and the gauges as their latest value, mean and peak.
+func (n *nodeUse) figures() sample {
+	s := maps.Clone(n.last)
+	for name, value := range n.last {
+		if name == nodeCores || name == nodeSyncs || name == nodeWritten {
+			s[name] = (value - n.first[name]) / max(n.at.Sub(n.began), 1).Seconds()
+		} else {
+			s[name+meanSuffix], s[name+peakSuffix] = n.sum[name]/n.polls, n.peak[name]
+		}
+	}
+	return s
+}
+
+// readSizes keeps the earlier size of a keyspace that does not answer.
+func (run *sizingRun) readSizes(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	_ = inParallel(len(run.sizesMiB), 32, func(i int) error {
+		st, _ := pb.NewMaintenanceClient(run.conns[i*len(run.conns)/len(run.sizesMiB)]).Status(ctx, &pb.StatusRequest{})
+		run.sizesMiB[i] = max(run.sizesMiB[i], float64(st.GetDbSizeInUse())/(1<<20))
+		return nil
+	})
+}
+
+// report prints a line for one interval, and records the figures so far.
+func (run *sizingRun) report(at time.Duration, r workload.Result) (err error) {
+	fmt.Printf("%v: %.0f requests/s, p99 %.0f ms, %d failed, %d never sent", at.Round(time.Second), r.Rate(), inMs(r.All.P99), r.Failed, r.Missed)
+	for _, name := range []string{nodeCores, nodeWritten, nodeMemory, nodeMemory + peakSuffix, nodeLog, nodeFiles, nodeOpen} {
+		fmt.Printf("; %s %s", name, run.ofNodes(name, "/"))
+	}
+	fmt.Println()
+	for _, n := range run.nodes {
+		of := run.cell
+		of.Setting = fmt.Sprint("node ", n.ID)
+		err = errors.Join(err, record(of, n.figures()))
+	}
+	return err
+}
+
+func (run *sizingRun) ofNodes(name, separator string) string {
+	var texts []string
+	for _, n := range run.nodes {
+		texts = append(texts, n.figures().text(name))
+	}
+	return strings.Join(texts, separator)
+}
+
+func (run *sizingRun) print() {
+	tenants := float64(run.cell.Tenants)
+	var total, largest, diskMiB float64
+	for _, size := range run.sizesMiB {
+		factor := 3.25
+		if size <= 16 { // its snapshots are copies
+			factor = 7
+		}
+		total, largest, diskMiB = total+size, max(largest, size), diskMiB+factor*size
+	}
+	fmt.Printf("\n%s for %v, with up to %.0f MiB in all. %d requests were answered, and %d never sent.\n",
+		run.cell.size(), run.played.Round(time.Second), total, run.answered, run.missed)
+	for cause, n := range run.causes {
+		fmt.Printf("%d failed: %s\n", n, cause)
+	}
+	fmt.Println("\n| | node 1 | node 2 | node 3 | the tenants add, by the rules | the rules allow |\n|---|--:|--:|--:|--:|--:|")
+	for _, line := range []struct {
+		name       string
+		add, allow float64
+	}{
+		{nodeCores, tenants * ruleCores, 2*tenants*ruleCores + 1},
+		{nodeMemory + meanSuffix, tenants * ruleMiB, 0},
+		{nodeMemory + peakSuffix, 0, tenants*(ruleAllowedMiB+32.0/1024) + 512},
+		{nodeSyncs, tenants * ruleSyncs, 0},
+		{nodeWritten, tenants * ruleGiBADay, 0},
+		{nodeLog + peakSuffix, 0, 0},
+		{nodeFiles + peakSuffix, 0, 0},
+		{nodeDisk + peakSuffix, diskMiB, diskMiB + largest + 4096},
+		{nodeOpen + peakSuffix, 0, 3 * float64(len(run.conns)) / 2}, // with one node down
+	} {
+		fmt.Printf("| %s | %s | %s | %s |\n", line.name, run.ofNodes(line.name, " | "), unlessZero(line.add), unlessZero(line.allow))
+	}
+	if run.allSyncs > 0 {
+		fmt.Printf("\nWith those of all other files, a node makes %.0f syncs a second.\n", run.allSyncs/float64(len(run.nodes)))
+	}
+}
+
+func unlessZero(n float64) string {
+	if n == 0 {
+		return ""
+	}
+	return bars.Number(n)
+}

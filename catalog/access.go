@@ -20,13 +20,15 @@ type Access struct {
 
 	// Group 0 has only the next two fields, and no other group has them.
 
-	// Revoked is sorted by kind and name.
+	// Revoked is sorted by kind and name. From upgrade level 5 on, the revocations of keyspaces go into RevokedNames instead.
 	Revoked []Revocation `max:"revocations" record:",optional"`
 	// Former are the names of deleted keyspaces whose certificates have not been revoked, the latest last.
 	Former []string `max:"former" binary:"name" record:",optional"`
 
 	// Issuers are the other clusters whose certificates for its name a keyspace accepts. Group 0 has none.
 	Issuers []Issuer `max:"authorities" record:",optional"`
+	// RevokedNames is set only in group 0.
+	RevokedNames RevokedNames `binary:"page" record:",optional"`
 }
 
 // Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that were built with different
@@ -42,7 +44,8 @@ func (a Access) IsZero() bool { return a.Equal(Access{}) }
 // Equal reports whether a and b let the same callers in.
 func (a Access) Equal(b Access) bool {
 	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities) && a.Suspended == b.Suspended &&
-		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former) && equalLists(a.Issuers, b.Issuers)
+		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former) && equalLists(a.Issuers, b.Issuers) &&
+		equalLists(a.RevokedNames, b.RevokedNames)
 }
 
 // IsOpen reports whether group id is a keyspace that is marked as open.
@@ -148,7 +151,7 @@ func validAccess(s *View) error {
 			if err := validClusterAccess(s, g.Access); err != nil {
 				return err
 			}
-		case len(g.Access.Revoked) > 0 || len(g.Access.Former) > 0:
+		case len(g.Access.Revoked) > 0 || len(g.Access.Former) > 0 || len(g.Access.RevokedNames) > 0:
 			return fmt.Errorf("group %d has revocations, which only group 0 has", g.ID)
 		case g.Name == "" || !s.Upgraded:
 			return fmt.Errorf("group %d lets callers in, but is no keyspace of an upgraded cluster", g.ID)

@@ -101,14 +101,17 @@ func withPath(err error, path string) error {
 // readFile returns the records of db and the state that they hold.
 func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	var r records
+	var pages RevokedNames
 	err = guard(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
-			onDisk, r, err = load(tx)
+			if onDisk, r, err = load(tx); err == nil {
+				pages, err = onDisk.loadPages(tx)
+			}
 			return err
 		})
 	})
 	if err == nil {
-		s, err = parseState(r)
+		s, err = parseFile(r, pages)
 	}
 	return onDisk, s, err
 }
@@ -197,7 +200,7 @@ func (c *Catalog) changeLocked(step func(View) (View, error)) error {
 	}
 	assertRises(was, &now)
 	now.Format = now.formatOr(currentFormat)
-	if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {
+	if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {
 		return err
 	}
 	c.view.Store(&now)

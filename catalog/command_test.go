@@ -275,7 +275,9 @@ func TestSharedValidated(t *testing.T) {
 	}
 }
 
-// This measures the claim in the comment of maxShared.
+// maxOldShared is what a joiner of version 0.4 or older accepts.
+const maxOldShared = 8 << 20
+
 func TestSharedStateFitsItsLimit(t *testing.T) {
 	s := populatedView()
 	s.Groups = nil
@@ -288,7 +290,7 @@ func TestSharedStateFitsItsLimit(t *testing.T) {
 	for id := wire.NodeID(1000); id < 1064; id++ {
 		s.Topology.Nodes = append(s.Topology.Nodes, Node{ID: id, Addr: strings.Repeat("a", 100), HTTP: strings.Repeat("a", 100), Version: strings.Repeat("v", maxVersion)})
 	}
-	if n := len(s.AppendShared(nil)); n > maxShared/5 {
+	if n := len(s.AppendShared(nil)); n > maxOldShared/5 {
 		t.Errorf("%d bytes", n)
 	}
 }

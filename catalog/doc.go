@@ -26,7 +26,7 @@
 //	bootstrap.go          the initial state, and the validation of every state
 //	quorum.go             whether a group keeps its quorum without a node
 //	version.go            the program version that a node registers; registration.go: what it sends to its peers
-//	limits.go, errors.go  bounds and errors
+//	limits.go, errors.go  bounds and errors; usage.go: how much of each bound is used
 //
 // The commands of group 0, each with the part of the state that it changes:
 //
@@ -39,13 +39,14 @@
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
+//	revokednames.go        the revocations of keyspaces, packed into pages
 //	settings.go, backup.go the operator's settings, zones and the backup's target; upgrade.go: the upgrade level
 //
 // Storage:
 //
 //	catalog.go                     Catalog: opening it, and its transactions
 //	file.go, lock*.go              creating, checking and locking the bbolt file; scrub.go: repairing it
-//	record.go, table.go            checksummed records, and the table of groups
+//	record.go, table.go            checksummed records, and the table of groups; pages.go: that of the revoked names
 //	state.go, format.go            the records of a state, and their versions
 //	shared.go, snapshotstate.go    the state as a joiner and a snapshot get it
 package catalog

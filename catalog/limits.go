@@ -30,11 +30,11 @@ const (
 	maxGroups = 1 << 14
 	// maxImports bounds concurrent imports. Each has a waiting caller.
 	maxImports = 256
-	// maxShared bounds what a joiner receives of group 0's state. 10,000 groups of seven on 64 nodes take a fifth of it
-	// (TestSharedStateFitsItsLimit); a transport's reply has to hold it and a little more.
-	maxShared = 8 << 20
+	// maxShared bounds what a joiner receives of group 0's state. It is that of a snapshot, so that no state keeps a node from being
+	// replaced. A transport's reply has to hold it and a little more.
+	maxShared = MaxState
 	// MaxState bounds group 0's state in a snapshot, which is read into memory to be validated. WriteState enforces it too, so
-	// that every snapshot can be restored.
+	// that every snapshot can be restored. With every table at its limit, the state takes under half of it.
 	MaxState = 64 << 20
 	// MaxAuthorities bounds the CAs that one keyspace trusts: two chains during a rotation, with a margin.
 	MaxAuthorities = 16
@@ -42,11 +42,18 @@ const (
 	MaxAuthorityBytes = 8 << 10
 	// MaxTrustBytes bounds the CAs of all keyspaces together, so that the state stays within maxShared.
 	MaxTrustBytes = 4 << 20
-	// MaxRevocations bounds the revocations, so that they fit one reply to a client, and the state stays within maxShared.
+	// MaxRevocations bounds Access.Revoked, so that it fits one reply to a client, and the state stays within maxShared.
 	MaxRevocations = 10_000
 	// MaxRevocationNote bounds Revocation.Note, and maxRevoked its Name: a SHA-256 in hexadecimal.
 	MaxRevocationNote = 48
 	maxRevoked        = 64
+	// maxRevokedNamesBytes is the size of Access.RevokedNames from which no tenant is deleted with a revocation. It holds 50,000
+	// of the longest names, and ten times as many numbered ones. revokedNamesReserve more are kept for emergencies and restores.
+	maxRevokedNamesBytes = 4 << 20
+	revokedNamesReserve  = 1 << 20
+	// namesPerPage bounds what a lookup reads and a change writes of Access.RevokedNames. maxPageBytes holds that many of the largest.
+	namesPerPage = 128
+	maxPageBytes = 32 << 10
 	// revocationMargin is the seconds for which a revocation outlives its certificate, because the nodes' clocks differ.
 	revocationMargin = 24 * 60 * 60
 	// maxFormerNames bounds the names of deleted keyspaces that are remembered. Each deletion writes all of them.
@@ -91,7 +98,7 @@ var codec = record.Codec{Limits: record.Limits{
 	"text": maxText, "version": maxVersion, "kind": maxKind, "name": maxName, "spent": maxUsedID, "nodes": maxNodes,
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxAssignments, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
-	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames,
+	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormerNames, "page": maxPageBytes,
 	"missing": maxMissing, "hint": maxHint, "urls": maxURLs, "patterns": maxPatterns,
 	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

@@ -30,6 +30,7 @@ const (
 	keyTokens      = "tokens"
 	keyImports     = "imports"
 	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
+	keyPages       = "revoked"   // only in a file, and once it has had Access.RevokedNames
 	keySeal        = "seal"
 	maxRecords     = 64 // a handful today; more is not ours
 	checksumLength = 4

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -56,17 +57,30 @@ func (r Revocation) compare(o Revocation) int {
 	return cmp.Or(strings.Compare(r.Kind, o.Kind), strings.Compare(r.Name, o.Name))
 }
 
-// Revocations returns all revocations, sorted by kind and name. The slice is part of the view and must not be changed.
-func (s *View) Revocations() []Revocation { return slices.Clip(s.accessOf(wire.MetadataGroup).Revoked) }
+// Revocations returns all revocations, sorted by kind and name. The slice must not be changed. It unpacks Access.RevokedNames, which
+// grows with past tenants, so FindRevocation is the better way to look one up.
+func (s *View) Revocations() []Revocation {
+	a := s.ClusterAccess()
+	all := slices.AppendSeq(slices.Clip(a.Revoked), a.RevokedNames.All())
+	if len(all) > len(a.Revoked) {
+		slices.SortFunc(all, Revocation.compare)
+	}
+	return all
+}
 
 // FindRevocation returns the revocation of this kind and name.
 func (s *View) FindRevocation(kind, name string) (Revocation, bool) {
-	all := s.Revocations()
-	if i, found := slices.BinarySearchFunc(all, Revocation{Kind: kind, Name: name}, Revocation.compare); found {
-		return all[i], true
+	a := s.ClusterAccess()
+	if i, found := slices.BinarySearchFunc(a.Revoked, Revocation{Kind: kind, Name: name}, Revocation.compare); found {
+		return a.Revoked[i], true
+	} else if kind != RevokedKeyspace {
+		return Revocation{}, false
 	}
-	return Revocation{}, false
+	return a.RevokedNames.find(name)
 }
+
+// ClusterAccess returns the Access of group 0, which has the revocations as they are stored.
+func (s *View) ClusterAccess() Access { return s.accessOf(wire.MetadataGroup) }
 
 // IsSuspended reports whether group id is a keyspace that is suspended.
 func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
@@ -88,8 +102,8 @@ func (s *View) accessOf(id wire.GroupID) Access {
 	return Access{}
 }
 
-// Revoke adds a revocation, and drops those that had expired a day before its At. With MaxRevocations of them, the outcome is
-// RefusedInvalid and Result.Value is that limit.
+// Revoke adds a revocation, and drops those that had expired a day before its At. If it does not fit, the outcome is RefusedInvalid.
+// Result.Value then is MaxRevocations, or the limit on the bytes of Access.RevokedNames.
 type Revoke struct{ Revocation Revocation }
 
 // Unrevoke removes a revocation.
@@ -118,16 +132,18 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	if r.Validate() != nil {
 		return Result{RefusedInvalid, 0}
 	}
-	a.Revoked = slices.DeleteFunc(slices.Clone(a.Revoked), func(old Revocation) bool { return old.Until+revocationMargin < r.At })
+	a.Revoked = without(a.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
+	a.RevokedNames = a.RevokedNames.withoutExpired(r.At)
 	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.compare); {
-	case found: // a repetition never revokes less
-		old := &a.Revoked[i]
-		if old.Until = max(old.Until, r.Until); r.Kind == RevokedKeyspace {
-			old.At = max(old.At, r.At)
+	case found:
+		a.Revoked[i] = a.Revoked[i].repeatedBy(r)
+	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
+		if old, found := a.RevokedNames.find(r.Name); found {
+			r = old.repeatedBy(r)
+		} else if a.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
+			return Result{RefusedInvalid, maxRevokedNamesBytes + revokedNamesReserve}
 		}
-		if old.Origin != 0 { // what an operator has revoked here stays this cluster's own
-			old.Origin = r.Origin
-		}
+		a.RevokedNames = a.RevokedNames.with(r)
 	case len(a.Revoked) >= MaxRevocations:
 		return Result{RefusedInvalid, MaxRevocations}
 	default:
@@ -139,9 +155,34 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	return s.putClusterAccess(a)
 }
 
+// repeatedBy returns r after a later revocation of the same certificates. That never revokes less.
+func (r Revocation) repeatedBy(later Revocation) Revocation {
+	if r.Until = max(r.Until, later.Until); r.Kind == RevokedKeyspace {
+		r.At = max(r.At, later.At)
+	}
+	if r.Origin != 0 { // what an operator has revoked here stays this cluster's own
+		r.Origin = later.Origin
+	}
+	return r
+}
+
+// expired reports whether a revocation with this Until can be dropped at a time.
+func expired(until, now uint64) bool { return until+revocationMargin < now }
+
+// packRevokedNames moves the revocations of keyspaces into Access.RevokedNames, when the cluster reaches upgrade level 5.
+func (s *pendingView) packRevokedNames() {
+	a := s.ClusterAccess()
+	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool { return r.Kind != RevokedKeyspace }))
+	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == RevokedKeyspace })
+	s.putClusterAccess(a)
+}
+
 func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
 	a := s.accessOf(wire.MetadataGroup)
 	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == c.Kind && r.Name == c.Name })
+	if c.Kind == RevokedKeyspace {
+		a.RevokedNames = a.RevokedNames.without(c.Name)
+	}
 	return s.putClusterAccess(a)
 }
 
@@ -188,6 +229,8 @@ func validClusterAccess(s *View, a Access) error {
 		return errors.New("group 0 has the access of a keyspace, or has revocations in a cluster that is not upgraded")
 	case !slices.IsSortedFunc(a.Revoked, Revocation.compare):
 		return errors.New("the revocations are out of order")
+	case len(a.RevokedNames) > 0 && s.Level() < level.Version05:
+		return errors.New("group 0 has revoked names in a cluster below level 5")
 	}
-	return nil
+	return a.RevokedNames.validate()
 }

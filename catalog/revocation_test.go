@@ -67,7 +67,7 @@ func TestRevocationsAndNamesAreBounded(t *testing.T) {
 		t.Error("the oldest name has not made space for the latest")
 	}
 	shared := v.AppendShared(nil)
-	if _, err := ReadShared(shared); err != nil || len(shared) > maxShared-maxShared/5-MaxTrustBytes {
+	if _, err := ReadShared(shared); err != nil || len(shared) > maxOldShared-maxOldShared/5-MaxTrustBytes {
 		t.Errorf("with all groups and CAs, a joiner cannot be told these %d bytes: %v", len(shared), err)
 	}
 }

@@ -26,6 +26,7 @@ func tableSeal(count int, sum uint64) []byte {
 type stored struct {
 	records records
 	sum     uint64 // of the checksums in tableBucket
+	pageSum uint64 // of those in pagesBucket
 }
 
 // update is what one transaction writes.
@@ -33,6 +34,7 @@ type update struct {
 	stored
 	groups     records // those that changed
 	replaceAll bool    // groups are all there are, and replace the table
+	pages      pageUpdate
 }
 
 // updateTo returns the update from was, which the file holds, to now.
@@ -45,11 +47,11 @@ func (s stored) updateTo(was, now *View) update {
 	for g := range now.ChangedSince(was) {
 		key := groupKey(g.ID)
 		if old, found := was.FindGroup(g.ID); found {
-			u.sum -= uint64(checksum(key, codec.Marshal(&old)))
+			u.sum -= uint64(checksum(key, marshalRow(old)))
 		} else {
 			count++
 		}
-		u.groups[key] = codec.Marshal(g)
+		u.groups[key] = marshalRow(*g)
 		u.sum += uint64(checksum(key, u.groups[key]))
 	}
 	if count != len(now.Groups) { // a restored state lacks a group
@@ -67,7 +69,7 @@ func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.groups {
 		n += int64(len(body))
 	}
-	return n + min(int64(len(u.groups)*pageSize), reserveBytes)
+	return n + int64(u.pages.added.Bytes()) + min(int64((len(u.groups)+len(u.pages.added))*pageSize), reserveBytes)
 }
 
 // store writes u within tx. old are the records that the file holds.
@@ -85,6 +87,9 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 		if err := b.Put([]byte(key), frame(key, u.groups[key])); err != nil {
 			return err
 		}
+	}
+	if err := u.pages.store(tx); err != nil {
+		return err
 	}
 	return u.records.store(tx, old)
 }

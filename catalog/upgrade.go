@@ -102,7 +102,10 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	if old := s.Doubtful(func(n Node) bool { return n.Level() >= c.To || slices.Contains(c.Founders, n.ID) }); len(old) > 0 {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
-	s.setLevel(c.To)
+	was := s.Level()
+	if s.setLevel(c.To); was < level.Version05 && c.To >= level.Version05 {
+		s.packRevokedNames()
+	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
 }

@@ -1,13 +1,16 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/base64"
 	"errors"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -52,8 +55,44 @@ func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ 
 	}
 	if err != nil {
 		return nil, noEffectError(protocol.OpRevocations.Action(), nil, err)
+	} else if len(list) < catalog.MaxRevocations {
+		return list, nil
 	}
+	names, err := c.revokedNames(ctx)
+	if err != nil && !errors.Is(err, ErrUsage) { // nodes that lack the command have sent all that they have
+		return nil, err
+	}
+	compare := func(a, b catalog.Revocation) int {
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+	}
+	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
+		_, found := slices.BinarySearchFunc(names, r, compare)
+		return found
+	})
+	list = append(list, names...)
+	slices.SortFunc(list, compare)
 	return list, nil
+}
+
+// revokedNames returns the unexpired revocations of keyspaces, sorted. There may be more of them than one reply holds.
+func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _ error) {
+	for after := ""; ; {
+		q := ops.RevokedNamesRequest{After: after}
+		part, err := ops.ListRevokedNames.Call(ctx, c, q)
+		if err != nil {
+			return nil, err
+		}
+		for r := range part.Pages.All() {
+			if r.Name > after && r.Until >= part.Now {
+				r.Origin = 0 // as in the other reply
+				list = append(list, r)
+			}
+			after = max(after, r.Name)
+		}
+		if !part.More || after == q.After {
+			return list, nil
+		}
+	}
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do

@@ -295,6 +295,9 @@ func TestRightsChangeInAFullKeyspaceAndCountInItsSize(t *testing.T) {
 	r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT}))
 	r.expect(nil, as(root, addUser("bob")))
 	grown := r.Summary().Size
+	if got := r.AuthBytes(); got <= grown-before || got > grown {
+		t.Errorf("users and roles take %d bytes of %d, and the last user %d", got, grown, grown-before)
+	}
 	r.expect(nil, as(root, auth(&pb.AuthUserDeleteRequest{Name: "bob"})))
 	if size, _ := mvcc.Growth(addUser("bob")); size != 0 || grown <= before || r.Summary().Size != before {
 		t.Errorf("size %d, then %d, then %d; growth %d", before, grown, r.Summary().Size, size)

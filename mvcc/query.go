@@ -11,6 +11,9 @@ import (
 // Summary returns the keyspace's figures from memory.
 func (m *Machine) Summary() mvccwire.Summary { return m.view.Load().summary() }
 
+// AuthBytes returns the size of all users and roles, which state.MaxAuth bounds.
+func (m *Machine) AuthBytes() int64 { return m.view.Load().authBytes }
+
 // Query implements flotilla.StateMachine.
 func (m *Machine) Query(request []byte) ([]byte, error) { return m.QueryConcurrent(request) }
 

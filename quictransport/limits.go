@@ -30,9 +30,9 @@ const (
 	maxJoiners = 16
 	// maxAnonymousJoiners bounds the joiners without a certificate, so they cannot crowd out the others.
 	maxAnonymousJoiners = 4
-	// maxJoinRequest and maxJoinReply bound what a joiner asks and gets: the catalog of 10,000 groups has some megabytes.
+	// maxJoinRequest and maxJoinReply bound what a joiner asks and gets: the reply has the catalog, of up to 64 MiB.
 	maxJoinRequest = 64 << 10
-	maxJoinReply   = 16 << 20
+	maxJoinReply   = 65 << 20
 	// streamWindow and connWindow are the flow control windows. They are fixed, and the connection's is the
 	// sum of its streams', so that full append lanes and snapshots can never take the credit of the control lane.
 	streamWindow = 2 << 20

@@ -63,6 +63,7 @@ var handlers = byRow(
 	command(ops.Diagnose, diagnoseKeyspace, nil),
 	command(ops.Compact, compactKeyspace, compactText),
 	command(ops.DebugBundle, debugBundle, bundleText),
+	command(ops.ListRevokedNames, listRevokedNames, nil),
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),

@@ -14,6 +14,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/admin/headroom"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
@@ -37,6 +38,7 @@ func (n node) report() *protocol.Status {
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
 	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), upgradeFindings(view.Level()))
+	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
 	for i := range s.Nodes {
 		to := &s.Nodes[i]

@@ -31,15 +31,15 @@ import (
 func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &certauth.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
-		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
+		_, err := host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
 	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
-		var checked []catalog.Revocation
+		var checked catalog.Access
 		for view := range host.Topology(s.ctx) {
-			if now := view.Revocations(); !slices.Equal(now, checked) {
+			if now := view.ClusterAccess(); !now.Equal(checked) {
 				checked = now
 				s.disconnectRevoked()
 			}
@@ -158,7 +158,19 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
-	return protocol.Reply{Kind: protocol.ReplyAccess, Value: certauth.EncodeRevocations(list...)}, nil
+	return protocol.Reply{Kind: protocol.ReplyAccess, Value: certauth.EncodeRevocations(certauth.Abridge(t.host().View(), list)...)}, nil
+}
+
+func listRevokedNames(ctx context.Context, t *task, q ops.RevokedNamesRequest) (ops.RevokedNames, error) {
+	if err := t.conn.server.contact.CatchUp(ctx); err != nil {
+		return ops.RevokedNames{}, err
+	}
+	rest := t.host().View().ClusterAccess().RevokedNames.From(q.After)
+	n := 0
+	for size := 0; n < len(rest) && size < ops.MaxReplyBytes/4; n++ {
+		size += len(rest[n])
+	}
+	return ops.RevokedNames{Pages: rest[:n], More: n < len(rest), Now: uint64(time.Now().Unix())}, nil
 }
 
 // confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to nodes that are out of reach.

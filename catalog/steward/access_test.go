@@ -2,12 +2,18 @@ package steward
 
 import (
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
 )
 
 // someKeyspaces stands for a program that has keyspaces. Changes of access call none of its methods.
@@ -61,5 +67,37 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 		if err != nil {
 			t.Errorf("with space: %v", err)
 		}
+	}
+}
+
+// A cluster that has not finalized its upgrade has only the list of revocations. A later one has the revoked names too.
+func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
+	crowded := make([]catalog.Revocation, catalog.MaxRevocations-reservedRevocations)
+	for i := range crowded {
+		crowded[i] = catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: strconv.Itoa(100_000 + i), Until: wire.MaxNumber}
+	}
+	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Version05}
+	packed, _, err := packed.After(1, []catalog.Command{{Index: 1, Data: catalog.Revoke{Revocation: crowded[0]}.Append(nil)}})
+	must(t, err)
+	page := packed.ClusterAccess().RevokedNames
+	for at, access := range map[level.Level]catalog.Access{
+		level.Numbered:  {Revoked: crowded},
+		level.Version05: {RevokedNames: slices.Repeat(page, packed.Usage(time.Now()).RevokedNames.Limit/page.Bytes()+1)},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			s, m := newTestSteward(t)
+			s.cfg.Keyspaces = someKeyspaces{}
+			m.view.Upgraded, m.view.Finalized, m.view.Names = true, at, []catalog.Keyspace{{Name: "a", Group: 1}}
+			m.view.Groups[0].Access, m.view.Groups[1].Name = access, "a"
+			ctx, a := t.Context(), s.Admin()
+			if err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force); !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
+				t.Errorf("level %d: the deletion has made %d proposals: %v", at, m.count(), err)
+			}
+			if err := a.ForgetKeyspaceName(ctx, "100000"); (err != nil) != (at == level.Numbered) {
+				t.Errorf("level %d: forgetting a name: %v", at, err)
+			}
+			must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
+			must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}))
+		})
 	}
 }

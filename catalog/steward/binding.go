@@ -11,8 +11,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: "+
-	"`flotilla cert unrevoke` those whose certificates have ended; `flotilla keyspace suspend` needs no room", catalog.MaxRevocations)
+// makeRoom says how to shorten the list of revocations.
+const makeRoom = "`flotilla cert unrevoke` those whose certificates have ended, or finalize an upgrade that is pending"
+
+var errBindingsFull = conflictError("the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` needs no room",
+	catalog.MaxRevocations, makeRoom)
 
 // MoveClients is TrustAuthorities, and also binds the CAs to this keyspace: their clients that name no keyspace land in this one
 // from then on, wherever they landed before. The call is safe to repeat.
@@ -46,10 +49,14 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if _, exists := a.s.cfg.Meta.View().NameHolder(name); exists {
 		return conflictError("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
 	}
+	if err := checkSpareRevocations(a.s.cfg.Meta.View()); err != nil {
+		return err
+	}
 	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
 
-// bind proposes, in order, the changes that plan returns for the current catalog.
+// bind proposes, in order, the changes that plan returns for the current catalog. Revocations that follow each other go in batches,
+// because a new standby copies those of all past tenants.
 func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
@@ -57,17 +64,27 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return err
 	}
-	for _, change := range plan(a.s.cfg.Meta.View()) {
-		switch r, err := a.s.propose(ctx, change); {
-		case err != nil:
-			return err
-		case r.Outcome.Refused() && r.Value == catalog.MaxRevocations:
-			return errBindingsFull
-		case r.Outcome.Refused():
-			return conflictError("%v", r.Outcome)
+	for changes := plan(a.s.cfg.Meta.View()); len(changes) > 0; {
+		n := 1
+		for n < len(changes) && isRevocation(changes[0]) && isRevocation(changes[n]) {
+			n++
 		}
+		results, err := a.s.proposeAll(ctx, changes[:n])
+		if err != nil {
+			return err
+		}
+		if i := slices.IndexFunc(results, func(r catalog.Result) bool { return r.Outcome.Refused() }); i >= 0 {
+			return revocationRefusal(results[i])
+		}
+		changes = changes[n:]
 	}
 	return nil
+}
+
+// isRevocation reports whether c revokes certificates, and so is no step of a binding.
+func isRevocation(c catalog.Change) bool {
+	revoke, ok := c.(catalog.Revoke)
+	return ok && !certauth.IsRecord(revoke.Revocation)
 }
 
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.

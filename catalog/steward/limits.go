@@ -55,6 +55,8 @@ const (
 	// yieldFor is how long bulk plans yield to an operator's command. It covers the time until that command's next attempt.
 	yieldFor = time.Second
 
+	// reservedRevocations are the last places in the list of revocations, which routine work leaves to a certificate that has leaked.
+	reservedRevocations = 100
 	// tokenTTL is how long a join token is valid, long enough to carry it from one terminal to another.
 	tokenTTL = 10 * time.Minute
 	// tokenWait is how long a member waits for an unknown token to appear in its catalog, which may lag by up to an election.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
@@ -48,13 +49,45 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	switch result, err := a.s.propose(ctx, catalog.Revoke{Revocation: r}); {
 	case err != nil:
 		return err
-	case result.Outcome.Refused() && result.Value == catalog.MaxRevocations:
-		return conflictError("the cluster keeps %d revocations at most: `flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
 	case result.Outcome.Refused():
-		return conflictError("%v", result.Outcome)
+		return revocationRefusal(result)
 	}
 	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
 		_ = syncutil.Sleep(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
+	}
+	return nil
+}
+
+// revocationRefusal returns the error for a refused catalog.Revoke.
+func revocationRefusal(r catalog.Result) error {
+	switch r.Value {
+	case 0:
+		return conflictError("%v", r.Outcome)
+	case catalog.MaxRevocations:
+		return errBindingsFull
+	}
+	return conflictError("the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
+		"or `flotilla cert unrevoke` names whose certificates have ended", r.Value>>20)
+}
+
+// checkSpareRevocations keeps routine work from taking the last places in the list of revocations.
+func checkSpareRevocations(v *catalog.View) error {
+	if f := v.Usage(time.Now()).Revocations; f.Limit-f.Used <= reservedRevocations {
+		return conflictError("the last %d of %d revocations are kept for `flotilla cert revoke`: %s", reservedRevocations, f.Limit, makeRoom)
+	}
+	return nil
+}
+
+// checkRoomForPastTenant refuses to delete a keyspace with a revocation that would take what is kept for emergencies.
+func checkRoomForPastTenant(v *catalog.View, name string) error {
+	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
+		return nil
+	} else if v.Level() < level.Version05 {
+		return checkSpareRevocations(v)
+	}
+	if f := v.Usage(time.Now()).RevokedNames; f.Used >= f.Limit {
+		return conflictError("the revocations of keyspaces take %d MiB, and the rest is kept for `flotilla cert revoke`: "+
+			"`flotilla cert unrevoke` names whose certificates have ended", f.Limit>>20)
 	}
 	return nil
 }
@@ -128,7 +161,8 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 }
 
 // DeleteKeyspaceAndRevoke is DeleteKeyspace, or ForceDeleteKeyspace, and then revokes all certificates that the name has got so far.
-// If only the deletion succeeds, the error is CodeUnknownOutcome, and says so.
+// If only the deletion succeeds, the error is CodeUnknownOutcome, and says so. Near the limit on revocations it deletes nothing,
+// and the error is CodeConflict.
 func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
 	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
 		return err
@@ -137,6 +171,9 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		if _, err := a.s.decideLevel3(v); err != nil { // so that nothing is deleted where nothing can be revoked
 			return err
 		}
+	}
+	if err := checkRoomForPastTenant(a.s.cfg.Meta.View(), name); err != nil {
+		return err
 	}
 	if err := a.deleteKeyspace(ctx, name, how); err != nil {
 		return err

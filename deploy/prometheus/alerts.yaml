@@ -226,6 +226,13 @@ groups:
         annotations:
           summary: An aborted switch may have left its source read-only, and the node cannot lift the alarm there.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#source_still_fenced
+      - alert: FlotillaLimitNear
+        expr: max without (instance) (flotilla_limit_used_ratio) >= 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 80% or more of a fixed limit is used; flotilla status names it and the next step.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#limit_near
       - alert: FlotillaUpgradePending
         expr: max without (instance) (flotilla_upgrade_top_level - flotilla_upgrade_level) > 0
         for: 14d

@@ -215,6 +215,14 @@ tests:
               summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
               description: "The largest holders: a (1MiB)"
               runbook_url: http://localhost:7480/docs/troubleshooting.md#memory_full
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_limit_used_ratio{cluster="bad",instance="1",limit="groups"}', values: 0.8+0x30}
+      - {series: 'flotilla_limit_used_ratio{cluster="good",instance="2",limit="groups"}', values: 0.79+0x30}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="FlotillaLimitNear",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{cluster="bad"}', value: 1}]
   - interval: 4m
     input_series:
       - {series: 'flotilla_upgrade_top_level{cluster="bad",instance="1"}', values: 4+0x5100}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -142,7 +143,29 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 			}
 		}
 	}
+	fitAccessToLevel(p.catalog.View, newest.View)
 	return nil
+}
+
+// fitAccessToLevel makes v valid again after it has got the access rules of newest, which may be from after an upgrade. The level stays,
+// so that the version of that moment can run the restored cluster. It rises only if that version could not hold all revocations.
+func fitAccessToLevel(v, newest *catalog.View) {
+	if v.Level() >= level.Version05 {
+		return
+	}
+	all := slices.Clone(v.Revocations())
+	if len(all) > catalog.MaxRevocations {
+		v.Finalized = newest.Finalized
+		return
+	}
+	for i := range all {
+		all[i].Origin = 0
+	}
+	for i := range v.Groups {
+		v.Groups[i].Access.Issuers = nil
+	}
+	meta := &v.Groups[wire.MetadataGroup].Access
+	meta.Revoked, meta.RevokedNames = all, nil
 }
 
 // byName returns the histories that can have the state of each keyspace of the catalog, and warns of those that the catalog does not know.

@@ -49,6 +49,10 @@ var crossingReads = []crossingRead{
 		list, err := c.Revocations(w.ctx())
 		return fmt.Sprint(filtered(list, revokes)), fmt.Sprint(filtered(w.view().Revocations(), revokes)), err
 	}},
+	{ops.ListRevokedNames.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		names, err := ops.ListRevokedNames.Call(w.ctx(), c, ops.RevokedNamesRequest{})
+		return names.Pages, w.view().ClusterAccess().RevokedNames, err
+	}},
 	{ops.ListKeyspaces, func(w *crossing, c *client.Client, k *tenant) (group, _ any, _ error) {
 		list, err := c.Keyspaces(w.ctx())
 		for _, listed := range list {

@@ -117,7 +117,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
 	s.contact = &certauth.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endDenied, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
-		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
+		_, err := s.host.Admin().Settings(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
 	s.recordClients()

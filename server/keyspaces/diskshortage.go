@@ -9,6 +9,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
+	"flotilla/internal/admin/headroom"
 	"flotilla/internal/cluster/voters"
 	"flotilla/server/survey"
 )
@@ -25,7 +26,8 @@ const (
 
 // Findings returns what is wrong with the keyspaces at this node. It does not block.
 func (n *Node) Findings() []protocol.Finding {
-	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings(), n.compactor.findings())
+	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings(), n.compactor.findings(),
+		headroom.Findings(n.userLimit()))
 }
 
 // refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the disks, and the reports of their voters

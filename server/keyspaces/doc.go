@@ -50,6 +50,7 @@
 //	recent.go         one keyspace's events and recent load, from all nodes
 //	diagnosis.go      why a keyspace is full or slow: choosing a replica, and asking it
 //	prefixcounts.go   counting the largest prefixes, and when a count is reused
+//	userlimit.go      how near the keyspaces are to the limit on users and roles
 //	quotalog.go       the log lines that say that a keyspace fills
 //
 // Writes, and space on the disks:

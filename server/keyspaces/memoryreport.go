@@ -96,7 +96,7 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	return list
 }
 
-// Collector returns the metrics of the node's memory budget and of its leases' memory.
+// Collector returns the metrics of the node's memory budget, of its leases' memory and of the limit on users.
 func (n *Node) Collector() prometheus.Collector { return memoryCollector{n} }
 
 type memoryCollector struct{ node *Node }
@@ -129,6 +129,7 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 		overflow += leases
 	}
 	all := c.node.tenants.budget
+	send(c.node.userLimit().Metric())
 	gauge("memory_budget_bytes", "The memory that connections, watches and requests may hold.", all.Limit())
 	gauge("memory_budget_used_bytes", "The part of the memory budget that is in use.", all.Used())
 	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/headroom"
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
@@ -41,12 +43,13 @@ type scrape struct {
 	disk      flotilla.DiskUsage
 	transfers []flotilla.Transfer
 	behind    int
+	limits    []headroom.Limit
 }
 
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
 // scrape leaves out.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	example := scrape{expiry: pki.Expiry{Authority: true}} // has every metric
+	example := scrape{expiry: pki.Expiry{Authority: true}, limits: headroom.OfCluster(&catalog.View{}, time.Time{})} // has every metric
 	example.Engine.Errors = map[wire.Code]uint64{}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
@@ -58,7 +61,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r := scrape{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
 		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
-		health: c.host.Health(), level: view.Level(), behind: countBehind(c.host.NodeID(), awake),
+		health: c.host.Health(), level: view.Level(), behind: countBehind(c.host.NodeID(), awake), limits: headroom.OfCluster(view, time.Now()),
 	}
 	r.collect(ch)
 }
@@ -119,6 +122,9 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 		count("scrub_damaged_total", "Replicas and files found damaged by the scrub: log, snapshots, keyspaces, catalog.", float64(n), "part", part)
 	}
 	gauge("scrub_last_pass_seconds", "Unix time at which the scrub last completed a pass, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
+	for _, l := range r.limits {
+		ch <- l.Metric()
+	}
 	r.checks(gauge, count)
 	transfers(r.transfers, gauge)
 	engine(&r.Engine, ch, gauge, count)

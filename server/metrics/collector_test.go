@@ -60,7 +60,7 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 		}
 	}
 	for name, minimum := range map[string]float64{
-		"flotilla_upgrade_level": 5, "flotilla_upgrade_top_level": 5,
+		"flotilla_upgrade_level": 5, "flotilla_upgrade_top_level": 5, "flotilla_limit_used_ratio,limit=nodes": 1.0 / 128,
 		"flotilla_up": 1, "flotilla_epoch": 1, "flotilla_fence_refused_frames_total": 0, "flotilla_turns_total": 10,
 		"flotilla_turn_seconds": 10, "flotilla_log_fdatasyncs_total": 20, "flotilla_proposals_total,outcome=applied": 10,
 		"flotilla_proposals_total,outcome=not_applied": 1, "flotilla_proposals_total,outcome=unknown": 0,

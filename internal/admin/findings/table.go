@@ -47,6 +47,7 @@ var (
 var (
 	KeyspaceFilling     = warning("keyspace_filling", "A keyspace uses 80% of its quota or more.", "FlotillaKeyspaceFilling")
 	KeyspaceFull        = warning("keyspace_full", "A keyspace has reached its quota, and raised the alarm `NOSPACE`.", "FlotillaKeyspaceFull")
+	LimitNear           = warning("limit_near", "80% or more of a fixed limit is used, such as that on revocations or keyspaces.", "FlotillaLimitNear")
 	CompactionDiffers   = warning("compaction_differs", "The nodes have different auto-compaction flags, and some keyspace follows those flags.")
 	QuotasExceedDisk    = warning("quotas_exceed_disk", "The quotas of a node's keyspaces add up to more than its data and free disk space together.")
 	KeyspaceSuspended   = warning("keyspace_suspended", "A keyspace is suspended, and refuses all clients.")

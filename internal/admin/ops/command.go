@@ -21,7 +21,7 @@ const (
 // limits are the names that the tags of a command's records may use. The values are those of the client protocol.
 var limits = record.Limits{
 	"text": 512, "nodes": 128, "groups": 20_002, "replicas": 64, "properties": 64, "name": 63, "hint": 512,
-	"urls": 16, "patterns": 64, "authority": 8 << 10, "kind": 64, "revoked": 64, "note": 48,
+	"urls": 16, "patterns": 64, "authority": 8 << 10, "kind": 64, "revoked": 64, "note": 48, "page": 32 << 10,
 }
 
 var (

@@ -14,6 +14,7 @@
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 //	recovery.go those that bring groups back after the loss of their quorum; recoverybackup.go: what the backup has of them
 //	missing.go  those with which a restore records what it has not brought back
+//	revokednames.go  those that list the revocations of past tenants
 //	link.go     those with which a keyspace follows a source and takes over from it
 //	standby.go  those that make a cluster the standby of another, and what it reads of that one
 package ops

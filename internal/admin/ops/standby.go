@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
@@ -88,6 +89,13 @@ type Site struct {
 	Nodes uint64
 	Zones []string
 	Port  Port
+	// RevokedNames are the further revocations, as the catalog packs them.
+	RevokedNames catalog.RevokedNames `binary:"page" record:",optional"`
+}
+
+// AllRevocations returns Revocations and RevokedNames.
+func (s *Site) AllRevocations() []catalog.Revocation {
+	return slices.AppendSeq(slices.Clip(s.Revocations), s.RevokedNames.All())
 }
 
 // Tenant is what the replicas of a keyspace know from memory, so it may be a moment old.

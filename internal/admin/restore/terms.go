@@ -78,10 +78,13 @@ func (a *applier) revoke(ctx context.Context) error {
 	if err := a.call(ctx, list); err != nil {
 		return err
 	}
+	madeAt := map[[2]string]uint64{} // both lists have an entry for each past tenant
+	for _, p := range present {
+		madeAt[[2]string{p.Kind, p.Name}] = p.At
+	}
 	for _, r := range a.terms.Revoked {
-		known := slices.ContainsFunc(present, func(p catalog.Revocation) bool {
-			return p.String() == r.String() && (r.Kind != catalog.RevokedKeyspace || p.At >= r.At)
-		})
+		at, found := madeAt[[2]string{r.Kind, r.Name}]
+		known := found && (r.Kind != catalog.RevokedKeyspace || at >= r.At)
 		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
 			continue
 		}

@@ -68,7 +68,7 @@ var table = [Top + 1]additions{
 	Version05: {
 		release: "0.5", summary: "keyspaces that are recovered in place, a cluster that is the standby of another",
 		commands:    []string{"ShutOut", "SetMissing", "SetTenant", "SetStandby", "SetIssuers"},
-		fields:      []string{"Group.Missing", "Group.Tenant", "Group.Standby", "Access.Issuers", "Revocation.Origin"},
+		fields:      []string{"Group.Missing", "Group.Tenant", "Group.Standby", "Access.Issuers", "Revocation.Origin", "Access.RevokedNames"},
 		keyspaceOps: map[byte]string{29: "Recover"},
 		formats:     map[string]uint64{"catalog": 7},
 	},

@@ -125,7 +125,7 @@ var Cluster = Table{
 	},
 	{Name: "history of the backup", Fields: []string{"Group.Backup.Series", "Group.Backup.Life"}, Rules: Rules{Own, Own, Live, Live, Live, Dropped}, Bookkeeping: true},
 	{
-		Name: Revocations, Fields: []string{"Group.Access.Revoked"}, Rules: Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
+		Name: Revocations, Fields: []string{"Group.Access.Revoked", "Group.Access.RevokedNames"}, Rules: Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
 		Remark: "A free name brings back those that could concern it, before its data. If that fails, nothing is restored",
 	},
 	{Name: "names of deleted keyspaces", Fields: []string{"Group.Access.Former"}, Rules: withTheCluster, Bookkeeping: true},

@@ -43,7 +43,7 @@ func deletedNames(s *ops.Site) map[string]bool {
 	for _, name := range s.Former {
 		deleted[name] = true
 	}
-	for _, r := range s.Revocations {
+	for _, r := range s.AllRevocations() {
 		if r.Kind == catalog.RevokedKeyspace && r.Origin == 0 {
 			deleted[r.Name] = true
 		}

@@ -29,7 +29,7 @@ func (a authorities) of(k *side) (cas []*x509.Certificate) {
 // mirror returns the revocations of the source, and what makes the clients of some pairs' CAs land here where they land there. It adds
 // a problem where this cluster's own keyspaces prevent that.
 func (c *comparison) mirror(pairs []pair) certauth.Mirror {
-	m := certauth.Mirror{Source: c.there.Life, Self: c.here.Life, Revocations: c.there.Revocations}
+	m := certauth.Mirror{Source: c.there.Life, Self: c.here.Life, Revocations: c.there.AllRevocations()}
 	m.Copies = func(name string) bool { return c.isCopy(name) || c.local[name] == nil && c.declared.Covers(name) }
 
 	parsed, trusted, relevant := authorities{}, map[certauth.ID]bool{}, map[certauth.ID]bool{}

@@ -47,19 +47,21 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 			log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
 		case was.Access.Suspended && !g.Access.Suspended:
 			log.Info("a keyspace was resumed", "keyspace", g.Name, "group", g.ID)
-		case !slices.Equal(was.Access.Revoked, g.Access.Revoked):
+		case !slices.Equal(was.Access.Revoked, g.Access.Revoked), !slices.Equal(was.Access.RevokedNames, g.Access.RevokedNames):
 			logRevocations(log, before, now)
 		}
 	}
 }
 
 func logRevocations(log *slog.Logger, before, now *catalog.View) {
-	for _, r := range now.Revocations() {
+	old, current := before.ClusterAccess(), now.ClusterAccess()
+	dropped, added := current.RevokedNames.Diff(old.RevokedNames)
+	for _, r := range slices.AppendSeq(slices.Clip(current.Revoked), added.All()) {
 		if was, _ := before.FindRevocation(r.Kind, r.Name); was.At != r.At {
 			log.Info("a revocation was added", "revoked", r.String(), "note", r.Note)
 		}
 	}
-	for _, r := range before.Revocations() {
+	for _, r := range slices.AppendSeq(slices.Clip(old.Revoked), dropped.All()) {
 		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !certauth.IsRecord(r) {
 			log.Info("a revocation was taken back, or its certificate has ended", "revoked", r.String(), "note", r.Note)
 		}

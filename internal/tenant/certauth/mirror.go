@@ -63,10 +63,11 @@ type Mirror struct {
 	Reserved []string
 }
 
-// Changes returns what makes v agree with m. What takes access away comes first.
+// Changes returns what makes v agree with m. What takes access away comes first, and of that the newest. So a certificate that has
+// just leaked does not wait for those of all past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	concerns := func(r catalog.Revocation) bool { return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name) }
-	listed, now := map[string]bool{}, uint64(time.Now().Unix())
+	listed, lacking, now := map[string]bool{}, map[string]catalog.Revocation{}, uint64(time.Now().Unix())
 	for _, r := range m.Revocations {
 		listed[r.String()] = true
 		if r.Origin == m.Self || r.Until < now || r.Validate() != nil || IsRecord(r) || !concerns(r) {
@@ -79,12 +80,19 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 		old, found := v.FindRevocation(r.Kind, r.Name)
 		adopted := madeThere && old.Origin != 0 && old.Origin != m.Source
 		if !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At {
-			changes = append(changes, catalog.Revoke{Revocation: r})
+			lacking[r.String()] = r
 		}
+	}
+	newestFirst := func(a, b catalog.Revocation) int { return cmp.Or(cmp.Compare(b.At, a.At), cmp.Compare(a.Name, b.Name)) }
+	for _, r := range slices.SortedFunc(maps.Values(lacking), newestFirst) {
+		changes = append(changes, catalog.Revoke{Revocation: r})
 	}
 	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
 	for _, name := range m.Reserved {
-		if b, found := find(v, deletedKey(name)); room > 0 && !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
+		if _, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]; copied || room <= 0 {
+			continue // a revocation reserves its name too
+		}
+		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
 			room--
 			b.home, b.rank = shorten(name), inheritedRank+v.Topology.Version
 			changes = append(changes, store(v, deletedKey(name), b)...)

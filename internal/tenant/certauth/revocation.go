@@ -38,7 +38,7 @@ func identify(c *x509.Certificate) (kind, name string) {
 
 // CheckRevoked returns an error for the holder of c if view revokes it. c is nil for a client without a certificate.
 func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
-	if c == nil || len(view.Revocations()) == 0 {
+	if a := view.ClusterAccess(); c == nil || len(a.Revoked)+len(a.RevokedNames) == 0 {
 		return nil
 	}
 	return checkRevoked(view.FindRevocation, c)
@@ -83,6 +83,19 @@ func Expiry(chain []*x509.Certificate) (end time.Time) {
 // ExpiredError is the error for the holder of a certificate that ended at end.
 func ExpiredError(end time.Time) error {
 	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
+}
+
+// Abridge shortens list in place to what EncodeRevocations can hold. The first to go are names that no keyspace has in view.
+func Abridge(view *catalog.View, list []catalog.Revocation) []catalog.Revocation {
+	excess := len(list) - catalog.MaxRevocations
+	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
+		if _, exists := view.Keyspace(r.Name); excess <= 0 || r.Kind != catalog.RevokedKeyspace || exists {
+			return false
+		}
+		excess--
+		return true
+	})
+	return list[:min(len(list), catalog.MaxRevocations)]
 }
 
 // The limits are those of the client protocol. The catalog checks a revocation itself.

@@ -5,18 +5,56 @@ import (
 	"crypto/x509"
 	"errors"
 	"math/big"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
 func viewWith(list ...catalog.Revocation) *catalog.View {
 	return &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: list}}}}
+}
+
+// finalizedWith returns the view of a cluster at level 5 that has revoked list.
+func finalizedWith(t *testing.T, list ...catalog.Revocation) *catalog.View {
+	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Version05}
+	var commands []catalog.Command
+	for _, r := range list {
+		commands = append(commands, catalog.Command{Index: 1, Data: catalog.Revoke{Revocation: r}.Append(nil)})
+	}
+	v, _, err := v.After(1, commands)
+	testenv.Must(t, err)
+	return &v
+}
+
+func TestAbridgedListKeepsWhatIsInUse(t *testing.T) {
+	list := make([]catalog.Revocation, catalog.MaxRevocations+2)
+	for i := range list {
+		list[i] = catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past"}
+	}
+	list[0].Name, list[1].Kind, list[len(list)-1].Kind = "live", catalog.RevokedForeign, catalog.RevokedSerial
+	got := Abridge(&catalog.View{Names: []catalog.Keyspace{{Name: "live"}}}, list)
+	if len(got) != catalog.MaxRevocations || got[0].Name != "live" || got[1].Kind != catalog.RevokedForeign || got[len(got)-1].Kind != catalog.RevokedSerial {
+		t.Errorf("%d are left, from %v to %v", len(got), got[:2], got[len(got)-1])
+	}
+}
+
+func TestAStandbyCopiesTheNewestRevocationFirst(t *testing.T) {
+	past := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past", At: 1, Until: 1 << 40, Origin: 7}
+	leaked := catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f", At: 2, Until: 1 << 40, Origin: 7}
+	m := Mirror{Source: 7, Self: 9, Revocations: []catalog.Revocation{past, leaked}, Copies: func(string) bool { return true }, Reserved: []string{"past"}}
+	if got := m.Changes(finalizedWith(t)); !slices.Equal(got, []catalog.Change{catalog.Revoke{Revocation: leaked}, catalog.Revoke{Revocation: past}}) {
+		t.Errorf("the changes are %+v", got)
+	}
+	if got := m.Changes(finalizedWith(t, past, leaked)); got != nil {
+		t.Errorf("afterwards they are %+v", got)
+	}
 }
 
 func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
@@ -43,8 +81,10 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 				t.Fatal(r, err, r.Validate())
 			}
 			for name, c := range all {
-				if err := CheckRevoked(viewWith(list...), c); (err != nil) != hit[name] {
-					t.Errorf("%v and the certificate %q: %v", r, name, err)
+				for _, v := range []*catalog.View{viewWith(list...), finalizedWith(t, list...)} {
+					if err := CheckRevoked(v, c); (err != nil) != hit[name] {
+						t.Errorf("%v and the certificate %q at level %d: %v", r, name, v.Level(), err)
+					}
 				}
 			}
 		}

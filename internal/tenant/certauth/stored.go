@@ -28,7 +28,7 @@ func IsRecord(r catalog.Revocation) bool {
 
 // records returns those whose names begin with prefix, sorted by name. The slice is part of the view.
 func records(v *catalog.View, prefix string) []catalog.Revocation {
-	all := v.Revocations() // the foreign ones come first
+	all := v.ClusterAccess().Revoked // the foreign ones come first
 	from := func(name string) int {
 		return sort.Search(len(all), func(i int) bool { return all[i].Kind != catalog.RevokedForeign || all[i].Name >= name })
 	}

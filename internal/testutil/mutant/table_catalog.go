@@ -7,8 +7,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog TestKillAtEveryWrite",
 		Edits: []Edit{{
 			"catalog/catalog.go",
-			"if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {",
-			"if FAULT && now.Applied != was.Applied { apart := now; apart.Applied = was.Applied; _ = c.write(c.mu.stored.updateTo(was, &apart)); was = &apart }; if err := c.write(c.mu.stored.updateTo(was, &now)); err != nil {",
+			"if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {",
+			"if FAULT && now.Applied != was.Applied { apart := now; apart.Applied = was.Applied; _ = c.write(c.mu.stored.updateTo(was, &apart).withPages(c.mu.stored, was, &apart)); was = &apart }; if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {",
 		}},
 	},
 	{

@@ -1,0 +1,114 @@
+package catalog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"maps"
+
+	"go.etcd.io/bbolt"
+
+	"flotilla/raft/wire"
+)
+
+// pagesBucket holds a record for each page of Access.RevokedNames, under its first name. So a revocation writes one page, however many
+// there are. The record keyPages seals them as keyGroups seals the groups. A file that has never had a page has neither.
+var pagesBucket = []byte("revoked names")
+
+// marshalRow returns the record of g in tableBucket, which leaves the pages out.
+func marshalRow(g Group) []byte {
+	g.Access.RevokedNames = nil
+	return codec.Marshal(&g)
+}
+
+// pageUpdate has the pages that one transaction removes and writes.
+type pageUpdate struct{ dropped, added RevokedNames }
+
+// withPages returns u with the change of the pages from was, which the file holds as old describes, to now.
+func (u update) withPages(old stored, was, now *View) update {
+	pages := now.ClusterAccess().RevokedNames
+	if len(pages) == 0 && old.records[keyPages] == nil {
+		return u
+	}
+	u.pages.dropped, u.pages.added = pages.Diff(was.ClusterAccess().RevokedNames)
+	u.pageSum = old.pageSum - sumOfChecksums(u.pages.dropped) + sumOfChecksums(u.pages.added)
+	u.records[keyPages] = tableSeal(len(pages), u.pageSum)
+	return u
+}
+
+func sumOfChecksums(pages RevokedNames) (sum uint64) {
+	for _, page := range pages {
+		sum += uint64(checksum(firstName(page), []byte(page)))
+	}
+	return sum
+}
+
+func (u pageUpdate) store(tx *bbolt.Tx) error {
+	if len(u.dropped)+len(u.added) == 0 {
+		return nil
+	}
+	b, err := tx.CreateBucketIfNotExists(pagesBucket)
+	if err != nil {
+		return err
+	}
+	for _, page := range u.dropped {
+		if err := b.Delete([]byte(firstName(page))); err != nil {
+			return err
+		}
+	}
+	for _, page := range u.added {
+		if err := b.Put([]byte(firstName(page)), frame(firstName(page), []byte(page))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loadPages reads the pages and checks them against their seal. It sets s.pageSum.
+func (s *stored) loadPages(tx *bbolt.Tx) (pages RevokedNames, _ error) {
+	if s.records[keyPages] == nil {
+		return nil, nil
+	}
+	b := tx.Bucket(pagesBucket)
+	if b == nil {
+		return nil, &CorruptionError{Key: keyPages, Reason: "their bucket is missing"}
+	}
+	size, c := 0, b.Cursor()
+	for k, v := c.First(); k != nil; k, v = c.Next() {
+		if size += len(v); size > MaxState || len(k) > maxName {
+			return nil, &CorruptionError{Key: keyPages, Reason: "it holds more records than there are"}
+		}
+		body, err := unframe(string(k), v)
+		if err != nil {
+			return nil, err
+		}
+		if !bytes.Equal(b.Get(k), v) { // with a damaged branch page, the next write would store the page twice
+			return nil, &CorruptionError{Key: string(k), Reason: "the record is not found by its key"}
+		}
+		pages = append(pages, string(body))
+		s.pageSum += uint64(binary.BigEndian.Uint32(v))
+	}
+	if !bytes.Equal(s.records[keyPages], tableSeal(len(pages), s.pageSum)) {
+		return nil, &CorruptionError{Key: keyPages, Reason: "the records are not those that were written together"}
+	}
+	return pages, nil
+}
+
+// parseFile is parseState for what load and loadPages have read.
+func parseFile(whole records, pages RevokedNames) (*View, error) {
+	whole = maps.Clone(whole)
+	delete(whole, keyPages)
+	s, err := parseState(whole)
+	if err != nil || len(pages) == 0 {
+		return s, err
+	}
+	if !s.Born {
+		return nil, &CorruptionError{Key: keyPages, Reason: fmt.Sprintf("%d pages in a catalog without an identity", len(pages))}
+	}
+	meta := &s.Groups[wire.MetadataGroup]
+	meta.Access.RevokedNames = pages
+	if err := validClusterAccess(s, meta.Access); err != nil {
+		return nil, &CorruptionError{Key: keyPages, Reason: "it makes no sense", Cause: err}
+	}
+	return s, nil
+}

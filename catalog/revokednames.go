@@ -1,0 +1,241 @@
+package catalog
+
+import (
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"sort"
+
+	"flotilla/raft/wire"
+)
+
+// RevokedNames has the revocations of the kind RevokedKeyspace from upgrade level 5 on. Each tenant that leaves adds one for years, so
+// they are kept apart from those of single certificates, and take little space (ADR 0025).
+//
+// Each element is a page of revocations, and all are sorted by name. A change replaces one page, and views share the others.
+// docs/internals/format.md has the layout. The methods are safe for pages of any content.
+type RevokedNames []string
+
+const (
+	// pageHeaderBytes hold the earliest Until of a page, so that only the pages with an expired entry have to be read.
+	pageHeaderBytes = 8
+	// ownTerms is set in the first byte of an entry if its Until, Node, Origin and Note differ from those of the entry before.
+	ownTerms = 0x80
+)
+
+// All yields the revocations in the order of their names.
+func (t RevokedNames) All() iter.Seq[Revocation] {
+	return func(yield func(Revocation) bool) {
+		for _, page := range t {
+			for p := readPage(page); p.next(); {
+				if !yield(p.revocation()) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// From returns the pages from the one in which name belongs.
+func (t RevokedNames) From(name string) RevokedNames { return t[t.pageOf(name):] }
+
+// Bytes returns the size of all pages.
+func (t RevokedNames) Bytes() (n int) {
+	for _, page := range t {
+		n += len(page)
+	}
+	return n
+}
+
+// Diff returns was and t without the pages that they have in common at either end.
+func (t RevokedNames) Diff(was RevokedNames) (dropped, added RevokedNames) {
+	if equalLists(was, t) {
+		return nil, nil
+	}
+	for len(was) > 0 && len(t) > 0 && was[0] == t[0] {
+		was, t = was[1:], t[1:]
+	}
+	for len(was) > 0 && len(t) > 0 && was[len(was)-1] == t[len(t)-1] {
+		was, t = was[:len(was)-1], t[:len(t)-1]
+	}
+	return was, t
+}
+
+// find reads one page and allocates nothing, because every handshake calls it.
+func (t RevokedNames) find(name string) (Revocation, bool) {
+	if len(t) == 0 {
+		return Revocation{}, false
+	}
+	for p := readPage(t[t.pageOf(name)]); p.next(); {
+		if string(p.name[:p.nameBytes]) == name {
+			p.entry.Name = name
+			return p.entry, true
+		}
+	}
+	return Revocation{}, false
+}
+
+// pageOf returns the index of the last page that begins with name or before it, and 0 if there is none.
+func (t RevokedNames) pageOf(name string) int {
+	return max(sort.Search(len(t), func(i int) bool { return firstName(t[i]) > name })-1, 0)
+}
+
+// with returns a table that has r, in place of any revocation of its name.
+func (t RevokedNames) with(r Revocation) RevokedNames {
+	return t.edit(r.Name, func(page []Revocation) []Revocation {
+		i, found := slices.BinarySearchFunc(page, r, Revocation.compare)
+		if !found {
+			return slices.Insert(page, i, r)
+		}
+		page[i] = r
+		return page
+	})
+}
+
+// without returns a table that has no revocation of this name.
+func (t RevokedNames) without(name string) RevokedNames {
+	return t.edit(name, func(page []Revocation) []Revocation {
+		return slices.DeleteFunc(page, func(r Revocation) bool { return r.Name == name })
+	})
+}
+
+// edit returns a table in which change was applied to the page for name. An empty table is nil.
+func (t RevokedNames) edit(name string, change func([]Revocation) []Revocation) RevokedNames {
+	from := t.pageOf(name)
+	to := min(from+1, len(t))
+	return slices.Concat(t[:from], packNames(change(slices.Collect(t[from:to].All()))), t[to:])
+}
+
+// withoutExpired returns a table without the revocations that are no longer needed at a time.
+func (t RevokedNames) withoutExpired(now uint64) (kept RevokedNames) {
+	hasExpired := func(page string) bool {
+		return len(page) >= pageHeaderBytes && expired(binary.BigEndian.Uint64([]byte(page[:pageHeaderBytes])), now)
+	}
+	if !slices.ContainsFunc(t, hasExpired) {
+		return t
+	}
+	for i, page := range t {
+		if !hasExpired(page) {
+			kept = append(kept, page)
+			continue
+		}
+		left := slices.DeleteFunc(slices.Collect(t[i:i+1].All()), func(r Revocation) bool { return expired(r.Until, now) })
+		kept = append(kept, packNames(left)...)
+	}
+	return kept
+}
+
+// validate checks that the names are valid and sorted, and that each page is as encodePage writes it.
+func (t RevokedNames) validate() error {
+	last := ""
+	for i, page := range t {
+		list := slices.Collect(t[i : i+1].All())
+		if len(list) == 0 || len(list) > namesPerPage || encodePage(list) != page {
+			return fmt.Errorf("page %d of the revoked names is malformed", i)
+		}
+		for _, r := range list {
+			if r.Name <= last || r.Validate() != nil || max(r.At, r.Until, uint64(r.Node)) > wire.MaxNumber {
+				return fmt.Errorf("the revoked name %q is invalid or out of order", r.Name)
+			}
+			last = r.Name
+		}
+	}
+	return nil
+}
+
+// packNames returns the fewest pages that hold a sorted list. They are equally full, so a page that overflows splits in the middle.
+func packNames(list []Revocation) (t RevokedNames) {
+	for pages := (len(list) + namesPerPage - 1) / namesPerPage; pages > 0; pages-- {
+		n := len(list) / pages
+		t, list = append(t, encodePage(list[:n])), list[n:]
+	}
+	return t
+}
+
+// encodePage writes each revocation as its difference from the one before.
+func encodePage(list []Revocation) string {
+	b, earliest, last := make([]byte, pageHeaderBytes, 16*len(list)+pageHeaderBytes), uint64(math.MaxUint64), Revocation{}
+	for _, r := range list {
+		shared := 0
+		for shared < min(len(last.Name), len(r.Name)) && last.Name[shared] == r.Name[shared] {
+			shared++
+		}
+		head := len(b)
+		b = append(append(b, byte(shared), byte(len(r.Name)-shared)), r.Name[shared:]...)
+		b = binary.AppendVarint(b, int64(r.At-last.At))
+		if r.Until != last.Until || r.Node != last.Node || r.Origin != last.Origin || r.Note != last.Note {
+			b[head] |= ownTerms
+			for _, n := range [...]uint64{r.Until, uint64(r.Node), r.Origin} {
+				b = binary.AppendUvarint(b, n)
+			}
+			b = append(append(b, byte(len(r.Note))), r.Note...)
+		}
+		earliest, last = min(earliest, r.Until), r
+	}
+	binary.BigEndian.PutUint64(b, earliest)
+	return string(b)
+}
+
+// pageReader reads what encodePage writes. It takes what is missing from a malformed page for zeros, and leaves it to validate to notice.
+type pageReader struct {
+	rest string
+	// entry is the last one that was read. Its name is kept in the array, so that reading allocates nothing.
+	entry     Revocation
+	name      [maxName]byte
+	nameBytes int
+}
+
+func readPage(page string) pageReader {
+	return pageReader{rest: page[min(pageHeaderBytes, len(page)):], entry: Revocation{Kind: RevokedKeyspace}}
+}
+
+// firstName returns the lowest name of a page, which is written in full.
+func firstName(page string) string {
+	p := readPage(page)
+	p.takeByte()
+	return p.take(p.takeByte())
+}
+
+func (p *pageReader) next() bool {
+	if p.rest == "" {
+		return false
+	}
+	head := p.takeByte()
+	shared := min(head&^ownTerms, p.nameBytes)
+	p.nameBytes = shared + copy(p.name[shared:], p.take(p.takeByte()))
+	zigzag := p.takeNumber()
+	if p.entry.At += zigzag>>1 ^ -(zigzag & 1); head&ownTerms != 0 {
+		p.entry.Until = p.takeNumber()
+		p.entry.Node = wire.NodeID(p.takeNumber())
+		p.entry.Origin = p.takeNumber()
+		p.entry.Note = p.take(p.takeByte())
+	}
+	return true
+}
+
+func (p *pageReader) revocation() Revocation {
+	r := p.entry
+	r.Name = string(p.name[:p.nameBytes])
+	return r
+}
+
+func (p *pageReader) take(n int) string {
+	taken := p.rest[:min(n, len(p.rest))]
+	p.rest = p.rest[len(taken):]
+	return taken
+}
+
+func (p *pageReader) takeByte() int {
+	if b := p.take(1); b != "" {
+		return int(b[0])
+	}
+	return 0
+}
+
+func (p *pageReader) takeNumber() uint64 {
+	n, size := binary.Uvarint([]byte(p.rest[:min(binary.MaxVarintLen64, len(p.rest))]))
+	p.take(max(size, 0))
+	return n
+}

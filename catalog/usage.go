@@ -1,0 +1,53 @@
+package catalog
+
+import (
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// Fill says how much of a fixed limit is used.
+type Fill struct{ Used, Limit int }
+
+// Usage has the limits of the catalog that can be used up over time.
+type Usage struct {
+	// Revocations counts the entries of Access.Revoked.
+	Revocations Fill
+	// RevokedNames is in bytes. It may exceed its limit, at which only the deletion of tenants is to stop.
+	RevokedNames Fill
+	// Groups counts imports too, and the tombstones that cannot be garbage-collected.
+	Groups Fill
+	// NodeIDs counts removed nodes too, and GoneNodes those of Recovery.Gone.
+	NodeIDs, GoneNodes Fill
+	// Trust is the bytes of the CAs of all keyspaces.
+	Trust Fill
+	// Tokens counts the join tokens, and Missing the records of what restores have not brought back.
+	Tokens, Missing Fill
+}
+
+// Usage returns what is used at a time. It leaves out what has expired, because the next change drops that.
+func (s *View) Usage(now time.Time) Usage {
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	seconds := uint64(max(now.Unix(), 0))
+	u := Usage{
+		Revocations:  Fill{Limit: MaxRevocations},
+		RevokedNames: Fill{meta.Access.RevokedNames.withoutExpired(seconds).Bytes(), maxRevokedNamesBytes},
+		Groups:       Fill{maxGroups - s.RoomForGroups(), maxGroups},
+		NodeIDs:      Fill{len(s.Topology.Nodes), maxNodes},
+		GoneNodes:    Fill{len(meta.Recovery.Gone), wire.MaxMembers},
+		Trust:        Fill{s.trustBytes(), MaxTrustBytes},
+		Tokens:       Fill{Limit: maxTokens},
+		Missing:      Fill{len(meta.Missing), maxMissing},
+	}
+	for _, r := range meta.Access.Revoked {
+		if !expired(r.Until, seconds) {
+			u.Revocations.Used++
+		}
+	}
+	for _, t := range s.Tokens {
+		if t.Expires > now.Unix() {
+			u.Tokens.Used++
+		}
+	}
+	return u
+}

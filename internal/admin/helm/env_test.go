@@ -3,10 +3,13 @@
 package helm
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"io"
 	"log/slog"
 	"net"
@@ -40,6 +43,8 @@ type testEnv struct {
 	objects map[string][]byte // by "secrets/NAME" and the like
 	// applied is called with each object that is written, and may be nil.
 	applied func(key string, object []byte)
+	// read is called with the key of each object that is read, before the answer is sent, and may be nil.
+	read func(key string)
 }
 
 func newTestEnv(t *testing.T) *testEnv {
@@ -79,7 +84,12 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 		object, _ = json.Marshal(whole)
 		w.put(key, object)
 	case r.Method == http.MethodPatch:
+		version := versionField(object)
 		object, _ = io.ReadAll(r.Body)
+		if object = bytes.Replace(object, []byte(","+version), nil, 1); bytes.Contains(object, []byte(`"resourceVersion"`)) {
+			out.WriteHeader(http.StatusConflict)
+			return
+		}
 		if w.put(key, object); w.applied != nil {
 			w.applied(key, object)
 		}
@@ -88,8 +98,16 @@ func (w *testEnv) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodDelete:
 		w.put(key, nil)
 	default:
-		_, _ = out.Write(object)
+		if w.read != nil {
+			w.read(key)
+		}
+		_, _ = out.Write(bytes.Replace(object, []byte(`"metadata":{"`), []byte(`"metadata":{`+versionField(object)+`,"`), 1))
 	}
+}
+
+// versionField returns the resourceVersion of a stored object, as a member of its metadata.
+func versionField(object []byte) string {
+	return fmt.Sprintf(`"resourceVersion":"%d"`, crc32.ChecksumIEEE(object))
 }
 
 func (w *testEnv) object(key string) []byte {

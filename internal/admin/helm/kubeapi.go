@@ -94,7 +94,15 @@ func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any
 // Apply makes or changes an object so that it has these labels and fields and the KeepAnnotations, and no others from an earlier Apply.
 // Unlike a plain creation it has the name in its URL, so a Role can allow it for certain names only.
 func (c *KubeClient) Apply(ctx context.Context, kind Kind, name string, labels map[string]string, fields map[string]any) error {
+	return c.applyAt(ctx, kind, name, "", labels, fields)
+}
+
+// applyAt is Apply. If version is set and is not the object's resourceVersion, the API server refuses with a conflict.
+func (c *KubeClient) applyAt(ctx context.Context, kind Kind, name, version string, labels map[string]string, fields map[string]any) error {
 	metadata := map[string]any{"name": name, "labels": labels, "annotations": KeepAnnotations()}
+	if version != "" {
+		metadata["resourceVersion"] = version
+	}
 	object := map[string]any{"apiVersion": kind.APIVersion, "kind": kind.Name, "metadata": metadata}
 	maps.Copy(object, fields)
 	return c.patch(ctx, applyPatch, kind, name, object)
@@ -154,13 +162,16 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 	case response.StatusCode >= http.StatusMultipleChoices:
 		var status struct{ Message string }
 		_ = json.Unmarshal(content, &status) // a proxy may answer in plain text
-		return nil, &KubeRefusalError{cmp.Or(status.Message, response.Status)}
+		return nil, &KubeRefusalError{cmp.Or(status.Message, response.Status), response.StatusCode}
 	}
 	return content, err
 }
 
 // KubeRefusalError is an answer of the API server that is neither a success nor ErrNotFound.
-type KubeRefusalError struct{ Message string }
+type KubeRefusalError struct {
+	Message string
+	status  int
+}
 
 // Error returns what the API server said.
 func (e *KubeRefusalError) Error() string { return e.Message }

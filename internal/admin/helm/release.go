@@ -92,6 +92,10 @@ func (e *RefusalError) Error() string { return e.What }
 // Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to go, and gives each of the others
 // its id and certificate. If the number of pods stays, the cluster need not answer, because an upgrade may be what repairs it.
 func (r *Release) Prepare(ctx context.Context, replicas int) error {
+	return r.repeatIfOvertaken(func() error { return r.prepare(ctx, replicas) })
+}
+
+func (r *Release) prepare(ctx context.Context, replicas int) error {
 	list, err := r.readRoster(ctx)
 	if err != nil {
 		return err
@@ -256,6 +260,10 @@ func refuseTooFewNodes(ctx context.Context, nodes Nodes, st client.Status, stay,
 // Finish waits until the cluster serves, records that it is bootstrapped, makes the keyspaces that are new, checks that the
 // Secrets work, and raises the upgrade level if the operator asks for that.
 func (r *Release) Finish(ctx context.Context) error {
+	return r.repeatIfOvertaken(func() error { return r.finish(ctx) })
+}
+
+func (r *Release) finish(ctx context.Context) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -21,6 +22,10 @@ const rosterKey = "roster.json"
 // then 204. The step is above MaxReplicas, so no two pods get the same id.
 const idStep = 100
 
+// errRosterChanged keeps a job from undoing the work of another. A job outlives a Helm that has stopped waiting for it, so it may run
+// beside the jobs of a later upgrade.
+var errRosterChanged = &RefusalError{"another job has changed the roster while this one ran", "run helm upgrade again"}
+
 func ordinalOf(id wire.NodeID) int { return int((id - 1) % idStep) }
 
 // roster says which node each pod is. It is the zero value before the first installation.
@@ -34,6 +39,9 @@ type roster struct {
 	Disaster disasterRecord `json:"disaster,omitzero"`
 	// Keyspaces has each name that has been in the value "keyspaces". It is true once a keyspace of that name has existed.
 	Keyspaces map[string]bool `json:"keyspaces,omitempty"`
+
+	// stored is the JSON that this job has last read or written. It is empty if there was no ConfigMap.
+	stored string
 }
 
 func (l *roster) setReplicas(n int) {
@@ -90,8 +98,14 @@ func (r *Release) settings(l *roster, ordinal int) string {
 
 func (r *Release) rosterName() string { return r.Name + "-roster" }
 
+// rosterObject is what the jobs read of the roster's ConfigMap.
+type rosterObject struct {
+	Metadata struct{ ResourceVersion string }
+	Data     map[string]string
+}
+
 func (r *Release) readRoster(ctx context.Context) (*roster, error) {
-	var object struct{ Data map[string]string }
+	var object rosterObject
 	l := &roster{}
 	switch err := r.API.Get(ctx, configMapKind, r.rosterName(), &object); {
 	case errors.Is(err, ErrNotFound):
@@ -99,7 +113,8 @@ func (r *Release) readRoster(ctx context.Context) (*roster, error) {
 	case err != nil:
 		return nil, err
 	}
-	if json.Unmarshal([]byte(object.Data[rosterKey]), l) != nil || l.Replicas < 1 || l.Replicas > len(l.IDs) || len(l.IDs) > MaxReplicas {
+	l.stored = object.Data[rosterKey]
+	if json.Unmarshal([]byte(l.stored), l) != nil || l.Replicas < 1 || l.Replicas > len(l.IDs) || len(l.IDs) > MaxReplicas {
 		return nil, &RefusalError{
 			fmt.Sprintf("%s in ConfigMap %s is damaged", rosterKey, r.rosterName()),
 			"while the cluster runs, delete the ConfigMap and run helm upgrade, which makes it from the cluster's members",
@@ -131,7 +146,15 @@ func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
 	return l, err
 }
 
+// writeRoster stores l. It returns errRosterChanged if the ConfigMap no longer has the roster that l was made from.
 func (r *Release) writeRoster(ctx context.Context, l *roster) error {
+	var present rosterObject
+	if err := r.API.Get(ctx, configMapKind, r.rosterName(), &present); err != nil && !errors.Is(err, ErrNotFound) {
+		return err
+	}
+	if present.Data[rosterKey] != l.stored {
+		return errRosterChanged
+	}
 	raw, err := json.Marshal(l)
 	if err != nil {
 		return err
@@ -140,9 +163,23 @@ func (r *Release) writeRoster(ctx context.Context, l *roster) error {
 	for ordinal := range l.Replicas {
 		data[r.pod(ordinal)+".yaml"] = r.settings(l, ordinal)
 	}
-	if err := r.API.Apply(ctx, configMapKind, r.rosterName(), r.labels(), map[string]any{"data": data}); err != nil {
+	err = r.API.applyAt(ctx, configMapKind, r.rosterName(), present.Metadata.ResourceVersion, r.labels(), map[string]any{"data": data})
+	if refusal, ok := errors.AsType[*KubeRefusalError](err); ok && refusal.status == http.StatusConflict {
+		return errRosterChanged
+	} else if err != nil {
 		return err
 	}
+	l.stored = string(raw)
 	r.Log.Info("wrote the roster", "nodes", l.IDs[:l.Replicas], "founding", l.Founding)
 	return nil
+}
+
+// repeatIfOvertaken runs a job from its start for as long as another job changes the roster first.
+func (r *Release) repeatIfOvertaken(job func() error) error {
+	for {
+		if err := job(); !errors.Is(err, errRosterChanged) {
+			return err
+		}
+		r.Log.Info("starting again", "because", errRosterChanged.What)
+	}
 }

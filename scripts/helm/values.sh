@@ -39,10 +39,12 @@ says '^0 null$' limits --set controller.limits.default.storage=0
 
 step "the pods of all jobs take the value jobs"
 render --set jobs.podLabels.team=a,jobs.podAnnotations.mesh=off,jobs.resources.limits.cpu=77m,certificates.renewSchedule=@daily >jobs.yaml
-for wanted in '"team":"a"' '"mesh":"off"' '"cpu":"77m","memory":"256Mi"'; do
+for wanted in '"team":"a"' '"mesh":"off"' '"cpu":"77m","memory":"'; do
 	says "^$(grep -cE '^kind: (Cron)?Job$' jobs.yaml)\$" grep -c "$wanted" jobs.yaml
 done
 says '"memory":"256Mi"' render --set jobs=null
+says '"memory":"512Mi"' render --show-only templates/controller-uninstall.yaml
+says '"memory":"1Gi"' render --show-only templates/controller-uninstall.yaml --set jobs.resources.limits.memory=1Gi
 
 step "a copy of the chart's folder renders"
 cp -r deploy/helm/flotilla copy

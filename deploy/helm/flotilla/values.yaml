@@ -64,7 +64,8 @@ controller:
 jobs:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
-    limits: {memory: 256Mi}
+    # Unless you set memory, it is 256Mi, and 512Mi for the uninstall.
+    limits: {}
   podLabels: {}
   podAnnotations: {}
 

@@ -39,18 +39,31 @@ securityContext: {{ toJson .Values.securityContext }}
 terminationMessagePolicy: FallbackToLogsOnError
 {{- end -}}
 
-{{/* The value "jobs", as JSON. With --reuse-values, a release of an earlier chart lacks the defaults of values.yaml. */}}
-{{- define "flotilla.jobs" -}}
-{{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" "256Mi") -}}
-{{- mergeOverwrite (dict "resources" $resources) (.Values.jobs | default dict) | toJson -}}
+{{/*
+The resources of a job, as JSON. It takes a dict of root and memory, which is the limit unless the value "jobs" has one.
+With --reuse-values, a release of an earlier chart lacks the defaults of values.yaml.
+*/}}
+{{- define "flotilla.jobResources" -}}
+{{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" .memory) -}}
+{{- (mergeOverwrite (dict "resources" $resources) (.root.Values.jobs | default dict)).resources | toJson -}}
 {{- end -}}
 
-{{/* The labels and annotations of a job's pod. It takes a dict of root and component. */}}
+{{/* The labels and annotations of a job's pod. It takes a dict of root, component and perhaps labels. */}}
 {{- define "flotilla.jobMetadata" -}}
-{{- $jobs := include "flotilla.jobs" .root | fromJson -}}
+{{- $jobs := .root.Values.jobs | default dict -}}
 {{- $labels := set (include "flotilla.labels" .root | fromYaml) "app.kubernetes.io/component" .component -}}
-labels: {{ merge $labels ($jobs.podLabels | default dict) | toJson }}
+labels: {{ merge $labels (.labels | default dict) ($jobs.podLabels | default dict) | toJson }}
 annotations: {{ $jobs.podAnnotations | default dict | toJson }}
+{{- end -}}
+
+{{/* The arguments that each "flotilla kubernetes COMMAND" begins with. It takes a dict of root and command. */}}
+{{- define "flotilla.jobArgs" -}}
+- kubernetes
+- {{ .command }}
+- --name={{ include "flotilla.name" .root }}
+- --domain={{ .root.Values.clusterDomain }}
+- --cluster={{ .root.Values.cluster }}
+- --validity={{ int .root.Values.certificates.validityDays }}d
 {{- end -}}
 
 {{/* The spec of a Job. It takes a dict of root, command, account, retries and perhaps flags. */}}
@@ -67,12 +80,7 @@ template:
       - name: {{ .command }}
         {{- include "flotilla.container" .root | nindent 8 }}
         args:
-          - kubernetes
-          - {{ .command }}
-          - --name={{ include "flotilla.name" .root }}
-          - --domain={{ $values.clusterDomain }}
-          - --cluster={{ $values.cluster }}
-          - --validity={{ int $values.certificates.validityDays }}d
+          {{- include "flotilla.jobArgs" . | nindent 10 }}
           {{- with include "flotilla.hosts" .root }}
           - {{ print "--host=" . | quote }}
           {{- end }}
@@ -82,7 +90,7 @@ template:
           {{- range .flags }}
           - {{ quote . }}
           {{- end }}
-        resources: {{ (include "flotilla.jobs" .root | fromJson).resources | toJson }}
+        resources: {{ include "flotilla.jobResources" (dict "root" .root "memory" "256Mi") }}
         volumeMounts: [{name: tmp, mountPath: /tmp}]
     volumes: [{name: tmp, emptyDir: {medium: Memory, sizeLimit: 8Mi}}]
 {{- end -}}

@@ -37,5 +37,6 @@ spec:
           command: [flotilla-controller, release]
           args:
             {{- include "flotilla.controllerScope" . | nindent 12 }}
-          resources: {{ (include "flotilla.jobs" . | fromJson).resources | toJson }}
+          {{- /* It lists all Keyspace resources, so it needs more than the other jobs. */}}
+          resources: {{ include "flotilla.jobResources" (dict "root" . "memory" "512Mi") }}
 {{- end }}

@@ -59,11 +59,9 @@ spec:
   # Even a pod that has ended keeps its claim from being deleted.
   ttlSecondsAfterFinished: 600
   template:
-    metadata:
-      {{- $labels := merge (dict "app.kubernetes.io/component" "disaster") (include "flotilla.labels" . | fromYaml) }}
-      {{- $beside := dict "app.kubernetes.io/name" "flotilla" "statefulset.kubernetes.io/pod-name" (first $pods) }}
-      labels: {{ merge $labels (eq $step "restore" | ternary $beside dict) ($jobs.podLabels | default dict) | toJson }}
-      annotations: {{ $jobs.podAnnotations | default dict | toJson }}
+    {{- $beside := dict "app.kubernetes.io/name" "flotilla" "statefulset.kubernetes.io/pod-name" (first $pods) }}
+    {{- $labels := eq $step "restore" | ternary $beside dict }}
+    metadata: {{- include "flotilla.jobMetadata" (dict "root" . "component" "disaster" "labels" $labels) | nindent 6 }}
     spec:
       {{- include "flotilla.pod" . | nindent 6 }}
       serviceAccountName: {{ $job }}
@@ -82,12 +80,7 @@ spec:
         - name: {{ $step }}
           {{- include "flotilla.container" . | nindent 10 }}
           args:
-            - kubernetes
-            - {{ $step }}
-            - --name={{ $name }}
-            - --domain={{ .Values.clusterDomain }}
-            - --cluster={{ .Values.cluster }}
-            - --validity={{ int .Values.certificates.validityDays }}d
+            {{- include "flotilla.jobArgs" (dict "root" . "command" $step) | nindent 12 }}
             - --timeout=7d
             {{- with include "flotilla.hosts" . }}
             - {{ print "--host=" . | quote }}

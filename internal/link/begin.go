@@ -95,7 +95,7 @@ func (m *Manager) follow(ctx context.Context, name string, o Options, mayPassOn 
 		return none, unfinishedCopy(name, err)
 	}
 	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
-		imported.Notes = append(imported.Notes, "its quota is "+textutil.FormatSize(quota)+", to fit the source")
+		imported.Notes = append(imported.Notes, "its quota is "+textutil.FormatBinarySize(quota)+", to fit the source")
 	}
 	if !o.NoAdvice {
 		imported.Notes = append(imported.Notes, m.advise(ctx, imported.Group)...)

@@ -47,9 +47,6 @@ func (c Change) TakesAccessAway() bool {
 
 // String returns c as a line of a diff.
 func (c Change) String() string {
-	if c.Field == "quota" {
-		c.From, c.To = shortSize(c.From), shortSize(c.To)
-	}
 	switch {
 	case c.Creates():
 		return "+ " + subject(c.Keyspace)
@@ -59,14 +56,6 @@ func (c Change) String() string {
 		return fmt.Sprintf("- %s: %s %s", subject(c.Keyspace), c.Field, c.From)
 	}
 	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
-}
-
-// shortSize returns a size in the unit that people write it in, and any other text as it is.
-func shortSize(text string) string {
-	if n, ok := textutil.ParseSize(text); ok {
-		return textutil.FormatSize(n)
-	}
-	return text
 }
 
 // Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is as cheap too, except that the backup is

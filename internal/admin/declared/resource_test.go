@@ -38,8 +38,8 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 
 		asController(declared.Keyspace{Name: "shard", Trust: declared.CAs{}}) // it is retained
 		change := c.plan("keyspaces: [{name: shard, quota: 2GB}]").Changes[0]
-		if change.String() != "~ keyspace shard: quota 8GB -> 2GB" || change.To != "1953125KiB" {
-			t.Errorf("the change is %+v for programs, and %q for people", []string{change.From, change.To}, change)
+		if change.String() != "~ keyspace shard: quota 7812500KiB -> 1953125KiB" || change.To != "1953125KiB" {
+			t.Errorf("the change is %q; want sizes as version 0.4 prints them", change)
 		}
 	})
 }

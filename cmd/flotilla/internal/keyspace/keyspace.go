@@ -241,7 +241,7 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
 			return err
 		}
-		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatSize(quota), result{Name: name, Quota: quota})
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatBinarySize(quota), result{Name: name, Quota: quota})
 	})
 }
 

@@ -45,7 +45,7 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 
 // limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
-	log.Info("memory", "limit", textutil.FormatSize(m.bytes>>20<<20), "from", m.origin)
+	log.Info("memory", "limit", textutil.FormatBinarySize(m.bytes>>20<<20), "from", m.origin)
 	if m.bytes < minMemory {
 		log.Warn("this is too little memory for the largest requests of a keyspace", "least", textutil.FormatSize(minMemory))
 	}

@@ -133,7 +133,7 @@ func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
 	view := c.server.host.View()
 	if s.foreign {
 		v := conn.trustResultAt(view)
-		s.trustedBy, s.boundKeyspace = v.groups, v.boundKeyspace
+		s.trustedBy, s.boundKeyspace, s.isBound = v.groups, v.boundKeyspace, v.isBound
 	}
 	chosen, err := selectKeyspace(view, s)
 	c.hostKeyspace = chosen.host

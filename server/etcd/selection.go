@@ -34,11 +34,13 @@ type selectors struct {
 	hostCertified bool
 	// login is the keyspace that a token or a login names.
 	login string
-	// foreign says that the client's certificate is from another CA than the cluster's. Only then are the other two set: trustedBy
-	// are the keyspaces that trust the CA, and boundKeyspace is the one among them that the CA is bound to.
+	// foreign says that the client's certificate is from another CA than the cluster's. Only then are the others set: trustedBy
+	// are the keyspaces that trust the CA, and boundKeyspace is the one among them that the CA is bound to. isBound says
+	// that the CA is bound to a name, even if that is not among them.
 	foreign       bool
 	trustedBy     []flotilla.GroupID
 	boundKeyspace string
+	isBound       bool
 }
 
 // selection is the result of selectKeyspace.
@@ -75,7 +77,7 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		return chosen, nil
 	case name != "" || len(s.trustedBy) == 0:
 		return chosen, errNotTrusted
-	case len(s.trustedBy) > 1:
+	case len(s.trustedBy) > 1 && !s.isBound: // a client whose own keyspace is missing must not be sent to its shards
 		return chosen, errTrustedBySeveral
 	}
 	return chosen, errNoBoundKeyspace

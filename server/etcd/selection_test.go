@@ -55,6 +55,7 @@ func TestSelectKeyspace(t *testing.T) {
 		"foreign, trusted by none":        {foreign("", "", ""), selection{}, errNotTrusted},
 		"foreign, no home, trusted once":  {foreign("", "", "", 1), selection{}, errNoBoundKeyspace},
 		"foreign, no home, trusted twice": {foreign("", "", "", 1, 2), selection{}, errTrustedBySeveral},
+		"foreign, home gone, two others":  {selectors{foreign: true, isBound: true, trustedBy: []flotilla.GroupID{1, 2}}, selection{}, errNoBoundKeyspace},
 	} {
 		if got, err := selectKeyspace(view, c.in); got != c.want || fmt.Sprint(err) != fmt.Sprint(c.err) {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", name, got, err, c.want, c.err)

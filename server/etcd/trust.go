@@ -115,6 +115,8 @@ type trustResult struct {
 	groups  []flotilla.GroupID
 	// boundKeyspace is the name of the one among them that the holder reaches without naming any, or "".
 	boundKeyspace string
+	// isBound says that the holder is bound to a name, even if that keyspace is gone or distrusts the CA.
+	isBound bool
 	// expires is when the first of those chains expires.
 	expires time.Time
 	// chainErr is why a chain to a CA was not valid.
@@ -145,6 +147,7 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 	slices.Sort(v.groups)
 	v.groups = slices.Compact(v.groups)
 	bound := x.bindingOf(chain, v.signers)
+	v.isBound = bound.HasHome()
 	if i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) }); i >= 0 {
 		v.boundKeyspace = x.view.NameOf(v.groups[i])
 	}

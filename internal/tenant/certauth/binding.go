@@ -72,6 +72,9 @@ func (b Binding) Merge(other Binding) Binding {
 	return b
 }
 
+// HasHome reports whether the clients are bound to a name, whether or not a keyspace of that name exists and trusts the CA.
+func (b Binding) HasHome() bool { return b.home != "" }
+
 // LeadsTo reports whether the keyspace of this name is the home.
 func (b Binding) LeadsTo(keyspace string) bool { return b.home != "" && b.home == shorten(keyspace) }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/findings"
 	"flotilla/internal/admin/findings/emit"
@@ -29,7 +30,7 @@ func (n *Node) Findings() []protocol.Finding {
 }
 
 // refusedGrowth returns the names of the keyspaces that may not grow for lack of space on the disks, and the reports of their voters
-// that lack it.
+// that lack it. The caller must not change them.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
 	r := &n.leases.diskSpace
 	r.mu.Lock()
@@ -39,6 +40,9 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 		return nil, nil
 	}
 	view := n.host.View()
+	if last := r.lastShortage.Load(); last != nil && last.view == view && last.surveyedAt.Equal(at) {
+		return last.refused, last.short
+	}
 	upgraded := view.AfterVersion02()
 	refused, short = map[flotilla.GroupID]string{}, map[flotilla.NodeID]diskReport{}
 	for _, k := range view.Keyspaces() {
@@ -58,7 +62,16 @@ func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[f
 			}
 		}
 	}
+	r.lastShortage.Store(&shortage{view, at, refused, short})
 	return refused, short
+}
+
+// shortage is the result of refusedGrowth for one catalog and one survey. A report needs it twice, for its figures and for its findings.
+type shortage struct {
+	view       *catalog.View
+	surveyedAt time.Time
+	refused    map[flotilla.GroupID]string
+	short      map[flotilla.NodeID]diskReport
 }
 
 // shortageFindings returns the fault growth_refused while a keyspace may not grow.

@@ -63,6 +63,7 @@ type diskSpace struct {
 	logLow             atomic.Bool
 	incomingSnapshots  incomingSnapshots
 	deleteReservations deleteReservations
+	lastShortage       atomic.Pointer[shortage]
 
 	mu         sync.Mutex
 	reports    map[flotilla.NodeID]diskReport // of the last survey; the map is replaced, never changed

@@ -70,6 +70,7 @@ var handlers = byRow(
 	command(ops.MoveClients, moveClients, trustingText),
 	command(ops.NoteMissing, noteMissing, func(q ops.MissingRequest) (keyspace, target string) { return q.Keyspace, "" }),
 	command(ops.SetTenant, setTenant, func(q ops.TenantRequest) (keyspace, target string) { return q.Keyspace, "" }),
+	command(ops.RepeatRevocation, repeatRevocation, func(q ops.RevocationRequest) (keyspace, target string) { return q.Keyspace, "" }),
 	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) { return q.Keyspace, "" }),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),

@@ -144,6 +144,11 @@ func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revo
 	}
 }
 
+func repeatRevocation(ctx context.Context, t *task, q ops.RevocationRequest) (ops.None, error) {
+	r := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: q.Keyspace, At: q.At, Until: min(q.Until, wire.MaxNumber)}
+	return ops.None{}, t.host().Admin().RepeatRevocation(ctx, r)
+}
+
 // revokesItself reports whether t would revoke the certificate that has asked for it. Its holder would not even get the answer.
 func (t *task) revokesItself() bool {
 	if t.admin.Op != protocol.OpRevoke || t.conn.leaf == nil {

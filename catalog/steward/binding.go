@@ -92,6 +92,24 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	return a.bind(ctx, plan)
 }
 
+// beforeDelete is pinClients, and also records whether the keyspace is in use. A full list of revocations does not stop the deletion for that.
+func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
+	if err := a.pinClients(ctx, id); err != nil {
+		return err
+	}
+	plan := func(v *catalog.View) []catalog.Change {
+		g, _ := v.FindGroup(id)
+		return certauth.BeforeDelete(v, &g)
+	}
+	if len(plan(a.s.cfg.Meta.View())) == 0 {
+		return nil
+	}
+	if err := a.bind(ctx, plan); err != errBindingsFull { // errors.Is would match every error with the same code
+		return err
+	}
+	return nil
+}
+
 // hostOfKeyspace returns a host that this node's certificate spells out and that selects the keyspace of this name, or "".
 func (a *Admin) hostOfKeyspace(name string) string {
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames

@@ -122,7 +122,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 		if err := deletable(v, id); err != nil {
 			return nil, err
 		}
-		return catalog.DeleteGroup{ID: id}, a.pinClients(ctx, id)
+		return catalog.DeleteGroup{ID: id}, a.beforeDelete(ctx, id)
 	}
 	if how == Force || a.s.cfg.Close == nil {
 		return a.decideAndPropose(ctx, decide)
@@ -141,7 +141,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if g, found := v.FindGroup(id); !found || g.Deleted { // an import has acknowledged nothing
 		return a.decideAndPropose(ctx, decide)
 	}
-	if err := a.pinClients(ctx, id); err != nil {
+	if err := a.beforeDelete(ctx, id); err != nil {
 		return err
 	}
 	if err := a.s.cfg.Close(ctx, id); err != nil {

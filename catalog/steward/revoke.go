@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -30,6 +31,13 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // Peers do not check revocations, so the certificate of a node that is not removed is refused with CodeUnsafe, if it is known as
 // such. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
+	r.At = math.MaxUint64
+	return a.RepeatRevocation(ctx, r)
+}
+
+// RepeatRevocation is Revoke for a revocation from a backup. It keeps r.At, so the certificates that a keyspace has got since then stay
+// valid. A time in the future counts as now. It is exported for flotilla's own packages.
+func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) error {
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
 	}
@@ -40,7 +48,7 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 		return err
 	}
 	now := time.Now()
-	if r.At, r.Origin = uint64(now.Unix()), 0; r.Until == 0 {
+	if r.At, r.Origin = min(r.At, uint64(now.Unix())), 0; r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
 			r.Until = max(r.Until, uint64(ca.NotAfter.Unix()))
 		}
@@ -54,7 +62,7 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 		return conflictError("%v", result.Outcome)
 	}
 	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
-		_ = syncutil.Sleep(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
+		_ = syncutil.Sleep(ctx, time.Until(time.Unix(int64(r.At)+1, 0))) // the revocation holds either way
 	}
 	return nil
 }

@@ -93,6 +93,7 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
+	o.renewal.release.Revoked = c.Revocations
 	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod while the nodes still start.
 	if err := errors.Join(c.AddTo(m), access.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping)); err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -255,7 +257,7 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 			return err
 		}
 		s.past.lives.Store(&lives)
-		written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool { return wasDeleted(view, name) })
+		written, err := s.past.find(ctx, t.bucket, lives, names, func(name string) bool { return certauth.WasDeleted(view, name) })
 		for _, name := range names {
 			if w, has := written[name]; has {
 				pasts.Keyspaces = append(pasts.Keyspaces, w.describe(name, t.cluster, view))
@@ -269,18 +271,23 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	return pasts, nil
 }
 
+// Flags returns those by which `flotilla keyspace restore` selects w. life is "" if w is in the present one. Otherwise it ends with a space.
+func (w Written) Flags(present string) (life, moment string) {
+	if w.Life != present {
+		life = "--life " + w.Life + " "
+	}
+	return life, "--at " + formatTime(w.Time.UnixMilli())
+}
+
 // describe returns w for an operator of the cluster that has this life and this catalog.
 func (w Written) describe(name string, present wire.ClusterID, view *catalog.View) ops.PastKeyspace {
-	k, at := ops.PastKeyspace{Name: name, Restore: "flotilla keyspace restore " + name, Deleted: w.ended}, formatTime(w.Time.UnixMilli())
-	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, at)
-	if w.Life == present.String() {
-		k.Deleted = k.Deleted || isDeleted(view, w.Group)
-	} else {
-		k.Restore += " --life " + w.Life
+	life, moment := w.Flags(present.String())
+	k := ops.PastKeyspace{Name: name, Deleted: w.ended || life == "" && isDeleted(view, w.Group)}
+	k.Known = fmt.Sprintf("the backup has its revision %d of %s", w.Revision, formatTime(w.Time.UnixMilli()))
+	if !w.hidden {
+		k.Moment, moment = moment, ""
 	}
-	if k.Moment = "--at " + at; w.hidden {
-		k.Restore, k.Moment = k.Restore+" "+k.Moment, ""
-	}
+	k.Restore = strings.TrimSpace("flotilla keyspace restore " + name + " " + life + moment)
 	return k
 }
 
@@ -293,17 +300,11 @@ func (s *Shipper) possiblePasts(view *catalog.View, names []string, why string) 
 	}
 	pasts := ops.Pasts{Unread: why}
 	for _, name := range names {
-		if deleted := wasDeleted(view, name); deleted || laterLife {
+		if deleted := certauth.WasDeleted(view, name); deleted || laterLife {
 			pasts.Keyspaces = append(pasts.Keyspaces, ops.PastKeyspace{
 				Name: name, Known: fmt.Sprintf("the backup cannot tell (%.300s)", why), Restore: "flotilla keyspace restore " + name, Deleted: deleted, Uncertain: true,
 			})
 		}
 	}
 	return pasts
-}
-
-// wasDeleted reports whether the catalog remembers a keyspace that had a free name. A revocation takes the place of that record.
-func wasDeleted(view *catalog.View, name string) bool {
-	_, revoked := view.FindRevocation(catalog.RevokedKeyspace, name)
-	return revoked || view.HadTenant(name)
 }

@@ -41,8 +41,9 @@ func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ 
 	return all, nil
 }
 
-// checkPast refuses to create a keyspace that had data, unless its entry allows that. It asks nothing if the plan creates none.
-func (p *Plan) checkPast(ctx context.Context, c ops.Sender, f *File) error {
+// CheckPast refuses to create a keyspace that had data, unless its entry allows that. A Keyspace resource may also follow a keyspace that was
+// deleted while no resource used it. The result has the keyspaces that are so replaced by empty ones. It asks nothing if the plan creates none.
+func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}
 	for _, k := range f.Keyspaces {
@@ -52,20 +53,20 @@ func (p *Plan) checkPast(ctx context.Context, c ops.Sender, f *File) error {
 	}
 	pasts, err := Past(ctx, c, created...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
-		if !allowed[k.Name] {
+		if givenUp := f.FromResource && k.Deleted && !k.InUse; !allowed[k.Name] && !givenUp {
 			refused = append(refused, k)
 		}
 		p.Costs = append(p.Costs, fmt.Sprintf("%s: it starts empty, although %s", subject(k.Name), k.Warning()))
 	}
 	if len(refused) > 0 {
-		return &HadDataError{refused}
+		return nil, &HadDataError{refused}
 	}
 	if pasts.Unread != "" {
 		p.Costs = append(p.Costs, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
 	}
-	return nil
+	return pasts.Keyspaces, nil
 }

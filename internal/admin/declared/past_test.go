@@ -35,7 +35,7 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 		check(t, c.client.ConfigureBackup(ctx, catalog.Backup{To: t.TempDir()}))
 		_, err := etcdserverpb.NewKVClient(c.Dial(1, "a")).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")})
 		check(t, err)
-		time.Sleep(6 * time.Second)
+		time.Sleep(6 * time.Second) // the backup ships the put within that simulated time
 		check(t, c.client.DeleteKeyspaceAndRevoke(ctx, "a"))
 		check(t, c.Node(1).Host.Admin().NoteMissing(ctx, "lost", []catalog.Missing{{Name: property.Keys}}))
 

@@ -61,14 +61,25 @@ func (c Change) String() string {
 // Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is as cheap too, except that the backup is
 // searched for each keyspace that is to be created. Its own errors are ErrInvalid and *HadDataError.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	plan, err := PrepareWithoutPast(ctx, c, f)
+	if err == nil {
+		_, err = plan.CheckPast(ctx, c, f)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return plan, nil
+}
+
+// PrepareWithoutPast is Prepare without the search of the backup. It is for a caller that has cheaper reasons to refuse f, and then calls
+// Plan.CheckPast.
+func PrepareWithoutPast(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	p, err := prepare(ctx, c, &f)
 	if err != nil {
 		return nil, err
 	} else if len(p.mistakes) > 0 {
 		return nil, p.mistakes
 	} else if err := p.plan.addStandby(ctx, c, &f, p.described); err != nil {
-		return nil, err
-	} else if err := p.plan.checkPast(ctx, c, &f); err != nil {
 		return nil, err
 	}
 	return &p.plan, nil

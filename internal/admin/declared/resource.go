@@ -3,20 +3,14 @@ package declared
 import (
 	"crypto/x509"
 	"slices"
+
+	"flotilla/internal/tenant/certauth"
 )
-
-// ControllerOrganization is in the subject of each CA that the controller of the Keyspace resource makes.
-const ControllerOrganization = "flotilla-controller"
-
-// MadeByController reports whether a CA was made for a Keyspace resource, and not trusted by an operator.
-func MadeByController(ca *x509.Certificate) bool {
-	return slices.Contains(ca.Subject.Organization, ControllerOrganization)
-}
 
 // resourceCA returns the CA of the Keyspace resource that manages a, or nil. A retained keyspace has none, and a standby's copy has that of
 // its original. Its common name is that of the resource's main keyspace.
 func (a Actual) resourceCA() *x509.Certificate {
-	if i := slices.IndexFunc(a.Trust, MadeByController); i >= 0 {
+	if i := slices.IndexFunc(a.Trust, certauth.MadeByController); i >= 0 {
 		return a.Trust[i]
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"flotilla/internal/admin/declared"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -15,7 +16,7 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		ca := &etcdtest.Authority{Certificate: etcdtest.NewAuthority(t, "root").Issue("main", func(c *x509.Certificate) {
 			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
-			c.Subject.Organization = []string{declared.ControllerOrganization}
+			c.Subject.Organization = []string{certauth.ControllerOrganization}
 		}).Leaf}
 		asController := func(k declared.Keyspace) {
 			p, err := declared.Prepare(t.Context(), c.client, declared.File{FromResource: true, Keyspaces: []declared.Keyspace{k}})

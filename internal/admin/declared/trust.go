@@ -109,7 +109,7 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 	if use.first == name && (use.shared || use.chained || use.declared) {
 		when = bindingCAs
 	}
-	if MadeByController(cert) && !p.file.FromResource {
+	if certauth.MadeByController(cert) && !p.file.FromResource {
 		p.refuse(fieldRef{name, "trust"}, "trust: %s belongs to a Keyspace resource, and only its controller decides where it is trusted", nameOf(cert))
 	}
 	if use.first != name {

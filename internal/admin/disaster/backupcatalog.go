@@ -87,11 +87,13 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 		if certauth.IsRecord(r) || r.Until < uint64(time.Now().Unix()) || found && (r.Kind != catalog.RevokedKeyspace || known.At >= r.At) {
 			continue
 		}
-		what := "the revocation " + r.String()
-		if r.Kind == catalog.RevokedKeyspace {
-			what += ", which now covers all its certificates so far: issue new ones"
-		}
-		changes = append(changes, lostChange{what, func(ctx context.Context) error { return b.cluster.Revoke(ctx, r) }})
+		changes = append(changes, lostChange{"the revocation " + r.String(), func(ctx context.Context) error {
+			if r.Kind != catalog.RevokedKeyspace {
+				return b.cluster.Revoke(ctx, r)
+			}
+			_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
+			return err
+		}})
 	}
 	return changes
 }

@@ -41,7 +41,7 @@ func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 		for _, id := range voters[1:] {
 			s.Restart(id)
 		}
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // the emptied nodes try to rejoin, and the survivor notices that its groups have no quorum
 		if r := s.recover(disaster.Request{}); len(r.Groups) == 0 {
 			t.Errorf("no group has needed a recovery: %+v", r)
 		}

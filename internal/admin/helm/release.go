@@ -77,6 +77,8 @@ type Release struct {
 	// Dial connects to the nodes.
 	Dial func(context.Context, client.Config) (Nodes, error)
 	Log  *slog.Logger
+	// Revoked may be nil. It returns the cluster's revocations if the caller knows them, which saves a renewal its own connection.
+	Revoked func() (_ []catalog.Revocation, known bool)
 
 	// Tests set these, to reach the pods without DNS and to wait less.
 	dialHTTP        func(ctx context.Context, network, addr string) (net.Conn, error)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -52,26 +53,9 @@ func (r *Release) verifyCertificates(ctx context.Context, nodes Nodes, l *roster
 // It does nothing while the cluster does not answer.
 func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
 	r := a.release
-	brief, cancel := context.WithTimeout(ctx, revocationsTimeout)
-	defer cancel()
-	nodes, _, err := r.connect(brief, l.Replicas)
-	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeForbidden {
-		if err := a.issue(ctx, r.admin()); err != nil {
-			return err
-		}
-		nodes, _, err = r.connect(brief, l.Replicas)
-	}
-	if err != nil {
-		r.Log.Warn("the cluster does not answer, so its revocations are not checked", "error", err)
-		return nil
-	}
-	defer nodes.Close()
-	revoked, err := nodes.Revocations(brief)
-	if err != nil {
-		r.Log.Warn("the cluster's revocations cannot be read, so they are not checked", "error", err)
-	}
+	revoked, err := a.revocations(ctx, l)
 	if len(revoked) == 0 {
-		return nil
+		return err
 	}
 	var failures error
 	for _, c := range r.allCertificates(l) {
@@ -84,4 +68,33 @@ func (a *caIssuer) replaceRevoked(ctx context.Context, l *roster) error {
 		}
 	}
 	return failures
+}
+
+// revocations returns those of the cluster, or none if it does not answer. If the administrator's certificate is refused, it replaces that first.
+func (a *caIssuer) revocations(ctx context.Context, l *roster) ([]catalog.Revocation, error) {
+	r := a.release
+	if r.Revoked != nil {
+		if revoked, known := r.Revoked(); known {
+			return revoked, nil
+		}
+	}
+	brief, cancel := context.WithTimeout(ctx, revocationsTimeout)
+	defer cancel()
+	nodes, _, err := r.connect(brief, l.Replicas)
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.CodeForbidden {
+		if err := a.issue(ctx, r.admin()); err != nil {
+			return nil, err
+		}
+		nodes, _, err = r.connect(brief, l.Replicas)
+	}
+	if err != nil {
+		r.Log.Warn("the cluster does not answer, so its revocations are not checked", "error", err)
+		return nil, nil
+	}
+	defer nodes.Close()
+	revoked, err := nodes.Revocations(brief)
+	if err != nil {
+		r.Log.Warn("the cluster's revocations cannot be read, so they are not checked", "error", err)
+	}
+	return revoked, nil
 }

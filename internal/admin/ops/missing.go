@@ -27,3 +27,14 @@ type TenantRequest struct {
 	Keyspace string `max:"text"`
 	Tenant   uint64
 }
+
+// RepeatRevocation revokes the certificates of a keyspace as a saved revocation did. Revoke would end those that were issued since, too.
+var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
+	Name: "cert revoke saved", Action: "repeat the revocation of keyspace", Level: level.Tenants, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+})
+
+// RevocationRequest has the fields of a catalog.Revocation of the kind keyspace.
+type RevocationRequest struct {
+	Keyspace  string `max:"text"`
+	At, Until uint64
+}

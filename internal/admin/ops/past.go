@@ -35,6 +35,8 @@ type PastKeyspace struct {
 	Deleted bool
 	// Uncertain says that the backup may have it, and cannot be read.
 	Uncertain bool
+	// InUse says that a Keyspace resource still used it when it was deleted.
+	InUse bool `record:",optional"`
 }
 
 // String says what is known, and names the restore.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -26,6 +27,8 @@ type fake struct {
 	live    int64
 	revoked []catalog.Revocation
 	bound   bool
+	// old says that the nodes lack ops.RepeatRevocation.
+	old bool
 	// refused is the change that fails.
 	refused  string
 	changes  []string
@@ -60,6 +63,14 @@ func (f *fake) missingNames() (names []string) {
 }
 
 func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, error) {
+	if name == ops.RepeatRevocation.Name {
+		if f.old {
+			return nil, client.ErrUsage
+		}
+		q, _ := ops.RepeatRevocation.DecodeRequest(request)
+		reply, _ := ops.RepeatRevocation.EncodeReply(ops.None{})
+		return reply, f.change(fmt.Sprintf("keyspace:%s@%d", q.Keyspace, q.At))
+	}
 	if name == ops.NoteMissing.Name {
 		q, err := ops.NoteMissing.DecodeRequest(request)
 		for _, back := range q.Back {
@@ -184,6 +195,12 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		"certificates revoked since": {func(f *fake, _ *Request) {
 			f.revoked = []catalog.Revocation{revocation(catalog.RevokedKeyspace, "a", now)}
 		}, restricting, 2, false},
+		"an old revocation of the keyspace": {func(f *fake, _ *Request) {
+			f.terms.Revoked = append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+		}, strings.Replace(all, "data", "keyspace:a@7 data", 1), 0, false},
+		"the same at old nodes": {func(f *fake, _ *Request) {
+			f.old, f.terms.Revoked = true, append(f.terms.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
+		}, strings.Replace(all, "data", "keyspace:a data", 1), 0, false},
 		"the cluster's own backup": {func(f *fake, q *Request) {
 			q.Source = FromBackup(f, "a", &backup.State{}, true)
 		}, strings.TrimPrefix(all, "serial:1f "), 0, false},

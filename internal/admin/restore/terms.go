@@ -12,7 +12,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/client"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
@@ -33,6 +32,8 @@ func (e *RevokeError) Error() string {
 
 // Unwrap returns the cause.
 func (e *RevokeError) Unwrap() error { return e.Err }
+
+var errRevokedSince = errors.New("the keyspace's certificates were revoked since")
 
 // applier gives a restored keyspace its saved terms (trust, settings and revocations), with the same requests as an operator would make.
 type applier struct {
@@ -85,20 +86,31 @@ func (a *applier) revoke(ctx context.Context) error {
 		if known || !a.concerns(r) || r.Until < uint64(time.Now().Unix()) {
 			continue
 		}
-		what := "the revocation " + r.String()
-		if r.Kind == catalog.RevokedKeyspace {
-			what += ", which now covers all its certificates so far: issue new ones"
-		}
-		if err := a.apply(ctx, what, func(ctx context.Context) error { return a.cluster.Revoke(ctx, r) }); err != nil {
+		if err := a.apply(ctx, "the revocation "+r.String(), func(ctx context.Context) error { return a.repeat(ctx, r) }); err != nil {
 			return &RevokeError{r, err}
 		}
 	}
 	for _, r := range slices.Concat(present, a.terms.Revoked) {
 		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.terms.Saved.Unix()) { // as by delete --revoke
-			a.denied = errors.New("the keyspace's certificates were revoked since")
+			a.denied = errRevokedSince
 		}
 	}
 	return nil
+}
+
+// repeat makes a saved revocation. That of a keyspace keeps its time, which decides what it covers.
+func (a *applier) repeat(ctx context.Context, r catalog.Revocation) error {
+	if r.Kind != catalog.RevokedKeyspace {
+		return a.cluster.Revoke(ctx, r)
+	}
+	_, err := ops.RepeatRevocation.Call(ctx, a.cluster, ops.RevocationRequest{Keyspace: r.Name, At: r.At, Until: r.Until})
+	if !errors.Is(err, client.ErrUsage) {
+		return err
+	}
+	if err = a.cluster.Revoke(ctx, r); err == nil {
+		a.warnings = append(a.warnings, "the nodes are too old to keep the time of "+r.String()+", so it covers all its certificates so far: issue new ones")
+	}
+	return err
 }
 
 // concerns reports whether a revoked certificate might open the keyspace. A serial does not say whose it is.
@@ -118,8 +130,10 @@ type item struct {
 	// what describes it in the result.
 	what string
 	// widens says that it lets clients in.
-	widens  bool
-	request func(context.Context) error
+	widens bool
+	// ofResource says that it is the trust in the CA of a Keyspace resource.
+	ofResource bool
+	request    func(context.Context) error
 }
 
 // items returns the requests that give back the saved properties, in the order of their table.
@@ -165,7 +179,7 @@ func groupOf(t backup.Terms) catalog.Group { return catalog.Group{Access: t.Acce
 // from then on the controller takes the lack of its CA for a distrust.
 func controllersFirst(all []catalog.Authority) []catalog.Authority {
 	made := func(der catalog.Authority) int64 {
-		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && declared.MadeByController(ca) {
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil && certauth.MadeByController(ca) {
 			return ca.NotBefore.Unix()
 		}
 		return 0
@@ -178,6 +192,7 @@ func (a *applier) trustItem(der catalog.Authority) item {
 	authority, err := x509.ParseCertificate([]byte(der))
 	if it.request = func(context.Context) error { return err }; err == nil {
 		it.what += fmt.Sprintf(", %q", authority.Subject.String())
+		it.ofResource = certauth.MadeByController(authority)
 		it.request = func(ctx context.Context) error { return a.trustAgain(ctx, authority) }
 	}
 	return it
@@ -190,7 +205,8 @@ func (a *applier) announce(ctx context.Context) {
 		missing = append(missing, catalog.Missing{Name: property.Terms})
 	}
 	for _, it := range a.items() {
-		if !it.widens || a.denied == nil {
+		// Without the record, the controller would take an unconfirmed trust for a distrust, and end the resource's certificates for good.
+		if !it.widens || a.denied == nil || it.ofResource && a.denied != errRevokedSince {
 			missing = catalog.WithMissing(missing, catalog.Missing{Name: it.property, Value: it.value})
 		}
 	}

@@ -133,7 +133,7 @@ func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
 		return nil
 	}
 	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
-	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool { return r.Note == "" })
+	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool { return r.Note == "" || r.Until >= inUseRank })
 	return append(dropOldest(remembered), store(v, deletedKey(r.Name), b)...)
 }
 

@@ -75,6 +75,11 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 	if b, found := find(v, deletedKey(name)); found {
 		return b.home != ""
 	}
+	return WasDeleted(v, name)
+}
+
+// WasDeleted reports whether the catalog remembers deleting a keyspace that had a free name.
+func WasDeleted(v *catalog.View, name string) bool {
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name) // a revocation takes the name off the list of HadTenant
 	return revoked || v.HadTenant(name)
 }

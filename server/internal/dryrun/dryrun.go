@@ -95,8 +95,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
 			k.Warnings = append(k.Warnings, warning)
 		}
-		_, revoked := r.now.FindRevocation(catalog.RevokedKeyspace, want.Name) // a revocation takes the name off the list of HadTenant
-		k.Deleted = r.now.HadTenant(want.Name) || revoked && k.NameRefusal == ""
+		k.Deleted = k.NameRefusal == "" && certauth.WasDeleted(r.now, want.Name) // a restore repeats revocations before its data arrives
 	}
 	k.Settings, k.Open, k.Suspended, k.Issuers = settingsOf(r.now, &g), g.Access.Open, g.Access.Suspended, g.Access.Issuers
 	for _, der := range g.Access.Authorities {

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -30,7 +31,8 @@ func Past(ctx context.Context, host *flotilla.Host, backup ops.BackupRecovery, q
 			return pasts, err
 		}
 	}
-	recorded := recordedPasts(host.View())
+	view := host.View()
+	recorded := recordedPasts(view)
 	for _, name := range q.Keyspaces {
 		k, found := recorded[name]
 		switch i := slices.IndexFunc(pasts.Keyspaces, func(k ops.PastKeyspace) bool { return k.Name == name }); {
@@ -40,10 +42,14 @@ func Past(ctx context.Context, host *flotilla.Host, backup ops.BackupRecovery, q
 			pasts.Keyspaces[i] = k
 		}
 	}
+	for i := range pasts.Keyspaces {
+		pasts.Keyspaces[i].InUse = certauth.WasInUse(view, pasts.Keyspaces[i].Name)
+	}
 	return pasts, nil
 }
 
-// recordedPasts returns the free names of which the catalog itself knows that they had data.
+// recordedPasts returns, by name, the missing keyspaces that the catalog knows without the backup. One kind was deleted, while the copy
+// that an earlier restore had set aside still exists. The other was left out by a restore of the cluster.
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
 	for g := range v.Live() { // the ids rise, so the last copy of a name wins

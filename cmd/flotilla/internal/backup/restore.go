@@ -238,13 +238,10 @@ func (x *restorer) checkNewcomer(r *backup.Reader) error {
 	if err != nil || !found {
 		return err
 	}
-	flags := "--at " + earlier.Time.Format(TimeLayout)
-	if earlier.Life != r.Life() {
-		flags = "--life " + earlier.Life + " " + flags
-	}
+	life, moment := earlier.Flags(r.Life())
 	return exit.New(exit.Precondition,
 		fmt.Errorf("the last keyspace %s was never written to, but the backup has an earlier one up to revision %d", x.name, earlier.Revision),
-		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one", flags, backup.EmptyRevision))
+		fmt.Sprintf("nothing was changed; add %s for the earlier one, or --revision %d for the empty one", life+moment, backup.EmptyRevision))
 }
 
 // checkPredecessor checks a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/internal/tenant/certauth"
 )
 
 // clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is the user that may manage users.
@@ -36,7 +36,7 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 // certifyCA  returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
-		Subject:   pkix.Name{Organization: []string{declared.ControllerOrganization}, CommonName: keyspace},
+		Subject:   pkix.Name{Organization: []string{certauth.ControllerOrganization}, CommonName: keyspace},
 		NotBefore: now.Add(-backdate), NotAfter: now.Add(caValidity),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}

@@ -23,6 +23,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	"flotilla/catalog"
 	"flotilla/deploy/controller/internal/v1alpha1"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/syncutil"
@@ -53,9 +54,10 @@ type Config struct {
 // Controller reconciles the Keyspace resources of one release.
 type Controller struct {
 	Config
-	records  recordStore
-	observer observer
-	gauges   *gauges
+	records      recordStore
+	observer     observer
+	gauges       *gauges
+	pastRefusals pastRefusals
 	// polled is closed after the first poll. Reconciles wait for it, or each new leader would report an unreachable cluster.
 	polled chan struct{}
 	// afterStep is called after each write. Tests stop the controller there.
@@ -75,6 +77,12 @@ func New(cfg Config) (*Controller, error) {
 	}
 	c.observer.latest.Store(&first)
 	return c, nil
+}
+
+// Revocations returns those of the last poll. known is false if the cluster is out of reach.
+func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
+	o := c.observer.latest.Load()
+	return o.revoked, o.reachable
 }
 
 // AddTo has the manager run c while it is the leader. All watches are of metadata only.

@@ -5,7 +5,7 @@
 //
 //  1. A keyspace is claimed in the record, and its storage is reserved, before it is created or grows.
 //  2. A keyspace trusts the resource's CA only after its quota is set.
-//  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is distrusted, except those of a lost record.
+//  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is distrusted, except those that a lost or older record lacks.
 //  4. Secrets, settings and the tenant's CAs are listed in the record before they are written, and until they are removed.
 //  5. The finalizer is added before the first claim. A deletion is recorded, then access is revoked, and then the finalizer is removed.
 //  6. A keyspace's group is recorded, and the resource is marked with its name, before a Secret reaches it. From then on, the keyspace
@@ -24,6 +24,7 @@
 //	reconcile.go   the order of the steps for one resource
 //	mark.go        how a resource is recognized after a restore
 //	keyspaces.go   claims, quotas and settings, which package declared applies
+//	past.go        whether a new keyspace would take the place of one that the backup has
 //	trust.go       which CAs the keyspaces trust
 //	secrets.go     the tenant's Secrets; formats.go has their keys
 //	services.go    the addresses of shards

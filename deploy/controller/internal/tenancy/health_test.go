@@ -244,7 +244,7 @@ func TestLostQuorumEndsReady(t *testing.T) {
 	w.nodes.Join()
 	w.apply("a/r", "settings: {replication: 3}", reasonAvailable)
 	name := w.resource("a/r").Status.Keyspace
-	for ; ; time.Sleep(100 * time.Millisecond) {
+	for ; ; time.Sleep(100 * time.Millisecond) { // until the new nodes are voters
 		_, g, err := w.admin().ShowKeyspace(t.Context(), name)
 		if w.check(err); len(g.Voters) == 3 && g.State == "ok" {
 			break
@@ -253,7 +253,7 @@ func TestLostQuorumEndsReady(t *testing.T) {
 	w.poll()
 	pollUntil := func(want string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Second) {
+		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Second) { // as the controller polls in an outage
 			for _, resource := range w.controller.poll(t.Context()) {
 				_, _ = w.controller.Reconcile(t.Context(), reconcile.Request{NamespacedName: resource}) // the status has the error
 			}

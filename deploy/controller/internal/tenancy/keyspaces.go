@@ -9,13 +9,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"flotilla/internal/admin/declared"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/retention"
 )
 
@@ -69,8 +70,10 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		}
 		file.Keyspaces, wanted = append(file.Keyspaces, k), append(wanted, c)
 	}
-	plan, deleted, err := p.prepare(ctx, file)
-	if err != nil {
+	plan, err := declared.PrepareWithoutPast(ctx, p.observed.client, file)
+	if errors.Is(err, declared.ErrInvalid) {
+		return refuse(reasonInvalid, "%v", err)
+	} else if err != nil {
 		return err
 	}
 	names := usageOf(wanted).keyspaces
@@ -80,12 +83,19 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		}
 	}
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return slices.Contains(names, c.Keyspace) })
-	isNew := len(p.record.Claims) == 0
-	if err := p.records.reserve(p.record, slices.Concat(wanted, others), p.namespaceLimits()); err != nil {
+	isNew, has, claims := len(p.record.Claims) == 0, slices.Concat(p.record.Claims, p.reclaimed()), slices.Concat(wanted, others)
+	if err := p.records.check(p.record.Resource, has, claims, p.namespaceLimits()); err != nil { // before the backup is searched, which costs more
+		return err
+	}
+	deleted, err := p.checkPast(ctx, plan, file)
+	if err != nil {
+		return err
+	}
+	if err := p.records.reserve(p.record, has, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
 	if isNew {
-		p.keepEarlierCAs(wanted)
+		p.record.Earlier = p.unrevokedCAs(wanted, wanted[0], time.Time{})
 	}
 	p.record.UID = p.resource.UID
 	if err := p.save(ctx); err != nil {
@@ -111,24 +121,16 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	return nil
 }
 
-// prepare refuses to create a keyspace that the backup knows, unless that was deleted. admit has refused those that this resource has
-// had, so a deleted one was that of an earlier resource. The deletion may have been a mistake, so each gets a warning that names its restore.
-func (p *reconciliation) prepare(ctx context.Context, file declared.File) (plan *declared.Plan, warnings []string, err error) {
-	plan, err = declared.Prepare(ctx, p.observed.client, file)
-	if past, had := errors.AsType[*declared.HadDataError](err); had {
-		for i, k := range file.Keyspaces {
-			if j := slices.IndexFunc(past.Keyspaces, func(old ops.PastKeyspace) bool { return old.Name == k.Name && old.Deleted }); j >= 0 {
-				file.Keyspaces[i].AllowEmpty, warnings = true, append(warnings, past.Keyspaces[j].Warning())
-			}
+// reclaimed returns claims on the keyspaces that the resource takes back after its record was lost, as they are now. They are not growth.
+func (p *reconciliation) reclaimed() (claims []*claim) {
+	for _, w := range p.wanted() {
+		actual, exists := p.state.Keyspaces[w.keyspace]
+		wasOwn := !w.existing || slices.ContainsFunc(actual.Trust, certauth.MadeByController)
+		if exists && wasOwn && p.namespaceLimits().reclaim && p.record.claim(w.keyspace) == nil {
+			claims = append(claims, &claim{Keyspace: w.keyspace, Bytes: max(actual.Quota, actual.Size), Replicas: p.replicas(actual.Settings)})
 		}
-		plan, err = declared.Prepare(ctx, p.observed.client, file)
 	}
-	if _, had := errors.AsType[*declared.HadDataError](err); had {
-		return nil, nil, refuse(reasonKeyspaceMissing, "%v", err)
-	} else if errors.Is(err, declared.ErrInvalid) {
-		return nil, nil, refuse(reasonInvalid, "%v", err)
-	}
-	return plan, warnings, err
+	return claims
 }
 
 // recount brings the claims up to what the operator has done, such as raising the cluster's replication. That is not the tenant's growth.
@@ -161,7 +163,7 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 		return nil, refuse(reasonKeyspaceMissing, "there is no keyspace %s to adopt: the operator must create or import it, copy it from a live etcd with "+
 			"`flotilla keyspace follow %[1]s`, or bring it back with `flotilla keyspace restore %[1]s --yes`", w.keyspace)
 	case !exists || recorded != nil || p.namespaceLimits().reclaim:
-	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, declared.MadeByController):
+	case !w.existing || p.isMarked(w.keyspace) || slices.ContainsFunc(actual.Trust, certauth.MadeByController):
 		// A new record would take the place of one that a restore is about to bring back.
 		return nil, refuse(reasonKeyspaceTaken, "keyspace %s exists, but the controller has no record that it belongs to this resource: "+
 			"if it does, the operator can restore the record, or set `reclaim` in the limits of this namespace", w.keyspace)
@@ -174,7 +176,7 @@ func (p *reconciliation) admit(w want) (*claim, error) {
 // nothing says which of its other keyspaces had data.
 func (p *reconciliation) hasLostRecord() bool {
 	return len(p.record.Claims) == 0 && slices.ContainsFunc(p.wanted(), func(w want) bool {
-		return slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, declared.MadeByController)
+		return slices.ContainsFunc(p.state.Keyspaces[w.keyspace].Trust, certauth.MadeByController)
 	})
 }
 

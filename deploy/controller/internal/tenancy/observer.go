@@ -55,27 +55,15 @@ type keyspaceFacts struct {
 	obstacle            serving.Obstacle
 }
 
-// revocations has the time of each revocation, by KIND:NAME.
-type revocations map[string]uint64
-
-func readRevocations(ctx context.Context, c *client.Client) (revocations, error) {
-	list, err := c.Revocations(ctx)
-	all := revocations{}
-	for _, r := range list {
-		all[r.String()] = r.At
-	}
-	return all, err
-}
-
-func (all revocations) has(r catalog.Revocation) bool {
-	_, found := all[r.String()]
-	return found
-}
+// revocations are those of the cluster.
+type revocations []catalog.Revocation
 
 // latest returns when all certificates of one of these keyspaces were last revoked, or 0.
 func (all revocations) latest(claims []*claim) (at uint64) {
-	for _, c := range claims {
-		at = max(at, all[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace}.String()])
+	for _, r := range all {
+		if r.Kind == catalog.RevokedKeyspace && slices.ContainsFunc(claims, func(c *claim) bool { return c.Keyspace == r.Name }) {
+			at = max(at, r.At)
+		}
 	}
 	return at
 }
@@ -151,7 +139,7 @@ func (o *observer) readCluster(ctx context.Context, into *observation) error {
 		return err
 	}
 	into.client = o.client
-	revoked, err := readRevocations(ctx, o.client)
+	revoked, err := o.client.Revocations(ctx)
 	if err != nil {
 		return err
 	}

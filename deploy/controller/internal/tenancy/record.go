@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -31,7 +31,7 @@ type record struct {
 	// Deleted says that the resource's deletion was seen, and that its access is yet to be revoked. So the revocation is finished even if
 	// someone removes the finalizer.
 	Deleted bool `json:"deleted,omitempty"`
-	// Earlier has the fingerprints of the CAs that the keyspace trusted when it was reclaimed. Their keys went with a lost record, but
+	// Earlier has the fingerprints of the CAs that the keyspace trusted when the record was lost or out of date. Their keys are gone, but
 	// clients still have their certificates. They stay trusted until CA is replaced.
 	Earlier []string `json:"earlier,omitempty"`
 
@@ -114,12 +114,12 @@ func (r *record) parseCA() (*keyPair, error) { return parseKeyPair([]byte(r.CA),
 
 // hasTrusted reports whether a CA was trusted for the resource, and not by the operator.
 func (r *record) hasTrusted(ca *x509.Certificate) bool {
-	return declared.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
+	return certauth.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
 // supersedes reports whether a CA must give way to that of the record.
 func (r *record) supersedes(ca *x509.Certificate) bool {
-	return declared.MadeByController(ca) && !slices.Contains(r.Earlier, fingerprint(ca))
+	return certauth.MadeByController(ca) && !slices.Contains(r.Earlier, fingerprint(ca))
 }
 
 // recordUsage is what a record counts against the limits of its namespace.

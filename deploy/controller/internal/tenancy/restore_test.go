@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -22,6 +23,7 @@ import (
 	"flotilla/client"
 	"flotilla/deploy/controller/internal/v1alpha1"
 	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/restore"
 	"flotilla/internal/format/property"
 	"flotilla/server/backup"
@@ -70,7 +72,7 @@ func (w *testEnv) restoreObject(saved kube.Object) (resources []string) {
 	return nil
 }
 
-// restoreObjects restores those of which the function approves, while the controller runs.
+// restoreObjects restores the objects for which wanted is true. After each, it runs the reconcile that the controller's watches would cause.
 func (w *testEnv) restoreObjects(all []kube.Object, wanted func(kube.Object) bool) {
 	for _, o := range all {
 		if wanted(o) {
@@ -122,6 +124,11 @@ func (c observedRestore) RestoreKeyspace(ctx context.Context, name string, r io.
 
 // restoreKeyspace is `flotilla keyspace restore NAME --from FILE --yes`.
 func (w *testEnv) restoreKeyspace(saved []byte, name string) {
+	w.equal("withheld", w.restoreConfirming(saved, name, nil).Withheld, "[]")
+}
+
+// restoreConfirming gives this answer when the restore asks whether to let the clients in.
+func (w *testEnv) restoreConfirming(saved []byte, name string, answer error) restore.Result {
 	r, err := archive.NewReader(bytes.NewReader(saved))
 	w.check(err)
 	id, _ := r.Catalog().Keyspace(name)
@@ -132,11 +139,11 @@ func (w *testEnv) restoreKeyspace(saved []byte, name string) {
 	}
 	done, err := restore.Keyspace(w.Context(), observedRestore{w.admin(), w}, restore.Request{
 		Name: name, Options: client.RestoreOptions{State: true, Replace: true}, Source: restore.FromArchive(r, id), Timeout: time.Minute,
-		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return nil }, Data: func() io.Reader { return g },
+		Confirm: func(bool) error { return nil }, ConfirmAccess: func(backup.Terms) error { return answer }, Data: func() io.Reader { return g },
 	})
 	w.check(err)
-	w.equal("withheld", done.Withheld, "[]")
 	w.poll()
+	return done
 }
 
 func (w *testEnv) isReady(name string) bool {
@@ -397,4 +404,66 @@ func TestOnlyADeletedKeyspaceIsMadeAnew(t *testing.T) {
 	w.apply("a/r", "", reasonAvailable)
 	w.wantEvent(past.Keyspaces[0].Restore)
 	w.equal("data", w.swap(w.clientOf("a/r"), "", ""), "")
+}
+
+func TestKeyspaceDeletedWhileInUseIsNotMadeAnew(t *testing.T) {
+	w := newTestEnv(t)
+	tenant := w.tenantWithData("a/r", "deletionPolicy: Delete")
+	name, data := tenant.keyspaces[0], w.backUpData()
+	w.restoreKeyspace(data, name) // the copy that this sets aside outlives the keyspace, as a backup does
+	w.check(w.admin().DeleteKeyspace(t.Context(), name))
+	w.loseObjects()
+	w.apply("a/r", "deletionPolicy: Delete", reasonKeyspaceMissing)
+	w.wantEvent("bring it back with")
+	w.equal("made anew", w.exists(name), false)
+
+	_, err := ops.ForgetName.Call(t.Context(), w.admin(), ops.KeyspaceRequest{Keyspace: name})
+	w.check(err)
+	w.apply("a/r", "deletionPolicy: Delete", reasonKeyspaceMissing) // a retry does not ask again
+	w.remove("a/r")
+	w.apply("a/r", "deletionPolicy: Delete", reasonAvailable)
+
+	w.check(w.admin().DeleteKeyspace(t.Context(), name))
+	w.replace(name)
+	w.apply("a/r", "deletionPolicy: Delete", reasonAvailable)
+	w.remove("a/r")
+	w.apply("a/r", "", reasonAvailable) // the last deletion was the resource's
+}
+
+func TestCertificatesOutliveARestore(t *testing.T) {
+	w := newTestEnv(t)
+	tenant := w.tenantWithData("a/r", "")
+	name, revoked, oldObjects := tenant.keyspaces[0], tenant.client, w.backUpObjects()
+	w.check(w.admin().Revoke(t.Context(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
+	w.poll()
+	tenant.client = w.clientOf("a/r")
+	data := w.backUpData()
+	wantSameClients := func(when string) {
+		t.Helper()
+		w.wantReason("a/r", reasonAvailable)
+		w.equal(when, w.swap(tenant.client, "", name)+" "+w.swap(revoked, "", ""), name+" refused")
+	}
+
+	w.loseVolumes()
+	w.restoreConfirming(data, name, errors.New("no --yes"))
+	w.apply("a/r", "", reasonKeyspaceMissing)
+	w.check(w.admin().DeleteKeyspace(t.Context(), name))
+	w.restoreKeyspace(data, name)
+	wantSameClients("in a new cluster")
+
+	w.loseObjects()
+	w.restoreObjects(oldObjects, func(kube.Object) bool { return true })
+	wantSameClients("with a record that is older than the CA")
+	tenant.client = w.clientOf("a/r")
+	wantSameClients("with the new Secret")
+}
+
+func TestReclaimingIsNoGrowth(t *testing.T) {
+	w := newTestEnv(t)
+	w.apply("a/r", "quota: 8Gi", reasonAvailable)
+	w.loseObjects()
+	w.limit("default: {keyspaces: 0, storage: 1Gi, quota: 1Gi, reclaim: true}")
+	w.apply("a/r", "quota: 9Gi", reasonLimitExceeded)
+	w.apply("a/r", "quota: 8Gi", reasonAvailable)
+	w.apply("a/new", "quota: 1Mi", reasonLimitExceeded)
 }

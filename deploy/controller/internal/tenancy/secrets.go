@@ -109,7 +109,7 @@ func (p *reconciliation) checkCertificate(s *corev1.Secret, l layout, validity t
 		return nil, "its certificate was due for renewal"
 	case p.ca.verify(client.cert) != nil:
 		return nil, "its certificate was not from the CA that the keyspace trusts"
-	case p.observed.revoked.has(certauth.RevocationOf(client.cert)):
+	case certauth.IsRevoked(p.observed.revoked, client.cert):
 		return nil, "its certificate was revoked"
 	case validityOf(client.cert) != validity || client.cert.Subject.CommonName != clientUser:
 		return nil, "its certificate had another validity or user"
@@ -123,7 +123,7 @@ func (p *reconciliation) stillWorks(s *corev1.Secret, l layout) bool {
 		return s.ResourceVersion != ""
 	}
 	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
-	return err == nil && p.ca.verify(client.cert) == nil && !p.observed.revoked.has(certauth.RevocationOf(client.cert))
+	return err == nil && p.ca.verify(client.cert) == nil && !certauth.IsRevoked(p.observed.revoked, client.cert)
 }
 
 // render returns old as it should be. Labels, annotations and owners that others have added stay.

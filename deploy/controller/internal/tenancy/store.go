@@ -127,15 +127,30 @@ func (l *recordStore) count(r *record) {
 	}
 }
 
-// reserve gives r these claims, which include its present ones, or refuses. Only growth is refused, so a namespace whose limits were
-// lowered keeps what it has.
-func (l *recordStore) reserve(r *record, claims []*claim, limit namespaceLimits) error {
+// reserve gives r the claims, or refuses as check does.
+func (l *recordStore) reserve(r *record, held, claims []*claim, limit namespaceLimits) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	has, wants := usageOf(r.Claims), usageOf(claims)
+	err := l.checkLocked(r.Resource, held, claims, limit)
+	if err == nil {
+		r.Claims, l.usages[r.Resource] = claims, usageOf(claims)
+	}
+	return err
+}
+
+// check decides whether a resource may go from the claims that it holds to others, which include those. Only growth is refused, so a
+// namespace whose limits were lowered keeps what it has.
+func (l *recordStore) check(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.checkLocked(owner, held, claims, limit)
+}
+
+func (l *recordStore) checkLocked(owner types.NamespacedName, held, claims []*claim, limit namespaceLimits) error {
+	has, wants := usageOf(held), usageOf(claims)
 	count, storage := len(wants.keyspaces), wants.storageBytes
 	for resource, h := range l.usages {
-		if resource == r.Resource {
+		if resource == owner {
 			continue
 		}
 		for _, name := range h.keyspaces {
@@ -143,12 +158,13 @@ func (l *recordStore) reserve(r *record, claims []*claim, limit namespaceLimits)
 				return refuse(reasonKeyspaceTaken, "keyspace %s belongs to another resource, or is retained for one", name)
 			}
 		}
-		if resource.Namespace == r.Resource.Namespace {
+		if resource.Namespace == owner.Namespace {
 			count, storage = count+len(h.keyspaces), storage+h.storageBytes
 		}
 	}
 	for _, c := range claims {
-		if had := r.claim(c.Keyspace); limit.quotaBytes > 0 && c.Bytes > limit.quotaBytes && (had == nil || c.Bytes > had.Bytes) {
+		grows := !slices.ContainsFunc(held, func(had *claim) bool { return had.Keyspace == c.Keyspace && had.Bytes >= c.Bytes })
+		if limit.quotaBytes > 0 && c.Bytes > limit.quotaBytes && grows {
 			return refuse(reasonLimitExceeded, "keyspace %s would have a quota of %s, and may have %s: ask for less, "+
 				"or ask the operator for larger volumes and a higher limit", c.Keyspace, quantity(c.Bytes), quantity(limit.quotaBytes))
 		}
@@ -161,7 +177,6 @@ func (l *recordStore) reserve(r *record, claims []*claim, limit namespaceLimits)
 		return refuse(reasonLimitExceeded, "the namespace would have %s of storage (quota times replicas), and may have %s: %s",
 			quantity(storage), quantity(limit.storageBytes), next)
 	}
-	r.Claims, l.usages[r.Resource] = claims, wants
 	return nil
 }
 

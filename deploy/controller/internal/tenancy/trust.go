@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"flotilla/client"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
@@ -30,13 +29,20 @@ func (p *reconciliation) loadCA() error {
 	switch {
 	case err != nil:
 	case exists && !p.trusts(main, ca) && actual.TrustMissing:
-		return refuse(reasonKeyspaceMissing, "a restore has not given keyspace %s its CAs back yet. If it was interrupted, the operator can delete the "+
-			"keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`", main.Keyspace)
+		return refuse(reasonKeyspaceMissing, "a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
+			"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`", main.Keyspace)
 	case exists && !p.trusts(main, ca):
-		main.Phase = pending                   // it may be another keyspace of the same name, which must be admitted again
+		main.Phase = pending // it may be another keyspace of the same name, which must be admitted again
+		if later := p.unrevokedCAs(given, main, ca.cert.NotBefore); len(later) > 0 {
+			// The record is from a backup, and its CA was replaced after that. Clients have certificates of the later one.
+			p.record.CA, p.record.Earlier = "", later
+			return nil
+		}
 		p.record.CA = string(certPEM(ca.cert)) // without its key, no restore can bring it back into use
 	case p.observed.revoked.latest(given) <= p.record.RevokedAt:
 		p.ca = ca
+	case exists:
+		p.record.CA = string(certPEM(ca.cert))
 	}
 	p.record.Earlier = slices.DeleteFunc(p.record.Earlier, func(earlier string) bool {
 		return p.ca == nil || exists && !slices.ContainsFunc(actual.Trust, func(t *x509.Certificate) bool { return fingerprint(t) == earlier })
@@ -44,13 +50,16 @@ func (p *reconciliation) loadCA() error {
 	return nil
 }
 
-// keepEarlierCAs spares the clients of a keyspace whose record is lost, unless the operator has revoked their certificates.
-func (p *reconciliation) keepEarlierCAs(claims []*claim) {
-	for _, ca := range p.state.Keyspaces[claims[0].Keyspace].Trust {
-		if declared.MadeByController(ca) && int64(p.observed.revoked.latest(claims)) < ca.NotBefore.Add(backdate).Unix() {
-			p.record.Earlier = append(p.record.Earlier, fingerprint(ca))
+// unrevokedCAs returns the fingerprints of the CAs that a controller has made after a time and that the main keyspace trusts. It leaves out
+// those whose certificates the operator has revoked. If the record lacks their keys, they stay trusted for the sake of their clients.
+func (p *reconciliation) unrevokedCAs(claims []*claim, main *claim, after time.Time) (fingerprints []string) {
+	revokedAt := int64(p.observed.revoked.latest(claims))
+	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
+		if certauth.MadeByController(ca) && ca.NotBefore.After(after) && revokedAt < ca.NotBefore.Add(backdate).Unix() {
+			fingerprints = append(fingerprints, fingerprint(ca))
 		}
 	}
+	return fingerprints
 }
 
 func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
@@ -63,7 +72,7 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
 		var revoked revocations // those of the last poll may lack one, which would then replace the new CA too
-		if revoked, err = readRevocations(ctx, p.observed.client); err != nil {
+		if revoked, err = p.observed.client.Revocations(ctx); err != nil {
 			return err
 		}
 		revokedAt = revoked.latest(p.record.Claims)
@@ -125,7 +134,7 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 // admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first keyspace that trusts it or its
 // parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
-	if declared.MadeByController(ca) {
+	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared", ca.Subject)
 	}
 	if !slices.Contains(p.namespaceLimits().trust, fingerprint(ca)) {

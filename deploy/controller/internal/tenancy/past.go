@@ -1,0 +1,80 @@
+package tenancy
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+)
+
+// checkPast refuses to create a keyspace that the backup knows, unless an earlier resource had given that up before it was deleted. Even
+// that deletion may have been a mistake, so each gets a warning that names its restore.
+func (p *reconciliation) checkPast(ctx context.Context, plan *declared.Plan, file declared.File) (warnings []string, _ error) {
+	var missing []string
+	for _, k := range file.Keyspaces {
+		if _, exists := plan.State.Keyspaces[k.Name]; !exists {
+			missing = append(missing, k.Name)
+		}
+	}
+	question := pastQuestion{p.resource.UID, strings.Join(missing, ",")}
+	if err := p.pastRefusals.find(question); err != nil {
+		return nil, err
+	}
+	deleted, err := plan.CheckPast(ctx, p.observed.client, file)
+	if past, had := errors.AsType[*declared.HadDataError](err); had {
+		err = refuse(reasonKeyspaceMissing, "%v", past)
+		if !slices.ContainsFunc(past.Keyspaces, func(k ops.PastKeyspace) bool { return k.Uncertain }) {
+			p.pastRefusals.add(question, err)
+		}
+	}
+	for _, k := range deleted {
+		warnings = append(warnings, k.Warning())
+	}
+	return warnings, err
+}
+
+// pastQuestion is a resource and those of its keyspaces that are missing. So restoring or creating one makes it another question.
+type pastQuestion struct {
+	resource types.UID
+	missing  string
+}
+
+// pastRefusals remembers refusals for resyncInterval, so that a waiting resource does not have the bucket listed at each retry.
+// It is safe for concurrent use.
+type pastRefusals struct {
+	mu  sync.Mutex
+	all map[pastQuestion]pastRefusal
+}
+
+type pastRefusal struct {
+	err     error
+	expires time.Time
+}
+
+func (r *pastRefusals) find(q pastQuestion) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if known := r.all[q]; time.Now().Before(known.expires) {
+		return known.err
+	}
+	return nil
+}
+
+func (r *pastRefusals) add(q pastQuestion, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	if r.all == nil {
+		r.all = map[pastQuestion]pastRefusal{}
+	}
+	maps.DeleteFunc(r.all, func(_ pastQuestion, old pastRefusal) bool { return now.After(old.expires) })
+	r.all[q] = pastRefusal{err, now.Add(resyncInterval)}
+}

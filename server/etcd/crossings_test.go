@@ -46,7 +46,8 @@ var (
 
 // notDrawn has the reason for each operation that no step carries out.
 var notDrawn = map[*ops.Op]string{
-	ops.JoinToken: "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
+	ops.JoinToken:           "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
+	ops.RepeatRevocation.Op: "only a revocation that the cluster has lost is repeated, and its effect is that of ops.Revoke at an earlier time",
 }
 
 // crossingStep is one thing that an operator or a fault does to the cluster.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -111,6 +112,35 @@ func TestTombstonesAreGarbageCollected(t *testing.T) {
 		Result{Unchanged, v.Topology.Version}, Result{RefusedInvalid, 4}, Result{RefusedInvalid, uint64(far)}, Result{Done, uint64(next)})
 	apply(t, c, 1, EndImport{ID: 5, Token: 1, Made: true})
 	wantRoundTrips(t, c, path)
+}
+
+// Below level 5 the table must stay as version 0.4 has it. From there on it follows the tenants that exist.
+func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
+	const past = 3 * sweepEvery
+	for at, swept := range map[Level]bool{level.Numbered: false, level.Version05: true} {
+		c, path := bootstrapped(t)
+		apply(t, c, 1, RaiseLevel{To: at, Founders: nodes(1, 2, 3)}, keyspace("stays"), keyspace("tenant"))
+		away, _ := bootstrappedAs(t, 2)
+		before := c.View()
+		must(t, away.Restore(before.Applied, bytes.NewReader(stateOf(t, before))))
+		first, _ := before.Keyspace("tenant")
+		for id := first; id < first+past; id += 2 {
+			apply(t, c, 1, DeleteGroup{ID: id}, keyspace("tenant"), DeleteGroup{ID: id + 1}, keyspace("tenant"))
+		}
+		v := c.View()
+		if tombstones := len(v.Groups) - len(before.Groups); swept && tombstones > sweepEvery || !swept && tombstones != past {
+			t.Errorf("level %d: %d tombstones after %d deletions", at, tombstones, past)
+		}
+		wantResults(t, apply(t, c, 1, CreateGroup{ID: first, Voters: nodes(1)}, keyspace("next")),
+			Result{RefusedInvalid, uint64(first)}, Result{Done, uint64(first + past + 1)})
+		wantRoundTrips(t, c, path)
+
+		must(t, away.Restore(v.Applied, bytes.NewReader(stateOf(t, v))))
+		if g, _ := away.View().FindGroup(first); !g.Deleted {
+			t.Errorf("level %d: a node that was away has group %d as %+v", at, first, g)
+		}
+		wantReopened(t, away, away.path)
+	}
 }
 
 func TestStoredKeyspaceCommands(t *testing.T) {

@@ -32,22 +32,29 @@ type stored struct {
 // update is what one transaction writes.
 type update struct {
 	stored
-	groups     records // those that changed
-	replaceAll bool    // groups are all there are, and replace the table
+	groups     records  // those that changed
+	swept      []string // the keys of those that were garbage-collected
+	replaceAll bool     // groups are all there are, and replace the table
 	pages      pageUpdate
 }
 
 // updateTo returns the update from was, which the file holds, to now.
 func (s stored) updateTo(was, now *View) update {
 	u := update{stored: s, groups: records{}}
-	if was.Format < currentFormat || was.Spent != now.Spent {
+	if was.Format < currentFormat {
 		was, u.sum, u.replaceAll = &View{}, 0, true
 	}
-	count := len(was.Groups)
+	if was.Spent != now.Spent {
+		u.removeSwept(was, now)
+	}
+	count := len(was.Groups) - len(u.swept)
 	for g := range now.ChangedSince(was) {
+		if now.Swept(g.ID) {
+			continue
+		}
 		key := groupKey(g.ID)
-		if old, found := was.FindGroup(g.ID); found {
-			u.sum -= uint64(checksum(key, marshalRow(old)))
+		if i, found := was.searchGroup(g.ID); found {
+			u.sum -= uint64(checksum(key, marshalRow(was.Groups[i])))
 		} else {
 			count++
 		}
@@ -61,6 +68,17 @@ func (s stored) updateTo(was, now *View) update {
 	return u
 }
 
+// removeSwept has u delete the records of the groups that was has, and that now has garbage-collected.
+func (u *update) removeSwept(was, now *View) {
+	for i := range was.Groups {
+		if g := &was.Groups[i]; now.Swept(g.ID) {
+			key := groupKey(g.ID)
+			u.swept = append(u.swept, key)
+			u.sum -= uint64(checksum(key, marshalRow(*g)))
+		}
+	}
+}
+
 // size returns how many bytes of the file u may rewrite. Each changed group may lie on a page of its own.
 func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.records {
@@ -69,7 +87,7 @@ func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.groups {
 		n += int64(len(body))
 	}
-	return n + int64(u.pages.added.Bytes()) + min(int64((len(u.groups)+len(u.pages.added))*pageSize), reserveBytes)
+	return n + int64(u.pages.added.Bytes()) + min(int64((len(u.groups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
 }
 
 // store writes u within tx. old are the records that the file holds.
@@ -82,6 +100,11 @@ func (u *update) store(tx *bbolt.Tx, old records) error {
 	b, err := tx.CreateBucketIfNotExists(tableBucket)
 	if err != nil {
 		return err
+	}
+	for _, key := range u.swept {
+		if err := b.Delete([]byte(key)); err != nil {
+			return err
+		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(u.groups)) {
 		if err := b.Put([]byte(key), frame(key, u.groups[key])); err != nil {

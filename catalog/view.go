@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"hash/crc32"
 	"slices"
+	"sort"
 
 	"flotilla/epoch"
 	"flotilla/raft/wire"
@@ -164,10 +165,10 @@ func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
-	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id { // ids seldom have gaps
+	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id { // ids have no gaps before the first sweep
 		return int(id), true
 	}
-	return slices.BinarySearchFunc(s.Groups, id, func(g Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
+	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) }) // by index, because a Group is large
 }
 
 // Digest is a checksum of group 0's state but for the applied index: nodes that applied the same commands

@@ -189,6 +189,9 @@ func (s *Steward) observe() *Observation {
 		for _, id := range placement.Leftovers(o.View, s.cfg.Engine.Held()) {
 			s.queue.Touch(id)
 		}
+		s.mu.Lock()
+		s.mu.schedule.forget(o.View.Swept)
+		s.mu.Unlock()
 	}
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
 	if s.cfg.Incarnations != nil {

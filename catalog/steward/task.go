@@ -122,6 +122,16 @@ func (s *Schedule) End(t *Task, err error, now time.Time) {
 	s.notBefore[t.Key], s.lastBackoff[t.Key] = now.Add(backoff), backoff
 }
 
+// forget drops the backoffs of the groups that gone names.
+func (s *Schedule) forget(gone func(wire.GroupID) bool) {
+	for key := range s.notBefore {
+		if gone(key.Group) {
+			delete(s.notBefore, key)
+			delete(s.lastBackoff, key)
+		}
+	}
+}
+
 // Running reports whether a task with key is running.
 func (s *Schedule) Running(key TaskKey) bool { return s.running[key] }
 

@@ -11,7 +11,7 @@ import (
 // Group is View.FindGroup without a copy. The result is never nil, and must not be changed.
 func Group(v *catalog.View, id wire.GroupID) (*catalog.Group, bool) {
 	all := v.Groups
-	if id < wire.GroupID(len(all)) && all[id].ID == id { // ids seldom have gaps
+	if id < wire.GroupID(len(all)) && all[id].ID == id { // ids have no gaps before the first sweep
 		return &all[id], true
 	}
 	if i := sort.Search(len(all), func(i int) bool { return all[i].ID >= id }); i < len(all) && all[i].ID == id {

@@ -14,7 +14,7 @@ var catalogFaults = []Mutant{
 	{
 		Name: "write-all-groups", Breaks: "each change writes the records of all groups",
 		Killer: "catalog TestOnlyChangedGroupsAreWritten",
-		Edits:  []Edit{{"catalog/table.go", "if was.Format < currentFormat ||", "if FAULT || was.Format < currentFormat ||"}},
+		Edits:  []Edit{{"catalog/table.go", "if was.Format < currentFormat {", "if FAULT || was.Format < currentFormat {"}},
 	},
 	{
 		Name: "groups-unsealed", Breaks: "opens a catalog with a missing or outdated group",

@@ -52,6 +52,15 @@ func (g *group) closed() bool {
 	return fault != nil && fault.Cause == ErrGroupClosed
 }
 
+// refuseCode returns what peers are told of a replica that is out of service. They warn of one that is quarantined, so one that is only
+// closed or being removed counts as gone.
+func (g *group) refuseCode() wire.RefuseCode {
+	if fault := g.fault.Load(); fault != nil && fault.Code == wire.CodeUnknownGroup {
+		return wire.RefuseUnknownGroup
+	}
+	return wire.RefuseQuarantined
+}
+
 func (w *worker) proposeClosing(p *proposal) {
 	g := p.g
 	if !p.accept() {

@@ -33,7 +33,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			s.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
 			g.observeHeartbeat(m)
-			s.refuse(m, wire.RefuseQuarantined)
+			s.refuse(m, g.refuseCode())
 		default:
 			n := g.w.number
 			s.inbound[n] = append(s.inbound[n], inboundMessage{g: g, m: *m})

@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"math"
 	"slices"
 	"sort"
 
@@ -79,6 +80,15 @@ func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
 }
 
+// beforeTail returns the last index that is not part of the tail.
+func (w *worker) beforeTail(s *snapshots) wire.Index {
+	index := s.log.before(w.tail(s))
+	if s.age != nil {
+		return max(index, s.age.agedOut)
+	}
+	return index
+}
+
 // keptForFollowers returns how many bytes of log are kept at most for a follower that needs them.
 func (w *worker) keptForFollowers(s *snapshots) int64 {
 	return max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
@@ -86,7 +96,7 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 
 // compact drops the log up to the newest snapshot, except for these entries:
 //
-//   - The tail, so that a follower that lags a little needs no snapshot.
+//   - The tail, so that a follower that lags a little needs no snapshot. It is shorter if the log grows slowly (dueByAge).
 //   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
 //     which a snapshot is cheaper, or by tailsForFollowers tails if that is more. While a transfer moves, and until its follower
 //     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be wasted too.
@@ -102,7 +112,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	}
 	to, forFollowers := min(s.newest, s.applied, wire.Index(g.durableApplied.Load())), max(s.bytes, minTailBytes)
 	if !lowSpace {
-		to, forFollowers = min(to, s.log.before(w.tail(s)), w.limitForReader(g)), w.keptForFollowers(s)
+		to, forFollowers = min(to, w.beforeTail(s), w.limitForReader(g)), w.keptForFollowers(s)
 	}
 	if !lowSpace && s.followerCatchingUp {
 		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
@@ -117,7 +127,7 @@ func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	compacted := core.Compact(to, minBytes)
 	s.log.forget(compacted)
 	if compacted < to { // kept for a follower, which may stop sending and not need it
-		s.compactIn = w.e.cfg.electionTicks()
+		s.compactIn = uint8(min(w.e.cfg.electionTicks(), math.MaxUint8))
 	}
 	w.activate(g)
 }

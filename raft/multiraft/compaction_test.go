@@ -55,3 +55,37 @@ func TestLargeStateIsWrittenSeldom(t *testing.T) {
 		t.Errorf("a state of 2 GiB is written %d times in 1 GiB of log", due)
 	}
 }
+
+// The log of a light tenant follows its small state, although it is far from SnapshotBytes and from TailBytes.
+func TestSlowLogLevelsOff(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
+		c.startAll()
+		n := c.leader(1)
+		write := func(bytes int) wire.Index { return mustPropose(t, n.engine, 1, strings.Repeat("x", bytes)).Index }
+		age := func() { n.engine.ticks.Add(int64(logAgeElections * n.engine.cfg.electionTicks())) }
+		wantSnapshots := func(when string, want int) {
+			t.Helper()
+			time.Sleep(time.Second)
+			if got := len(n.snaps.saved()); got != want {
+				t.Fatalf("%s: %d snapshots, want %d", when, got, want)
+			}
+		}
+		write(minSnapshotBytes / 2)
+		write(minSnapshotBytes / 2)
+		wantSnapshots("with a young log", 0)
+		age()
+		first := write(1)
+		wantSnapshots("with an old log", 1)
+		age()
+		write(minSnapshotBytes)
+		wantSnapshots("with a log of about the size of the state", 1) // the machine keeps all commands
+		for len(n.snaps.saved()) == 1 && write(minSnapshotBytes) < first+2*stateShare {
+			time.Sleep(time.Second)
+		}
+		wantSnapshots("with a log far larger than the state", 2)
+		if got := n.firstIndex(1); got != first+1 {
+			t.Errorf("the log begins at %d, want it right after the older snapshot at %d", got, first)
+		}
+	})
+}

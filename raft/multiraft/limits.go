@@ -96,6 +96,9 @@ const (
 	// two snapshots. More groups share that total, but each gets at least minSnapshotBytes.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
+	// logAgeElections is after how many election timeouts a log that is much larger than its state gets a snapshot, however far it is
+	// from SnapshotBytes. By default that is five minutes, so a node that restarts still catches up from the log.
+	logAgeElections = 300
 	// minTailBytes of log survive a compaction however many groups there are.
 	minTailBytes = minSnapshotBytes / 4
 	// stateShare: a large state is written again when the log has grown by 1/stateShare of its size. That bounds disk use to two

@@ -29,7 +29,8 @@ type snapshots struct {
 	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
 	newest         wire.Index // of the newest stored snapshot, 0 for none
 	bytes          int64      // the size of its state
-	bytesSinceLast int64      // bytes of log since a snapshot last came due
+	bytesSinceLast int64      // bytes of log since a snapshot last came due by size
+	age            *logAge    // nil until the log has had minSnapshotBytes or a snapshot
 
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
 	requests    []snapshotRequest // waiting callers of MakeSnapshot
@@ -45,7 +46,7 @@ type snapshots struct {
 	// Compacting the log (compaction.go).
 	compact            bool       // try it in the next turn
 	followerCatchingUp bool       // a transfer moves, or its follower is still behind after it
-	compactIn          int        // ticks until compact is set again, 0 for never
+	compactIn          uint8      // ticks until compact is set again, 0 for never
 	applied            wire.Index // the applied index that the core has been told; it lags behind group.applied
 	log                logSizes   // how many bytes of log follow an index
 
@@ -53,6 +54,15 @@ type snapshots struct {
 	needs      []raft.SnapshotNeed // the followers that the core has named in this turn, and the postponed ones
 	sends      []*snapshotSend     // one per follower at most; each holds back compaction
 	installing *installation       // nil unless an install is in progress
+}
+
+// logAge is what dueByAge goes by.
+type logAge struct {
+	// A snapshot last came due after the entry at index. logSizes.total and the engine's tick are of that moment.
+	index       wire.Index
+	total, tick int64
+	// The entries up to agedOut are too old to be kept as the tail.
+	agedOut wire.Index
 }
 
 // snapshotRequest is a caller of MakeSnapshot.
@@ -63,7 +73,8 @@ type snapshotRequest struct {
 }
 
 // snapshotDue counts an entry on its way to the machine, and reports whether to take a snapshot right after it. The decision
-// uses sizes and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer.
+// uses sizes and no clock, so that replicas take the same snapshots and a new leader can resume the old one's transfer. Only a
+// small state gets further ones (dueByAge).
 //
 // With many groups the threshold shrinks, to bound the sum of their logs. For a large state it grows. It grows by doubling,
 // because replicas learn a state's size at different times and should still agree.
@@ -86,13 +97,36 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 		threshold *= 2
 	}
 	if s.bytesSinceLast < threshold {
-		return false
+		return w.dueByAge(s, e.Index)
 	}
-	s.bytesSinceLast = 0
+	s.bytesSinceLast, s.age = 0, &logAge{index: e.Index, total: s.log.total, tick: w.e.ticks.Load()}
 	// If the group is not free, skip this snapshot: a delayed one would match no other replica's. tick makes up for it once the
 	// group is quiet.
 	s.missed = !s.canStart()
 	return !s.missed
+}
+
+// dueByAge reports whether a log that grows slowly has outgrown its state, so that a snapshot is due after the entry at index. A light
+// tenant's log would otherwise grow for days, to hundreds of times its state. The tail then reaches back to the snapshot before.
+//
+// Replicas differ in these snapshots, which costs little with so small a state. bytesSinceLast goes on counting, so they still agree
+// on the others.
+func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
+	if s.age == nil {
+		if s.log.total >= minSnapshotBytes {
+			s.age = &logAge{tick: w.e.ticks.Load()}
+		}
+		return false
+	}
+	if s.log.total-s.age.total < max(minSnapshotBytes, stateShare*s.bytes) {
+		return false
+	}
+	now := w.e.ticks.Load()
+	if now-s.age.tick < int64(logAgeElections*w.e.cfg.electionTicks()) || !s.canStart() {
+		return false
+	}
+	*s.age = logAge{index: index, total: s.log.total, tick: now, agedOut: s.age.index}
+	return true
 }
 
 // takeSnapshot queues a freeze behind the entries already handed to the machine. If that is not possible now, wanted stays set,
@@ -212,7 +246,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.saving && !s.wanted && !s.missed && !s.compact && int(s.backoff)+s.compactIn+len(s.sends) == 0
+	return !s.saving && !s.wanted && !s.missed && !s.compact && int(s.backoff)+int(s.compactIn)+len(s.sends) == 0
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.

@@ -221,7 +221,7 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	base := min(applied, max(s.newest, first-1))
 	uncounted := int64(applied-base) * uncountedEntryBytes
 	s.log.start(base, applied, uncounted)
-	s.bytesSinceLast = uncounted
+	s.bytesSinceLast, s.age = uncounted, nil
 }
 
 // advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because

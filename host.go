@@ -522,6 +522,7 @@ func (h *Host) startWork(stewardCtx context.Context) {
 	reclaimer := &reclaim.Reclaimer{
 		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshotFiles, Reader: h.snapshotStore, Engine: h.engine,
 		SizesIfLowOnSpace: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
+		Deleted: func(id GroupID) bool { return h.catalogGroup(id).Deleted },
 	}
 	h.tasks.Go(func() { h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) }) })
 	h.tasks.Go(h.watchSplitBrain)

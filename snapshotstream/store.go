@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -214,6 +215,20 @@ func (s *Store) drop(g *group) error {
 		return err
 	}
 	return s.files.SyncDir(s.paths.snaps())
+}
+
+// Forget frees the memory that Drop has left of groups that are deleted for good. Drop itself cannot, because the record also orders the
+// calls for the group's next replica. deleted must not call the Store.
+func (s *Store) Forget(deleted func(wire.GroupID) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.groups, func(id wire.GroupID, g *group) bool {
+		if !deleted(id) || !g.mu.TryLock() {
+			return false
+		}
+		defer g.mu.Unlock()
+		return len(g.stored) == 0 && g.staged == nil && g.creating == nil
+	})
 }
 
 // Groups returns the groups that have a snapshot, sorted by id.

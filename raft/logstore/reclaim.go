@@ -15,7 +15,14 @@ const reclaimShare = 32
 //
 // It begins when enough of the log is dead and the disk has space to copy the live entries of the oldest file. It may be called at
 // any time, and a step holds up a Commit no longer than another one would.
-func (s *Store) Reclaim() (more bool) {
+func (s *Store) Reclaim() (more bool) { return s.reclaim(2) }
+
+// Shrink is Reclaim for a disk that has space. It begins only when most of the log is dead, so it copies less than it frees. It is for a
+// log that is written so slowly that its next file is hours away.
+func (s *Store) Shrink() (more bool) { return s.reclaim(1) }
+
+// reclaim is Reclaim for a log with a dead byte for every livePerDead live ones.
+func (s *Store) reclaim(livePerDead int64) (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
@@ -23,7 +30,7 @@ func (s *Store) Reclaim() (more bool) {
 		return false
 	}
 	if !w.reclaiming || w.drain == nil {
-		if w.reclaiming = s.worthReclaiming(); !w.reclaiming {
+		if w.reclaiming = s.worthReclaiming(livePerDead); !w.reclaiming {
 			return false
 		}
 		if s.chooseDrain(); w.drain == nil { // the oldest file is the active one
@@ -50,9 +57,9 @@ func (s *Store) Reclaim() (more bool) {
 
 // worthReclaiming reports whether the oldest file can be removed and whether that gains space. Even a file with only live entries
 // may be worth copying, because files are removed oldest first and it may keep dead ones behind it.
-func (s *Store) worthReclaiming() bool {
+func (s *Store) worthReclaiming(livePerDead int64) bool {
 	live, inOldest, total, _ := s.measureUsage()
-	if total-live < max(s.opts.RotateBytes/reclaimShare, live/2) {
+	if total-live < max(s.opts.RotateBytes/reclaimShare, live/livePerDead) {
 		return false
 	}
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + s.opts.journalBytes() + inOldest)

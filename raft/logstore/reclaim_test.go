@@ -70,3 +70,21 @@ func TestReclaim(t *testing.T) {
 		})
 	}
 }
+
+func TestShrinkWaitsUntilMostIsDead(t *testing.T) {
+	s := openStore(t, logstore.Options{Dir: t.TempDir(), RotateBytes: 4 << 20})
+	mustCommit(t, s, newGroup(1), newGroup(2), newGroup(3))
+	mustCommit(t, s, appendEntry(1, 1, 400<<10), appendEntry(2, 1, 500<<10), appendEntry(3, 1, 100<<10))
+	if mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true}); s.Shrink() {
+		t.Error("600 KiB are copied to free 400")
+	}
+	mustCommit(t, s, wire.LogUpdate{Group: 2, Drop: true})
+	for steps := 0; s.Shrink(); steps++ {
+		if steps == 10 {
+			t.Fatal("Shrink does not end")
+		}
+	}
+	if got, err := s.Entries(3, nil, 1, 2, 1<<30); err != nil || len(got) != 1 || s.Stats().FileBytes > 400<<10 {
+		t.Errorf("%d bytes of files for 100 KiB in %d entries: %v", s.Stats().FileBytes, len(got), err)
+	}
+}

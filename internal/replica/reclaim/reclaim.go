@@ -1,5 +1,6 @@
 // Package reclaim frees the disk space that a node can do without, while its disk is nearly full. Otherwise dead log entries and
 // outdated snapshots go only as later writes push them out, and those writes are the ones that are refused.
+// On any disk it also removes, every few minutes, what deleted groups and compactions have left behind.
 package reclaim
 
 import (
@@ -7,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -30,6 +32,11 @@ const (
 	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no space, delay nothing else for long.
 	snapshotTimeout = 2 * time.Second
 	slowestSnapshot = 8 << 20
+	// A node tidies up every tidyInterval. A log that has taken busyBytes since the last time soon frees its space by itself, and copying
+	// would slow its writers. Otherwise it is shrunk, with shrinkPause between two steps for the commits of others.
+	tidyInterval = 5 * time.Minute
+	busyBytes    = 128 << 20
+	shrinkPause  = 20 * time.Millisecond
 )
 
 // Headroom returns how many more bytes the disk of dir can take before a Reclaimer acts. It may be negative.
@@ -60,11 +67,18 @@ type Reclaimer struct {
 	Advance func(context.Context, wire.GroupID) error
 	// Reverted returns an error if the data directory went back in time. Nothing is removed from it then.
 	Reverted func() error
+	// Deleted reports whether the catalog has a group as deleted.
+	Deleted func(wire.GroupID) bool
 }
 
 // Run watches the disk until ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) {
+	tidied, written := time.Now(), r.Log.Stats().BlobBytes
 	for backoff := reclaimInterval; ticks.Sleep(ctx, backoff) == nil; {
+		if time.Since(tidied) >= tidyInterval && r.Reverted() == nil {
+			r.tidy(ctx, r.Log.Stats().BlobBytes-written)
+			tidied, written = time.Now(), r.Log.Stats().BlobBytes
+		}
 		began := time.Now()
 		sizes := r.SizesIfLowOnSpace()
 		headroom, err := Headroom(r.Dir)
@@ -73,6 +87,13 @@ func (r *Reclaimer) Run(ctx context.Context) {
 			r.shrinkKeyspaces(ctx, sizes)
 		}
 		backoff = min(max(reclaimInterval, reclaimBackoffFactor*time.Since(began)), maxReclaimBackoff).Round(ticks.Interval)
+	}
+}
+
+// tidy forgets deleted groups, and shrinks the log unless it is busy. written is what the log has taken since the last call.
+func (r *Reclaimer) tidy(ctx context.Context, written uint64) {
+	r.Snapshots.Forget(r.Deleted)
+	for written < busyBytes && r.Log.Shrink() && syncutil.Sleep(ctx, shrinkPause) == nil {
 	}
 }
 

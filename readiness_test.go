@@ -68,4 +68,8 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
 		}
 	}
+	swept := &catalog.View{Identity: view.Identity, Groups: view.Groups[:10], Spent: 100}
+	if count.update(swept, nil, nil, true); len(count.voting) != 10 {
+		t.Errorf("%d votes are remembered for 10 groups", len(count.voting))
+	}
 }

@@ -143,7 +143,10 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 		return err
 	}
 	h.machineUsers.remove(g)
-	if !here || s.Err != nil { // there may have been no machine to close, so the state may still be there
+	if h.catalogGroup(g).Deleted {
+		h.allowedLeaders.Delete(g)
+	}
+	if !here || s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed) { // there may have been no machine to close, so the state may still be there
 		return nil
 	}
 	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)

@@ -3,6 +3,7 @@ package keyspaces
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math/bits"
 	"reflect"
 	"slices"
@@ -76,8 +77,21 @@ func (e *events) recordNameFreed(name string, now *catalog.View) {
 	}
 }
 
-// followCatalog records the changes of keyspaces in the catalog. It begins when the node is ready, because what the node replays
-// before that has not happened now.
+// forgetUnseen drops the events of names that came and went between two views, so that recordNameFreed never heard of them. It waits until
+// there are many, because the first event of a keyspace may come before the view that has it.
+func (e *events) forgetUnseen(now *catalog.View) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if len(e.byName) > len(now.Names)+2*deletedNamesKept {
+		maps.DeleteFunc(e.byName, func(name string, _ []protocol.KeyspaceEvent) bool {
+			_, exists := now.Keyspace(name)
+			return !exists && !slices.Contains(e.deletedNames, name)
+		})
+	}
+}
+
+// followCatalog records the changes of keyspaces in the catalog, and forgets the deleted ones. It begins when the node is ready,
+// because what the node replays before that has not happened now.
 func (n *Node) followCatalog() {
 	select {
 	case <-n.host.Ready():
@@ -86,8 +100,14 @@ func (n *Node) followCatalog() {
 	}
 	was := n.host.View()
 	for now := range n.host.Topology(n.ctx) {
+		deleted := now.Spent != was.Spent
 		for g := range now.ChangedSince(was) {
 			n.events.recordGroupChange(g, was, now)
+			deleted = deleted || g.Deleted
+		}
+		if deleted {
+			n.tenants.forgetDeleted(now)
+			n.events.forgetUnseen(now)
 		}
 		was = now
 	}

@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/tenant/budget"
 	"flotilla/internal/tenant/fair"
@@ -49,6 +51,16 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{Memory: ts.budget.Account(), Share: ts.scheduler.Share(), Meter: ts.sampler.NewMeter()})
 	}
 	return t.(*Tenant)
+}
+
+// forgetDeleted drops the tenants whose keyspaces view has as deleted. It visits all, because work that ends late may have made one again.
+// One that still holds memory waits for the next call, so that the memory is reported.
+func (ts *tenants) forgetDeleted(view *catalog.View) {
+	for id, t := range ts.byGroup.Range {
+		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
+			ts.byGroup.Delete(id)
+		}
+	}
 }
 
 // meter returns the meter of a keyspace, or nil if it was never used here.

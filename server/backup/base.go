@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"reflect"
 	"sync"
 	"time"
@@ -55,6 +56,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		return
 	}
 	j.running[g] = true
+	maps.DeleteFunc(j.failed, func(_ flotilla.GroupID, at time.Time) bool { return time.Since(at) >= jobBackoff })
 	s.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()

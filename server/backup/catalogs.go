@@ -37,6 +37,11 @@ func deletions(v *catalog.View) int64 {
 			n--
 		}
 	}
+	for _, i := range v.Imports {
+		if i.ID < v.Spent {
+			n--
+		}
+	}
 	return n
 }
 

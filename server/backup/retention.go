@@ -111,12 +111,14 @@ func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piec
 			return slices.Concat(slices.DeleteFunc(slices.Clone(l.pieces), func(x piece) bool { return x.Kind == kindEnded }), l.ofKind(kindEnded)), 0
 		}
 	}
-	snapshots := l.ofKind(kindSnapshot)
+	// A keyspace stays for keep after its end was marked. That follows the deletion within one sorting and one run of the retention, so
+	// within half of keep, and within a few hours.
+	snapshots, markDelay := l.ofKind(kindSnapshot), min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		later := snapshots[min(i+2, len(snapshots)-1)]                       // a snapshot is named before it is made, so its name may lack a deletion
-		if p.Revision != later.Revision && later.Last+keep+dayMillis > now { // the day allows for the keyspace's end being marked later
-			dueAt(later.Last + keep + dayMillis)
+		later := snapshots[min(i+2, len(snapshots)-1)] // a snapshot is named before it is made, so its name may lack a deletion
+		if p.Revision != later.Revision && later.Last+keep+markDelay > now {
+			dueAt(later.Last + keep + markDelay)
 		} else if p.Last+keep <= now || p.Last/dayMillis == next.Last/dayMillis && p.Revision == snapshots[max(i-1, 0)].Revision {
 			expired = append(expired, p)
 		} else {

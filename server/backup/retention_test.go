@@ -1,0 +1,35 @@
+package backup
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// Under turnover each saved catalog shows a deletion. It outlasts the keyspace that was deleted, but not by a day if the retention is short.
+func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
+	const catalogs = 100
+	for keep, kept := range map[time.Duration]time.Duration{10 * time.Minute: 20 * time.Minute, 240 * time.Hour: 264 * time.Hour} {
+		var l keyspaceHistory
+		step := kept.Milliseconds() / (catalogs / 2)
+		for i := range int64(catalogs) {
+			l.pieces = append(l.pieces, piece{extent: extent{Kind: kindSnapshot, To: wire.Index(i), Revision: i, Last: i * step}})
+		}
+		// The half that is younger stays, and so does the last catalog before it with its predecessor.
+		if expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds()); len(expired) != catalogs/2-2 {
+			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v", keep, len(expired), catalogs, kept)
+		}
+	}
+}
+
+// If an import counted as deleted, its end could hide a deletion from the retention.
+func TestSweepChangesNoCountOfDeletions(t *testing.T) {
+	imports := []catalog.Import{{ID: 2}}
+	before := &catalog.View{Groups: []catalog.Group{{}, {ID: 1, Deleted: true}, {ID: 3}}, Imports: imports}
+	after := &catalog.View{Groups: []catalog.Group{{}, {ID: 3}}, Imports: imports, Spent: 4}
+	if deletions(before) != 1 || deletions(after) != 1 {
+		t.Errorf("one deletion counts as %d, and as %d after the sweep", deletions(before), deletions(after))
+	}
+}

@@ -11,6 +11,7 @@
 package etcdtest
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -71,6 +72,8 @@ type Options struct {
 	Complete bool
 	// DialSource, if set, makes the connections of a node to the sources of its links. It can refuse one, or call Cluster.DialTCP.
 	DialSource func(ctx context.Context, from flotilla.NodeID, addr string) (net.Conn, error)
+	// Validity is that of the nodes' certificates. The default is an hour.
+	Validity time.Duration
 	// Replaces, if set, is a cluster that no longer runs. Each node serves etcd's API where the node with its id did there.
 	Replaces *Cluster
 }
@@ -218,7 +221,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) error {
 	cfg.Host = flotilla.Config{
 		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket,
 		Groups: 1, Heartbeat: 100 * time.Millisecond, ElectionTimeout: c.electionTimeout(), EtcdAddr: c.URL(id),
-		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
+		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, cmp.Or(c.options.Validity, time.Hour)))),
 	}
 	if c.founders[id] != "" {
 		cfg.Host.InitialCluster = c.founders

@@ -16,7 +16,7 @@ import (
 // Example: with voters at 9, 7 and 4, the commit index moves to 7 if the term began at or before 7.
 //
 // It runs after an acknowledgement, a write of the leader's own, and a membership change. Other nodes only learn the result: in
-// handleAppend, handleHeartbeat, learnCommit, or from a snapshot.
+// handleAppend, handleHeartbeat, commitReadIndex, learnCommit, or from a snapshot.
 func (c *Core) advanceCommit() {
 	match := func(f *progress.Follower) uint64 { return uint64(f.Match()) }
 	if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {

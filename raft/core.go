@@ -31,10 +31,9 @@ type Core struct {
 	elapsed          int    // since a leader was heard or the last election began
 	electionTimeout  int    // drawn again at each change of role
 	asleep           bool   // time does not pass (sleep.go)
-	woken            bool   // no leader was heard since the last sleep
 	unfit            bool   // it avoids the leadership (unfit.go)
 	transferElection bool   // no leader is known because the last one has ordered an election (transfer.go)
-	expediteTicks    uint8  // ticks for which the election after a leader's death is still expedited (succession.go)
+	expediteTicks    uint8  // ticks for which the election after the loss of a leader is still expedited (succession.go)
 
 	// State that is learned from peers and from the log.
 	role             Role
@@ -183,8 +182,8 @@ func (c *Core) setRole(r Role, leader wire.NodeID) {
 	if leader != wire.NoNode {
 		c.expediteTicks = 0
 	}
-	c.verified = c.commit
-	c.asleep, c.woken, c.transferElection = false, false, false
+	c.verified, c.reads.leaderCommit = c.commit, 0
+	c.asleep, c.transferElection = false, false
 	c.refuseReads(nil)
 	c.lead.end()
 	c.votes.tally.Reset()

@@ -43,7 +43,7 @@
 //	step.go         which message goes to which handler; terms
 //	follower.go     appends, heartbeats, votes given
 //	candidate.go    elections
-//	succession.go   the election that follows a leader's death at once
+//	succession.go   the election by rank after a leader's death or silence
 //	rescue.go       a leader for a group whose majority is lost for good
 //	leader.go       becoming leader, proposals, heartbeats
 //	commit.go       the commit rule

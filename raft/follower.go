@@ -14,7 +14,7 @@ func (c *Core) recordLeader(m *wire.Message) error {
 	if c.leader != m.From {
 		return diverged(m, ErrTwoLeaders, "another node leads this term")
 	}
-	c.elapsed, c.woken = 0, false
+	c.elapsed = 0
 	return nil
 }
 
@@ -47,6 +47,7 @@ func (c *Core) handleAppend(m wire.Message) error {
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
+	c.commitReadIndex()
 	if m.IsCommitNotice() {
 		return nil // the entries before it have their own acknowledgement, whose loss a heartbeat reveals
 	}

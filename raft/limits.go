@@ -18,7 +18,7 @@ const (
 	// wire.MaxNumber. A higher index would put the log store out of service for all groups.
 	maxIndex wire.Index = wire.MaxNumber / 2
 
-	// maxWaitingReads bounds reads without an answer, own and of peers, in one core. A read is 40 bytes; the
+	// maxWaitingReads bounds reads without an answer, own and of peers, in one core. A read is 48 bytes; the
 	// engine asks once per turn for all its callers, so thousands mean that something floods.
 	maxWaitingReads = 1 << 12
 
@@ -42,7 +42,7 @@ const (
 	// report every chunk. If an install takes longer, the snapshot is offered again, which costs one message.
 	snapshotTimeout = 10
 
-	// maxExpediteTicks bounds how often a candidate repeats its requests after a leader's death, however short the ticks are.
+	// maxExpediteTicks bounds how often a candidate repeats its requests after the loss of a leader, however short the ticks are.
 	maxExpediteTicks = 50
 
 	// promotableDistance is how many entries a learner may be behind to count as caught up: a few turns'

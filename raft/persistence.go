@@ -9,12 +9,12 @@ import (
 
 // persistence tracks the writes in flight and the messages that wait for them.
 type persistence struct {
-	// dirty: term or vote were changed since they were handed out last.
-	dirty bool
-	// lastHardToken is the token under which they were handed out last.
-	lastHardToken Token
 	// issued is the last token handed out, done the last that is durable.
 	issued, done Token
+	// lastHardToken is the token under which term and vote were handed out last.
+	lastHardToken Token
+	// dirty: they were changed since then.
+	dirty bool
 	// membership: the membership in effect has not been handed out.
 	membership bool
 	// commit: the commit index is to be handed out, even without entries.

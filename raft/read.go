@@ -14,6 +14,10 @@ import (
 //
 // A round is a heartbeat to all followers under a number that this core never reuses. It confirms only reads that arrived before it
 // began. Later heartbeats repeat the latest number, so a lost message costs one heartbeat interval.
+//
+// An answer to a round shows that its sender was still in the leader's term after the read began. A follower's request shows the same
+// for its own read, and for no other. So the asker counts as having answered, and if it and the leader are a quorum, as two of three
+// voters are, the read needs no round (docs/internals/adr/0049).
 type reads struct {
 	round   uint64 // the latest round
 	waiting []readRequest
@@ -22,12 +26,15 @@ type reads struct {
 	forwarded []readRequest
 	// nonce numbers the forwarded reads. It starts at random, so that a reply from before a restart matches no new read.
 	nonce uint64
-	done  []Read
+	// leaderCommit is the highest read index that this follower has got from its present leader. It is committed.
+	leaderCommit wire.Index
+	done         []Read
 }
 
 // readRequest is one read without an answer.
 type readRequest struct {
 	from    wire.NodeID // this node or a follower
+	counts  bool        // the follower counts towards the quorum of this read
 	context uint64      // its number there
 	round   uint64      // started: the round that confirms it; forwarded: the number sent
 	index   wire.Index
@@ -57,6 +64,7 @@ func (c *Core) ReadIndex(context uint64) {
 		c.reads.forwarded = append(c.reads.forwarded, req)
 		m := newMessage(c.leader, wire.MsgReadIndex)
 		m.Context = req.round
+		m.SetSenderCounts(c.mayHelpLeader())
 		c.send(m)
 	}
 }
@@ -66,7 +74,7 @@ func (c *Core) handleReadIndex(m wire.Message) error {
 	if c.reads.waitingCount() >= maxWaitingReads {
 		return c.refuseReadIndex(m)
 	}
-	c.reads.waiting = append(c.reads.waiting, readRequest{from: m.From, context: m.Context, since: c.ticks})
+	c.reads.waiting = append(c.reads.waiting, readRequest{from: m.From, counts: m.SenderCounts(), context: m.Context, since: c.ticks})
 	return nil
 }
 
@@ -84,11 +92,17 @@ func (c *Core) handleReadIndexReply(m wire.Message) error {
 	if m.Refused() {
 		c.finishRead(c.reads.forwarded[i], 0, c.notLeader())
 	} else {
+		c.reads.leaderCommit = max(c.reads.leaderCommit, m.Index)
+		c.commitReadIndex()
 		c.finishRead(c.reads.forwarded[i], m.Index, nil)
 	}
 	c.reads.forwarded = slices.Delete(c.reads.forwarded, i, i+1)
 	return nil
 }
+
+// commitReadIndex commits up to the latest read index, as far as our log is known to match the leader's. A read then does not wait for
+// a commit notice, which may be lost. It also runs after an append, because a read index can overtake its entries.
+func (c *Core) commitReadIndex() { c.setCommit(max(c.commit, min(c.reads.leaderCommit, c.verified))) }
 
 // shouldStartReadRound reports whether a round should begin: reads wait, and an entry of this term is committed, so that
 // the commit index covers everything any earlier leader acknowledged.
@@ -96,38 +110,43 @@ func (c *Core) shouldStartReadRound() bool {
 	return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart
 }
 
-// startReadRound begins one round for all waiting reads. A sole voter confirms them at once.
+// startReadRound gives the waiting reads their index. It answers those that have a quorum already, and begins one round for the rest.
 func (c *Core) startReadRound() {
 	if !c.shouldStartReadRound() {
 		return
 	}
-	c.reads.round++
-	for _, req := range c.reads.waiting {
-		req.round, req.index = c.reads.round, c.commit
-		c.reads.started = append(c.reads.started, req)
+	r, earlier := &c.reads, len(c.reads.started)
+	for _, req := range r.waiting {
+		req.round, req.index = r.round+1, c.commit
+		if !c.confirmRead(req) {
+			r.started = append(r.started, req)
+		}
 	}
-	c.reads.waiting = c.reads.waiting[:0]
-	if c.soleVoter() {
-		c.confirmReads()
-		return
+	r.waiting = r.waiting[:0]
+	if len(r.started) > earlier {
+		r.round++
+		c.sendHeartbeats()
 	}
-	c.sendHeartbeats()
 }
 
-// confirmReads answers the reads whose round a majority of voters has answered, this node among them.
-func (c *Core) confirmReads() {
-	if len(c.reads.started) == 0 {
-		return
+// confirmReads answers the started reads that have a quorum.
+func (c *Core) confirmReads() { c.reads.started = slices.DeleteFunc(c.reads.started, c.confirmRead) }
+
+// confirmRead answers req if a quorum has been in this term since the read began, and reports whether it did. That holds for this
+// node, for the asker, and for the followers that have answered req's round.
+func (c *Core) confirmRead(req readRequest) bool {
+	confirmed := c.quorumValue(req.round, func(f *progress.Follower) uint64 {
+		if req.counts && f.Node() == req.from {
+			return req.round
+		}
+		return f.Round()
+	})
+	if confirmed < req.round {
+		return false
 	}
-	confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round)
-	n := 0
-	for n < len(c.reads.started) && c.reads.started[n].round <= confirmed {
-		req := c.reads.started[n]
-		assert.That(req.index >= c.lead.termStart, "I14: read index of an earlier term")
-		c.finishRead(req, req.index, nil)
-		n++
-	}
-	c.reads.started = append(c.reads.started[:0], c.reads.started[n:]...)
+	assert.That(req.index >= c.lead.termStart, "I14: read index of an earlier term")
+	c.finishRead(req, req.index, nil)
+	return true
 }
 
 // Spare reports whether a heartbeat is redundant: whether m, a message of the last Ready, asks for a read round that will probably be

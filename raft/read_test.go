@@ -196,3 +196,83 @@ func TestReadsAreBounded(t *testing.T) {
 		t.Fatalf("%+v", m)
 	}
 }
+
+// askForRead hands the leader a read of node from, which says whether it counts.
+func (b *testCore) askForRead(from wire.NodeID, counts bool) *testCore {
+	b.t.Helper()
+	m := wire.Message{Type: wire.MsgReadIndex, From: from, Context: 9}
+	m.SetSenderCounts(counts)
+	return b.step(m).drain()
+}
+
+// The asker counts exactly as its answer to a round would.
+func TestAskerCountsTowardsItsRead(t *testing.T) {
+	type nodes = []wire.NodeID
+	leader := func(voters, learners nodes) *testCore {
+		return openTestCore(t, Config{Membership: wire.Membership{Voters: voters, Learners: learners}}, newMemoryLog()).leadAndCommit()
+	}
+	joint := func() *testCore { // from 1, 2, 3 to 1, 2, 4
+		b := leader(nodes{1, 2, 3}, nodes{4})
+		i, _, err := b.core.ProposeChange(wire.ChangeSet{Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 3}, {Kind: wire.ChangePromote, Node: 4}}})
+		must(t, err)
+		return b.sync().ack(2, i).sync()
+	}
+	rescued := rescuer(t).step(wire.Message{Type: wire.MsgVoteReply, From: 5}).sync().ack(3, 4).ack(5, 4)
+	rescued.core.membership = wire.Membership{Voters: nodes{3, 4, 5}} // the last step is applied, and the rescue ends at the next tick
+	for name, c := range map[string]struct {
+		leader *testCore
+		asker  wire.NodeID
+		counts bool
+		needs  nodes // the read is confirmed by the last of these answers
+	}{
+		"three voters":             {leader(nodes{1, 2, 3}, nil), 2, true, nil},
+		"rebuilt, or version 0.4":  {leader(nodes{1, 2, 3}, nil), 2, false, nodes{3}},
+		"four voters":              {leader(nodes{1, 2, 3, 4}, nil), 2, true, nodes{3}},
+		"five voters":              {leader(nodes{1, 2, 3, 4, 5}, nil), 2, true, nodes{5}},
+		"it counts only once":      {leader(nodes{1, 2, 3, 4, 5}, nil), 2, true, nodes{2, 5}},
+		"a learner":                {leader(nodes{1, 2, 3}, nodes{4}), 4, true, nodes{4, 2}},
+		"no member":                {leader(nodes{1, 2, 3}, nil), 4, true, nodes{2}},
+		"joint, in both halves":    {joint(), 2, true, nil},
+		"joint, in the old half":   {joint(), 3, true, nodes{4}},
+		"joint, in the new half":   {joint(), 4, true, nodes{3}},
+		"a rescue needs everybody": {rescued, 3, true, nodes{5}},
+	} {
+		b := c.leader.clear().askForRead(c.asker, c.counts)
+		if round := len(b.sent(wire.MsgHeartbeat)) > 0; round != (c.needs != nil) {
+			t.Errorf("%s: sent %+v", name, b.out)
+		}
+		for _, n := range c.needs {
+			if len(b.sent(wire.MsgReadIndexReply)) > 0 {
+				t.Errorf("%s: confirmed without node %d", name, n)
+			}
+			b.ackRound(n, b.core.reads.round)
+		}
+		if m := b.sent(wire.MsgReadIndexReply); len(m) != 1 || m[0].Refused() || m[0].Index != b.core.commit {
+			t.Errorf("%s: replies %+v at commit index %d", name, m, b.core.commit)
+		}
+	}
+}
+
+// Reads that share a round do not share their askers: each request may be older than the other read.
+func TestAskerCountsForNoOtherRead(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3, 4, 5).lead()
+	b.core.ReadIndex(1)
+	if b.askForRead(2, true).askForRead(3, true).ackAll(); len(b.reads)+len(b.sent(wire.MsgReadIndexReply)) > 0 {
+		t.Fatalf("reads %v, sent %+v", b.reads, b.out)
+	}
+	b.ackRound(2, 1).sentOne(wire.MsgReadIndexReply, 3)
+	if len(b.reads) > 0 || len(b.sent(wire.MsgReadIndexReply)) > 1 {
+		t.Fatalf("reads %v, sent %+v", b.reads, b.out)
+	}
+}
+
+// A read index commits only entries that were compared with the leader's, also if they come after it.
+func TestReadIndexCommits(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3).follow(2, 1).append(2, 0, 0, 0, entry(1, 1), entry(2, 1)).sync().follow(3, 2)
+	b.core.ReadIndex(1)
+	request := b.drain().sentOne(wire.MsgReadIndex, 3)
+	b.step(wire.Message{Type: wire.MsgReadIndexReply, From: 3, Context: request.Context, Index: 3}).wantCommit(0)
+	b.append(3, 1, 1, 0, entry(2, 2)).wantCommit(2)
+	// A rescue may give up what the last leader has committed.
+	b.sync().follow(2, 2+rescueTermLeap).append(2, 2, 2, 0, entry(3, 2+rescueTermLeap)).wantCommit(2)
+}

@@ -27,5 +27,8 @@ func (c *Core) mayFollow(m *wire.Message) bool {
 	if c.mayPassForFormerMember() && m.Commit >= c.cfg.Since {
 		c.leaderKnowsSince = true
 	}
-	return c.leaderKnowsSince || !c.mayPassForFormerMember()
+	return c.mayHelpLeader()
 }
+
+// mayHelpLeader is mayFollow by what leaders have shown so far.
+func (c *Core) mayHelpLeader() bool { return c.leaderKnowsSince || !c.mayPassForFormerMember() }

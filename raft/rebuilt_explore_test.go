@@ -88,6 +88,9 @@ func (bounds *exploreBounds) leaderSteps(w *exploredCluster, a, b wire.NodeID, m
 	add(func(w *exploredCluster) bool { return w.lead(a, b, maxMessages) }, "%d talks with its follower %d%s", a, b, upTo(maxMessages))
 	if maxMessages < 0 && c.commit < wire.Index(len(w.committed)) && c.commit >= c.lead.termStart {
 		add(func(w *exploredCluster) bool { return w.read(a, b) }, "%d is asked for a read, and talks with %d", a, b)
+		if w.nodes[b].core.leader == a {
+			add(func(w *exploredCluster) bool { return w.read(b, a) }, "%d is asked for a read, and talks with %d", b, a)
+		}
 	}
 	if c.log.last() == bounds.entries {
 		return
@@ -137,7 +140,7 @@ func (w *exploredCluster) lead(a, b wire.NodeID, maxMessages int) bool {
 	return true
 }
 
-// read has a leader ask b for a round, for a read that has to see all that is committed.
+// read begins a read at a that has to see all that is committed, and has a talk with b.
 func (w *exploredCluster) read(a, b wire.NodeID) bool {
 	c := w.nodes[a].core
 	c.ReadIndex(uint64(len(w.committed)))

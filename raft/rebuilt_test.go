@@ -51,12 +51,15 @@ func TestOldLeaderIsNotHelpedByARebuiltReplica(t *testing.T) {
 			for range 4 {
 				exchange(t, old, rebuilt)
 				old.tick(1)
+				rebuilt.core.ReadIndex(8)
 			}
 			if old.core.commit != before {
 				t.Errorf("the old leader has committed up to %d, where the others may have committed something else", old.core.commit)
 			}
-			if len(old.reads) > 0 && old.reads[0].Err == nil {
-				t.Errorf("the old leader has confirmed %+v, and may have missed a later write", old.reads[0])
+			for _, r := range append(old.reads, rebuilt.reads...) {
+				if r.Err == nil {
+					t.Errorf("the old leader has confirmed %+v, and may have missed a later write", r)
+				}
 			}
 
 			old.core.becomeFollower(old.core.term, wire.NoNode)

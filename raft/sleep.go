@@ -1,9 +1,6 @@
 package raft
 
 import (
-	"math/rand/v2"
-	"slices"
-
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -122,7 +119,7 @@ func (c *Core) Wake() {
 	if !c.asleep {
 		return
 	}
-	c.asleep, c.woken, c.elapsed = false, true, 0
+	c.asleep, c.elapsed = false, 0
 	for i := range c.lead.followers {
 		if f := &c.lead.followers[i]; !c.isInactive(f) {
 			f.Heard()
@@ -186,34 +183,17 @@ func (c *Core) wakingReply() wire.Message {
 }
 
 // PeerLost tells the core that node n has restarted, or has been silent in all groups for an election timeout.
-// A follower of n that sleeps, or has not heard n since it slept, grants votes at once and campaigns soon.
-// A sleeping leader wakes if it has no majority left, and steps down at its next tick. Other replicas ignore the call.
+// The followers of n, awake or asleep, elect at once (succession.go).
+// A sleeping leader wakes if it has no majority left, and steps down at its next tick.
 func (c *Core) PeerLost(n wire.NodeID) {
-	switch f := c.lead.follower(n); {
-	case c.err != nil:
-	case f != nil && c.asleep:
+	if c.expedite(n) {
+		c.electionTimeout /= 2 // one timeout has passed already, so the next try follows soon after the expedited election
+	}
+	if f := c.lead.follower(n); f != nil && c.asleep && c.err == nil {
 		if f.Unheard(c.cfg.ElectionTicks); !c.quorumActive() { // marks f as inactive
 			c.Wake()
 		}
-	case c.role == Follower && c.leader == n && (c.asleep || c.woken):
-		c.Wake()
-		c.elapsed, c.woken = c.cfg.ElectionTicks, false
-		c.electionTimeout = c.elapsed + c.successionDelay()
 	}
-}
-
-// successionDelay returns the ticks from the loss of the leader to this node's campaign. All voters draw the same successor and
-// the same moment within half an election timeout, which spreads a dead node's groups over nodes and time. The other voters give
-// the successor half a timeout's start: with independent draws, hundreds among thousands of groups would split their votes.
-func (c *Core) successionDelay() int {
-	half := uint64(max(c.cfg.ElectionTicks/2, 1))
-	common := rand.NewPCG(uint64(c.group), uint64(c.term))
-	delay := 1 + common.Uint64()%half
-	successors := slices.DeleteFunc(slices.Clone(c.membership.Voters), func(n wire.NodeID) bool { return n == c.leader })
-	if len(successors) > 0 && successors[common.Uint64()%uint64(len(successors))] != c.self {
-		delay += half + c.rng.Uint64()%half
-	}
-	return int(delay)
 }
 
 // handleSleep falls asleep if we have the leader's commit index and nothing pending, and the leader does not wrongly consider us

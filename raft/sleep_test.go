@@ -115,36 +115,6 @@ func TestFollowerSleeps(t *testing.T) {
 	}
 }
 
-// After the loss of the leader's node, one follower campaigns within half an election timeout, and the other well after it.
-func TestPeerLost(t *testing.T) {
-	at, successors := map[int]bool{}, map[bool]bool{}
-	for term := wire.Term(5); term < 35; term++ {
-		var ticks [2]int
-		for i, leader := range []wire.NodeID{2, 3} {
-			b := newTestCore(t, 1, 2, 3).follow(leader, term)
-			b.step(wire.Message{Type: wire.MsgSleep, From: leader, Term: term}).drain()
-			if b.core.PeerLost(5 - leader); !b.core.Asleep() {
-				t.Fatal("woken by the loss of a node that leads nothing")
-			}
-			if i == 1 { // the second of the remaining voters, which a request has woken already
-				b.core.self = 2
-				b.core.Wake()
-			}
-			for b.core.PeerLost(leader); b.core.role == Follower; ticks[i]++ {
-				b.core.Tick()
-			}
-		}
-		first, second := min(ticks[0], ticks[1]), max(ticks[0], ticks[1])
-		if half := DefaultElectionTicks / 2; first > half || second < first+half || second >= 3*half {
-			t.Fatalf("term %d: they campaign after %v ticks", term, ticks)
-		}
-		at[first], successors[first == ticks[0]] = true, true
-	}
-	if len(at) < 4 || len(successors) < 2 {
-		t.Errorf("%d successors campaign at %d moments", len(successors), len(at))
-	}
-}
-
 func TestSleepWithoutAMinority(t *testing.T) {
 	third := func(is Presence) func(wire.NodeID, int) Presence {
 		return func(n wire.NodeID, _ int) Presence { return map[wire.NodeID]Presence{2: Present, 3: is}[n] }

@@ -4,39 +4,48 @@ import (
 	"cmp"
 	"math/rand/v2"
 
+	"flotilla/raft/quorum"
 	"flotilla/raft/wire"
 )
 
-// When the host learns that the leader's process has died, the followers need not wait for their timeouts. They expedite the
-// election: each asks for pre-votes as soon as it is told. A follower that still hears the leader ignores that as always, so a
-// host that is mistaken costs the group nothing but a round of messages.
+// When the host learns that the leader's process has died (LeaderDied), or that its node has been silent for an election timeout
+// (PeerLost), the followers need not wait for their random timeouts. They expedite the election: each asks for pre-votes as soon as it
+// is told. A follower that still hears the leader ignores that as always, so a host that is mistaken costs the group nothing but a
+// round of messages.
 //
 // No random timeout keeps these candidates apart, so they give way to each other by rank: the better log first, then a draw that
 // all make alike. Of two that ask each other, the lower grants and stops asking. The higher does not grant and asks again, because
-// its first request may have come before the other was told.
+// its first request may have come before the other was told. With five voters, two can still get their pre-votes from the others
+// before they hear of each other. If they then split the vote, they start again at their next tick.
 //
 // The expedited election ends with the next leader, or after half an election timeout. So a replica that ranks first and cannot
 // win holds up no election that the timeouts would have brought. Safety depends on none of this.
 
 // LeaderDied tells the core that the process of peer seems to have died. If peer was the leader, this node grants votes again and
 // asks for pre-votes at once. If the leader is heard from after all, it is followed again.
-func (c *Core) LeaderDied(peer wire.NodeID) {
-	if c.err != nil || c.role != Follower || c.leader != peer || peer == wire.NoNode {
-		return
+func (c *Core) LeaderDied(peer wire.NodeID) { c.expedite(peer) }
+
+// expedite begins an expedited election if peer is the leader, and reports whether it has restarted the election timer. A replica whose
+// own timeout came first has forgotten its leader. It takes part after the loss of any voter, because it may be the only one that can win.
+func (c *Core) expedite(peer wire.NodeID) (restarted bool) {
+	switch {
+	case c.err != nil, c.role == Leader, c.rescue != nil, peer == wire.NoNode:
+		return false
+	case c.role == Follower && c.leader == peer:
+		c.becomeFollower(c.term, wire.NoNode)
+		restarted = true
+	case c.role == Follower, !c.membership.IsVoter(peer):
+		return false
 	}
-	var delay int
-	if c.asleep || c.woken {
-		delay = c.successionDelay()
+	if !c.electable() || c.unfit {
+		return restarted
 	}
-	c.becomeFollower(c.term, wire.NoNode)
-	if c.electable() && !c.unfit {
-		c.expediteTicks = uint8(min(c.cfg.ElectionTicks/2, maxExpediteTicks))
-		c.campaign(byTimeout)
+	c.expediteTicks = uint8(min(c.cfg.ElectionTicks/2, maxExpediteTicks))
+	if c.role == Candidate { // its votes may be on their way
+		return false
 	}
-	if delay > 0 {
-		// Sleepers that are not told campaign in turn (PeerLost). A random timeout here would split their votes.
-		c.electionTimeout = c.cfg.ElectionTicks + delay
-	}
+	c.campaign(byTimeout)
+	return true
 }
 
 // tickExpedited repeats the requests of a candidate in an expedited election. They are easily lost just now: thousands of groups
@@ -48,11 +57,29 @@ func (c *Core) tickExpedited() {
 	if c.expediteTicks--; c.role == Follower || c.votes.ownVoteToken != 0 {
 		return
 	}
+	if c.voteIsSplit() && c.electable() {
+		c.campaign(byTimeout)
+		return
+	}
 	for _, n := range c.membership.AllVoters() {
 		if n != c.self {
 			c.resendVoteRequest(n)
 		}
 	}
+}
+
+// voteIsSplit reports whether this candidate was refused, and lacks the answer of only one voter, which is presumably the lost leader.
+// Then no rival has a majority either, or this one would have lost.
+func (c *Core) voteIsSplit() bool {
+	if c.role != Candidate || c.rescue != nil {
+		return false
+	}
+	var answers [quorum.Lost + 1]int
+	voters := c.membership.AllVoters()
+	for i := range voters {
+		answers[c.votes.tally.Verdict(voters[i:i+1], nil)]++
+	}
+	return answers[quorum.Lost] > 0 && answers[quorum.Open] <= 1
 }
 
 // resendVoteRequest repeats the request of a candidate or pre-candidate to n.

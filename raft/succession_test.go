@@ -118,3 +118,46 @@ func TestGivingWayKeepsTheTimer(t *testing.T) {
 		t.Errorf("%v at tick %d of %d, want a follower at 2 of %d", c.role, c.elapsed, c.electionTimeout, timeout)
 	}
 }
+
+// A follower of a lost node asks at once, whether it slept or not. If that fails, it asks again within an election timeout.
+func TestPeerLost(t *testing.T) {
+	for _, asleep := range []bool{false, true} {
+		b := survivors(t, 1, 0)[2]
+		if asleep {
+			b.step(wire.Message{Type: wire.MsgSleep, From: 1})
+		}
+		if b.core.PeerLost(3); b.core.Asleep() != asleep || b.core.HasReady() {
+			t.Fatal("disturbed by the loss of a node that leads nothing")
+		}
+		b.core.PeerLost(1)
+		b.drain().sentOne(wire.MsgPreVote, 3)
+		b.step(wire.Message{Type: wire.MsgPreVote, From: 3, Term: 2, Index: 1, LogTerm: 1}).drain().clear() // it gives way, in vain
+		if b.tick(DefaultElectionTicks/2 - 1); len(b.out) > 0 {
+			t.Fatalf("sent %+v during the expedited election", b.out)
+		}
+		b.tick(DefaultElectionTicks/2).sentOne(wire.MsgPreVote, 3)
+	}
+}
+
+// The only survivor that can win may have timed out just before the report, while the other still ignored it.
+func TestSurvivorWhoseTimeoutCameFirst(t *testing.T) {
+	all := survivors(t, 1, 2)
+	all[2].core.Campaign()
+	exchangeAll(all)
+	all[3].core.PeerLost(1)
+	exchangeAll(all)
+	all[2].core.PeerLost(1)
+	exchangeAll(all)
+	all[3].wantRole(Follower, 2, 2)
+}
+
+func TestSplitVoteIsRepeatedAtTheNextTick(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3, 4, 5).follow(5, 1)
+	b.core.PeerLost(5)
+	for _, n := range []wire.NodeID{3, 4} {
+		b.step(wire.Message{Type: wire.MsgPreVoteReply, From: n, Term: 2})
+	}
+	b.sync().step(wire.Message{Type: wire.MsgVoteReply, From: 2, Reject: true}).step(wire.Message{Type: wire.MsgVoteReply, From: 3})
+	b.tick(1).wantRole(Candidate, 2, wire.NoNode) // the vote of node 4 would decide
+	b.step(wire.Message{Type: wire.MsgVoteReply, From: 4, Reject: true}).tick(1).wantRole(PreCandidate, 2, wire.NoNode)
+}

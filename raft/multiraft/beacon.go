@@ -10,6 +10,7 @@ import (
 
 // beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or election timeouts of their own. It
 // sends each peer one beacon per tick, and notifies the workers when a peer is lost, is back, or sends a wake-up for a group.
+// Groups that are awake act on a lost peer too, which spares them the random part of their timeouts.
 // sleep.go describes the whole mechanism. It is safe for concurrent use.
 //
 // It changes a peer's state before it notifies the workers. So a replica that is about to sleep either sees the new state, or

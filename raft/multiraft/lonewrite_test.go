@@ -61,3 +61,22 @@ func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 		}
 	})
 }
+
+// A read at a follower takes a request and a reply, even if the notice of the last commit was lost.
+func TestCostOfALoneRead(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader := lightLoad(t)
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgAppend && m.IsCommitNotice() })
+		mustPropose(t, leader, 1, "x")
+		synctest.Wait()
+		var messages atomic.Int64
+		c.net.dropIf(func(wire.NodeID, wire.NodeID, *wire.Message) bool {
+			messages.Add(1)
+			return false
+		})
+		got, err := c.other(c.leader(1)).engine.Query(timeoutCtx(lingerTime/2), 1, nil)
+		if synctest.Wait(); err != nil || string(got) != "4" || messages.Load() != 2 {
+			t.Errorf("read %q after %d messages, want 4 after 2: %v", got, messages.Load(), err)
+		}
+	})
+}

@@ -33,7 +33,7 @@ import (
 //     messages that it causes wake the others. A stale read goes straight to the machine and wakes nobody.
 //   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (isStaleHeartbeatReply).
 //   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
-//     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left. If the
+//     peerLost). The followers of that node elect a new leader at once. A leader wakes only if it has no majority left. If the
 //     node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, handleDeaths).
 //   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change, group.publish has
 //     the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.handleBeacon, wakeIfReliesOn).
@@ -247,9 +247,9 @@ func (e *Engine) wakeGroup(id wire.GroupID) {
 	}
 }
 
-// peerLost tells g's core that node n is gone, if it relies on that node.
+// peerLost tells g's core that node n is gone, if it relies on that node or is campaigning.
 func (w *worker) peerLost(g *group, n wire.NodeID) {
-	if !g.reliesOn(n) {
+	if role := g.view.Load().role; g.core == nil || !g.reliesOn(n) && role != raft.PreCandidate && role != raft.Candidate {
 		return
 	}
 	defer w.quarantineOnPanic(g)

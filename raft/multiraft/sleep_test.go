@@ -13,18 +13,22 @@ import (
 
 var manyGroups = flag.Int("groups", 300, "how many groups the tests of many sleeping groups have")
 
-// sleepCluster is three nodes, driven by hand, whose groups node 1 leads at first.
+// sleepCluster is three nodes or more, driven by hand, whose groups node 1 leads at first.
 type sleepCluster struct {
 	*manualCluster
 	t *testing.T
 }
 
 func newSleepCluster(t *testing.T, groups int, config func(*Config)) sleepCluster {
+	return newSleepClusterOf(t, 3, groups, config)
+}
+
+func newSleepClusterOf(t *testing.T, nodes, groups int, config func(*Config)) sleepCluster {
 	var ids []wire.GroupID
 	for g := range wire.GroupID(groups) {
 		ids = append(ids, g+1)
 	}
-	c := newCluster(t, 3, ids...)
+	c := newCluster(t, nodes, ids...)
 	c.config = config
 	d := sleepCluster{newManualCluster(c), t}
 	d.lead(c.nodes[1])
@@ -42,7 +46,7 @@ func (d sleepCluster) engine(id wire.NodeID) *Engine { return d.c.nodes[id].engi
 // advance ticks all nodes at the same moment, which is the worst case for elections.
 func (d sleepCluster) advance(ticks int) {
 	for range ticks {
-		for id := range wire.NodeID(3) {
+		for id := range wire.NodeID(len(d.c.nodes)) {
 			d.engine(id + 1).tick()
 		}
 		d.settle()
@@ -149,11 +153,12 @@ func TestLossOfTheLeadersNode(t *testing.T) {
 	d := newSleepingCluster(t, n)
 	commits := d.engine(2).Stats().Commits
 	d.c.net.isolate(1, true)
-	d.takenOverWithin(16, n)
+	d.takenOverWithin(silenceTicks, n)
 	d.wantTerm(2) // no vote was split
 	if s := d.engine(2).Stats(); s.Led < n/3 || s.Led > 2*n/3 || s.Commits-commits > 20 {
 		t.Errorf("node 2 leads %d of %d after %d commits", s.Led, n, s.Commits-commits)
 	}
+	d.advance(1) // node 1 ticks first here, and so counts the silence from a tick later
 	if got := d.engine(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
 		t.Errorf("the isolated node has %+v", got)
 	}
@@ -196,18 +201,18 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 		"halted, last word lost": {func(d sleepCluster) {
 			d.c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
 			d.engine(1).halt(errors.New("I/O error"))
-		}, 16, 4},
+		}, silenceTicks, 4},
 		"deaf": {func(d sleepCluster) {
 			d.c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
-		}, 17, 4},
+		}, silenceTicks + 1, 4},
 		"dumb": {func(d sleepCluster) {
 			d.c.net.dropIf(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
-		}, 16, 4},
+		}, silenceTicks, 4},
 		"restarted": {func(d sleepCluster) {
 			d.restart(1)
 			d.engine(2).tick() // its first beacon then says that it hears them
 			d.engine(3).tick()
-		}, 6, 4},
+		}, 1, 4},
 		"closing": {func(d sleepCluster) { d.engine(1).beginDrain() }, 1, 4},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -84,7 +84,9 @@ func MessageNamed(name string) wire.MessageType {
 func FormatMessage(m *wire.Message) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s->%s %s term %d", m.From, m.To, messageName(m.Type), m.Term)
-	if m.Reject {
+	if m.Type == wire.MsgReadIndex && m.SenderCounts() {
+		b.WriteString(" counts")
+	} else if m.Reject {
 		b.WriteString(" reject")
 	}
 	switch m.Type {

@@ -30,6 +30,13 @@ func (m *Message) ReceiverDeclined() bool { return m.Reject }
 // SetReceiverDeclined sets what ReceiverDeclined reports.
 func (m *Message) SetReceiverDeclined(declined bool) { m.Reject = declined }
 
+// SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum of that read. A replica that is being
+// rebuilt may not. Releases up to 0.4 neither set nor read the flag.
+func (m *Message) SenderCounts() bool { return m.Reject }
+
+// SetSenderCounts sets what SenderCounts reports.
+func (m *Message) SetSenderCounts(counts bool) { m.Reject = counts }
+
 // Relayed reports whether the sender of a MsgSnapshot passes on committed state without claiming to lead (raft.Core.AnnounceCommitted).
 func (m *Message) Relayed() bool { return m.Reject }
 

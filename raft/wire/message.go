@@ -28,7 +28,7 @@ const (
 	// MsgHeartbeatReply answers with the same Context. Hint is 1 if it answers no heartbeat and is meant to wake the leader.
 	// See also DeclinesLeadership.
 	MsgHeartbeatReply MessageType = 8
-	// MsgReadIndex asks the leader for a read index on behalf of From; Context is From's own number.
+	// MsgReadIndex asks the leader for a read index on behalf of From; Context is From's own number. See also SenderCounts.
 	MsgReadIndex MessageType = 9
 	// MsgReadIndexReply answers with Index and the same Context, unless it is Refused.
 	MsgReadIndexReply MessageType = 10

@@ -223,8 +223,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
-			"confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round)",
-			"confirmed := c.quorumValue(c.reads.round, (*progress.Follower).Round); if FAULT { confirmed = c.reads.round }",
+			"if confirmed < req.round {",
+			"if confirmed < req.round && !(FAULT && req.round <= c.reads.round) {",
 		}},
 	},
 	{
@@ -250,8 +250,27 @@ var coreFaults = []Mutant{
 		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
-			"c.reads.round++",
-			"if !FAULT || len(c.reads.started) == 0 { c.reads.round++ }",
+			"req.round, req.index = r.round+1, c.commit",
+			"req.round, req.index = r.round+1, c.commit; if FAULT && earlier > 0 { req.round-- }",
+		}},
+	},
+	{
+		Name: "read-counts-rebuilt-asker", Breaks: "lets a rebuilt replica confirm its own read at a deposed leader",
+		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
+		Edits:  []Edit{{"raft/read.go", "m.SetSenderCounts(c.mayHelpLeader())", "m.SetSenderCounts(FAULT || c.mayHelpLeader())"}},
+	},
+	{
+		Name: "read-counts-any-asker", Breaks: "answers a follower's read at once, although the two are no quorum",
+		Killer: "raft TestAskerCountsTowardsItsRead", Also: ByComparison,
+		Edits: []Edit{{"raft/read.go", "if !c.confirmRead(req) {", "if FAULT && req.counts { c.finishRead(req, req.index, nil) } else if !c.confirmRead(req) {"}},
+	},
+	{
+		Name: "read-request-confirms-others", Breaks: "takes a follower's request, however old, for its answer to the latest round",
+		Killer: "raft TestTranscripts/late_read_request", Also: ByComparison,
+		Edits: []Edit{{
+			"raft/read.go",
+			"func (c *Core) handleReadIndex(m wire.Message) error {",
+			"func (c *Core) handleReadIndex(m wire.Message) error {\nif f := c.lead.follower(m.From); FAULT && f != nil { f.AnsweredRound(c.reads.round); c.confirmReads() }",
 		}},
 	},
 	{
@@ -433,6 +452,6 @@ var coreFaults = []Mutant{
 	{
 		Name: "succession-without-asking", Breaks: "deposes a leader that one follower takes for dead",
 		Killer: "raft TestFalseDeathDeposesNobody",
-		Edits:  []Edit{{"raft/succession.go", "c.campaign(byTimeout)", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }"}},
+		Edits:  []Edit{{"raft/succession.go", "c.campaign(byTimeout)\n\treturn true", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }\n\treturn true"}},
 	},
 }

@@ -54,9 +54,10 @@ func (w *simulation) compareLogs(p *pair) {
 
 // verify keeps the harness' own idea of how far p's log was compared with its leader's.
 func (w *simulation) verify(p *pair) {
-	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead || p.verified < p.before.commit {
-		p.verified = p.before.commit
+	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
+		p.verified, p.readIndex, p.answered = 0, 0, [maxNodes + 1]uint64{}
 	}
+	p.verified = max(p.verified, p.before.commit)
 }
 
 // verifyAppend is called for an append that p was given.

@@ -117,6 +117,8 @@ var (
 	depReadRefused   = addDeparture("read-refused", "a read ends with a reason after an election timeout or a change of role or leader; the reference may answer it later or never", "a refused read tells nothing")
 	depReadSoleVoter = addDeparture("read-sole-voter", "a sole voter answers reads after an entry of its term is committed; the reference at once", "waiting is always safe")
 	depReadAtChange  = addDeparture("read-at-change", "a change of the voters may confirm reads at once; in the reference the next heartbeat reply does", "a majority of the voters in effect has answered")
+	depAskerCounts   = addDeparture("asker-counts", "the follower that asks counts towards the majority of its read; the reference waits for a round", "it had the leader's term after the read began, which is all that its answer to a round would show")
+	depReadCommits   = addDeparture("read-commits", "a follower commits up to a read index as far as its log was compared (here: the reference is told)", "a read index is a commit index of the leader")
 	depReadOfRemoved = addDeparture("read-of-removed", "the answer of a leader that is removed meanwhile counts while nobody else is known to lead; the reference drops answers of non-members", "the index was confirmed by a majority while it led")
 	depReadTwice     = addDeparture("read-twice", "a repeated forwarded read is answered once; by the reference each time", "the first answer stands")
 	depSnapshotAlone = addDeparture(

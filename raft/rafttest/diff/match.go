@@ -140,6 +140,8 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 	case m.reject:
 		p.endedEarly[m.read] = depReadRefused
 		return depReadRefusal, true
+	case m.index <= p.now.commit && p.confirmedWithAsker(m):
+		p.endedEarly[m.read] = depAskerCounts
 	case !p.now.sameVoters(&p.before):
 		p.endedEarly[m.read] = depReadAtChange
 	case w.batched(p):

@@ -25,6 +25,7 @@ type message struct {
 	hintTerm    wire.Term
 	reject      bool
 	forTransfer bool   // MsgVote: the leader ordered the election
+	counts      bool   // MsgReadIndex: the sender counts (departure asker-counts)
 	read        uint64 // MsgReadIndex and its reply: the read's number in the schedule
 	round       uint64 // heartbeats and replies: our number of the read round
 	position    uint64 // heartbeats and replies: the reference's
@@ -136,6 +137,8 @@ func fromOurs(m *wire.Message) message {
 	case wire.MsgHeartbeat, wire.MsgHeartbeatReply:
 		c.round = m.Context
 		c.index = 0 // of a reply: the commit index, which the reference does not send
+	case wire.MsgReadIndex:
+		c.counts, c.reject = m.SenderCounts(), false
 	}
 	return c
 }
@@ -157,6 +160,8 @@ func (a *message) toOurs(context uint64, commit wire.Index) wire.Message {
 		m.Context = a.round
 	case wire.MsgHeartbeatReply:
 		m.Context, m.Index = a.round, commit
+	case wire.MsgReadIndex:
+		m.SetSenderCounts(a.counts)
 	}
 	return m
 }

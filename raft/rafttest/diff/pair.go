@@ -23,6 +23,9 @@ type pair struct {
 	reads          map[uint64]uint64            // our number of a forwarded read -> its number in the schedule
 	numbers        map[uint64]uint64            // the other way
 	asked          map[uint64]*read             // reads asked here since the last restart
+	arrivals       map[uint64]uint64            // forwarded reads whose askers count -> our latest round when each first arrived
+	answered       [maxNodes + 1]uint64         // by follower, the highest of our rounds that it has answered
+	readIndex      wire.Index                   // the highest that this follower has got from its present leader
 	heard          [maxNodes + 1]int            // ticks since a leader heard a peer in its term
 	acked          highestAck                   // the last acknowledgement of ours
 	noticed        [maxNodes + 1]notices        // by node, stale requests for our vote to be answered
@@ -89,8 +92,9 @@ func (w *simulation) newPair(id wire.NodeID, initial wire.Membership, seed uint6
 func (p *pair) forget() {
 	p.unmatched, p.out = [2][]unmatchedMessage{}, [2]output{}
 	p.asked, p.endedEarly = map[uint64]*read{}, map[uint64]departure{}
+	p.arrivals, p.answered = map[uint64]uint64{}, [maxNodes + 1]uint64{}
 	p.waiting = 0
-	p.verified = 0
+	p.verified, p.readIndex = 0, 0
 	p.acked = highestAck{}
 }
 

@@ -38,6 +38,7 @@ func (w *simulation) deliver(f inFlightMessage) {
 		if p.now.role == raft.Leader && m.term == p.now.term && (m.typ == wire.MsgAppendReply || m.typ == wire.MsgHeartbeatReply) {
 			p.heard[m.from] = 0
 		}
+		p.recordReadMessage(m)
 		must(p.ours.core.Step(m.toOurs(w.context(m), f.commit)))
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
 			w.total.installs++
@@ -45,6 +46,7 @@ func (w *simulation) deliver(f inFlightMessage) {
 		if !w.applyCommitHint(p, m) {
 			w.deliverTheirs(p, m)
 		}
+		w.applyReadIndex(p, m)
 	})
 	if m.typ == wire.MsgSnapshot {
 		w.reportSnapshotSent(m)

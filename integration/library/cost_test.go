@@ -38,7 +38,7 @@ func TestRoundTripsAndEntries(t *testing.T) {
 			at      *flotilla.Host
 			trips   time.Duration
 			entries uint64
-		}{{"write", write, leader, 1, 1}, {"write at a follower", write, follower, 2, 1}, {"read", read, leader, 1, 0}, {"read at a follower", read, follower, 2, 0}} {
+		}{{"write", write, leader, 1, 1}, {"write at a follower", write, follower, 2, 1}, {"read", read, leader, 1, 0}, {"read at a follower", read, follower, 1, 0}} {
 			before := leader.Stats().Engine.CommitEntries
 			var took []time.Duration
 			for range times {

@@ -34,7 +34,7 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	if len(batch) == 0 {
 		return nil, nil
 	}
-	if m.overfull() {
+	if m.room() <= 0 {
 		if err := m.flushBacklog(); err != nil {
 			return nil, err
 		}

@@ -48,6 +48,7 @@ const sweepShare = 4
 // advanceSweep adds Options.FlushBytes to the bytes that the planned sweep must process, and runs the slices that are then due.
 // After a slice that has done more than was due, it runs none until the excess is used up.
 func (m *Machine) advanceSweep() error {
+	defer m.busyWith(choreSweep)()
 	p, perTick := &m.plan, m.store.options.FlushBytes
 	for p.pendingBytes += perTick; p.pendingBytes > 0; {
 		work, err := m.sweepSlice(p.sweepGoal)

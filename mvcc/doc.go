@@ -1,7 +1,7 @@
 // Package mvcc is the state machine of a keyspace: etcd's data model of revisions, transactions and leases, as a flotilla.Durable.
 //
 // A node has one Store, and in it a Machine for each replica. Requests and responses are those of package mvccwire, snapshots those
-// of package state. The package keeps no goroutine and reads no clock: its owner calls Store.Tick.
+// of package state. Apart from Machine.Pace, the package keeps no goroutine and reads no clock: its owner calls Store.Tick.
 //
 // A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in a file. Each Apply publishes
 // an immutable view of both, so readers and snapshots delay no write. docs/internals/adr/0013-keyspace-storage.md gives the reasons.
@@ -97,6 +97,8 @@
 //	tick.go         Tick: when a machine flushes, sweeps, rewrites and closes its file
 //	flush.go        writing changes to the file; installing a new file
 //	flushsize.go    how many changes a machine gathers for a flush
+//	backlog.go      how many changes may wait for a flush, and who writes them if Tick is late
+//	pace.go         Pace: slowing writes down evenly while the file does not keep up
 //	load.go         opening the file when a machine is created
 //	rewrite.go      copying a file that is mostly garbage
 //	lowspace.go     freeing space on a disk that is nearly full

@@ -49,7 +49,7 @@ func (d *draft) get(key []byte) []byte {
 	return d.data.Get(key)
 }
 
-// peek is like get, but does not fill the cache. The value is valid until the next peek.
+// peek is like get, but does not fill the cache. The value is valid until the next record or peek.
 func (d *draft) peek(key []byte) []byte {
 	d.key = key
 	return d.data.GetUncached(key)
@@ -131,12 +131,13 @@ func (d *draft) scanVersion(key []byte, latest version, revision int64) version 
 	return d.versionAt(key, latest, revision)
 }
 
-// record returns a record that must be there.
+// record returns a record that must be there. Its pair is valid until the next record or peek.
 func (d *draft) record(p position) record {
-	return d.expectRecord(p, d.get(recordKey(d.key[:0], p)))
+	d.key = recordKey(d.key[:0], p)
+	return d.expectRecord(p, d.data.GetSparingly(d.key))
 }
 
-// peekRecord is like record, for reading very many records. Its pair is valid until the next peek.
+// peekRecord is like record, for reading very many records. It never fills the cache.
 func (d *draft) peekRecord(p position) record {
 	return d.expectRecord(p, d.peek(recordKey(d.key[:0], p)))
 }

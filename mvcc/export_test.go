@@ -72,3 +72,9 @@ func (m *Machine) UsageOfAllKeys() (sum diagnose.Usage) {
 	})
 	return sum
 }
+
+// CachedBytes returns the memory of the cached nodes of all files.
+func (s *Store) CachedBytes() int64 { return s.pool.CachedBytes() }
+
+// DirtyBytes returns the bytes that wait for a flush. Unlike Load, it may be called beside Tick.
+func (s *Store) DirtyBytes() int64 { return s.dirty.Load() }

@@ -42,13 +42,23 @@ func (m *Machine) flushNext() (all bool, err error) {
 	if !m.unflushed() && m.pendingFreeze.Load() == nil {
 		return true, m.failure()
 	}
+	// The changes after a frozen view get a layer of their own. They can be many, so most are copied before Apply has to wait.
+	var copied, later tree.Layer
+	early := m.pendingFreeze.Load()
+	if early != nil {
+		copied = m.view.Load().data.Recent
+		later = copied.Since(early.at.data.Recent)
+	}
 	var freeze *freezeRequest
 	err = m.updateView(func(v *view) {
 		at := *v
 		if freeze = m.pendingFreeze.Swap(nil); freeze != nil {
 			at, freeze.at = *freeze.at, nil // its sealed layer, which is in the file by now, can be freed
 		}
-		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.Since(at.data.Recent)
+		if early == nil {
+			copied = at.data.Recent
+		}
+		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.AddSince(copied, later)
 	})
 	if err == nil {
 		err = m.commitSealed()
@@ -75,6 +85,7 @@ func (m *Machine) needsOwner() bool {
 }
 
 func (m *Machine) commitSealed() error {
+	defer m.busyWith(choreFlush)()
 	return m.withFile(func(d *draft) error {
 		garbage := d.data.Stored.Garbage()
 		if err := m.commit(d.data.Stored, d.data.Sealed, *m.sealed, d.sweep); err != nil {

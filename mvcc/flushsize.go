@@ -12,6 +12,8 @@ const (
 	minKeyBytes = 192
 	// garbageFactor is how many times larger than its garbage a flush should be.
 	garbageFactor = 2
+	// smallFlushPart is the fraction of Options.FlushBytes below which a flush is short enough for Apply to wait for it.
+	smallFlushPart = 8
 )
 
 // flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full gets small flushes, which still fit.

@@ -33,9 +33,9 @@ type freezeRequest struct {
 // not overlap. The counter that resume gets rises while the work on the file advances.
 func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.Frozen, error) {
 	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files at once.
-	if m.view.Load().dirty() < m.store.options.FlushBytes && m.fileMu.TryLock() {
-		m.fileMu.Unlock()
-		return m.Freeze()
+	if m.view.Load().dirty() < m.store.options.FlushBytes/smallFlushPart && m.fileMu.TryLock() {
+		defer m.fileMu.Unlock()
+		return m.freeze()
 	}
 	request := new(freezeRequest)
 	guard.Locked(&m.writeMu, func() {

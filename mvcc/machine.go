@@ -49,7 +49,10 @@ type Machine struct {
 	attached      atomic.Pointer[func() (end func())] // what Attach was given
 	pendingFreeze atomic.Pointer[freezeRequest]       // nil unless FreezeBeside waits for a flush
 	lastReadable  atomic.Pointer[readableInterval]
+	chore         atomic.Int32 // what is being done to the file
 	counts        countList
+
+	pacer *pacer // nil before its first use; owned by the caller of Apply
 
 	// The locks, in the order in which they are taken.
 	fileMu  sync.Mutex // held while a file is written

@@ -53,9 +53,6 @@ func (d *draft) put(p *putRequest) error {
 	} else if p.ignoreValue || p.ignoreLease {
 		return mvccwire.ErrKeyNotFound // the same transaction has deleted it
 	}
-	if p.ignoreValue {
-		kv.Value = d.record(old.position).decode().Value
-	}
 	if p.ignoreLease {
 		kv.Lease = old.lease
 	}
@@ -63,6 +60,9 @@ func (d *draft) put(p *putRequest) error {
 		if err := d.appendPairs(etcdfield.PutResponsePrevKv, []hit{{version: old}}); err != nil {
 			return err
 		}
+	}
+	if p.ignoreValue {
+		kv.Value = d.record(old.position).decode().Value
 	}
 	d.change(old, kv)
 	if d.exact && d.head.freeBytes() < 0 {

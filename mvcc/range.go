@@ -64,7 +64,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	s := d.firstPass(r, revision, count)
 	defer d.keepHits(s.hits)
 	switch {
-	case int64(len(s.hits)) == s.candidates && !d.floodsCache(r, &s):
+	case int64(len(s.hits)) == s.candidates:
 		err = d.appendHits(r, d.sortAndLimit(r, s.hits))
 	case r.sorts():
 		err = d.sortedRange(r, &s)
@@ -73,13 +73,6 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	}
 	d.endRange(s.more(r), s.count)
 	return err
-}
-
-// floodsCache reports whether r is a later page of a long list, and the cache is full. Its values would push the index out, and
-// be pushed out themselves before anybody reads them again. So longRange answers it, which does not cache them.
-func (d *draft) floodsCache(r *rangeRequest, s *rangeStats) bool {
-	return d.isQuery && r.revision > 0 && s.more(r) && s.count > maxFirstPassHits && !r.keysOnly && !r.sorts() &&
-		!d.data.Stored.File.CacheHasSpace()
 }
 
 func (d *draft) endRange(more bool, count int64) {

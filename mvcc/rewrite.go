@@ -26,6 +26,7 @@ func (m *Machine) hasMuchGarbage() bool {
 }
 
 func (m *Machine) rewriteSlice() error {
+	defer m.busyWith(choreRewrite)()
 	err := m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {

@@ -13,7 +13,14 @@ import (
 
 // Freeze implements flotilla.Durable.
 func (m *Machine) Freeze() (flotilla.Frozen, error) {
-	if err := m.Flush(); err != nil {
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
+	return m.freeze()
+}
+
+// freeze flushes, and returns the state in the file. The caller holds m.fileMu.
+func (m *Machine) freeze() (flotilla.Frozen, error) {
+	if err := m.flush(); err != nil {
 		return nil, err
 	}
 	d, err := m.begin()

@@ -34,7 +34,7 @@ const (
 	cacheBytes = 128 << 20
 	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves save enough writing to be worth their reads.
 	largeFileShare = 8
-	// maxFlushBytes keeps a layer, which may grow to 13 times Options.FlushBytes, within the 16 GiB that it can address.
+	// maxFlushBytes keeps a layer, which may grow to 15 times Options.FlushBytes, within the 16 GiB that it can address.
 	maxFlushBytes = 1 << 30
 )
 
@@ -79,6 +79,7 @@ type Store struct {
 	observers atomic.Pointer[[]Observer]
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
+	paused    atomic.Int64 // see Paused
 	dirMade   atomic.Bool
 	lowSpace  atomic.Bool
 

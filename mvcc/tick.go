@@ -24,9 +24,6 @@ const (
 	// every helperProcessors, as far as the node has helperMemory for each.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
-	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk. If its flushes are
-	// larger than Options.FlushBytes (flushsize.go), the limit rises by the difference.
-	overfullShare = 4
 )
 
 // maintenanceTask names the maintenance in the report of a panic.
@@ -101,31 +98,6 @@ func (m *Machine) runGuarded(do func()) bool {
 // paused reports whether maintenance waits because the keyspace is suspended. It does not if the disk needs the space that it frees.
 func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.lowSpace.Load()
-}
-
-// overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is exempt until the
-// node has twice its limit.
-func (m *Machine) overfull() bool {
-	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
-	return own >= m.flushBytes()+(overfullShare-1)*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
-}
-
-func (m *Machine) flushBacklog() error {
-	m.fileMu.Lock()
-	defer m.fileMu.Unlock()
-	return m.catchUp()
-}
-
-// catchUp flushes for a writer that Tick does not keep up with. It does the other maintenance tasks too, because Tick skips a
-// machine that is writing its file. The caller holds m.fileMu.
-func (m *Machine) catchUp() error {
-	if err := m.flush(); err != nil {
-		return err
-	}
-	if now := m.store.ticks.Load(); m.schedule(now, false) {
-		return m.guardPanic(maintenanceTask, func() error { m.doMaintenance(now); return nil })
-	}
-	return nil
 }
 
 // schedule plans the maintenance tasks that have come up, and reports whether any is due.

@@ -47,8 +47,9 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 	return machine{m.(*mvcc.Machine), n, id, n.Tenant(id), new(quotaLogger)}, nil
 }
 
-// Apply never waits for memory. From its return on, a response is counted by the node that delivers it to the client.
+// Apply never waits for the memory budget. From its return on, a response is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
+	m.Pace()                                                                                      // before the meter starts, because a pause is no load
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2} // the engine copies results
 	defer func() {
 		meter.reservation.Close()

@@ -96,7 +96,7 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	return list
 }
 
-// Collector returns the metrics of the node's memory budget, of its leases' memory and of the limit on users.
+// Collector returns the metrics of the node's memory budget, of its leases' memory, of the limit on users and of paused writes.
 func (n *Node) Collector() prometheus.Collector { return memoryCollector{n} }
 
 type memoryCollector struct{ node *Node }
@@ -135,6 +135,9 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)
 	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
 	gauge("leases_overflow", "Leases whose deadlines do not fit in memory, and that may expire late.", overflow)
+	paused := prometheus.NewDesc("flotilla_write_pause_seconds_total",
+		"Time for which keyspaces have held writes back because their files did not keep up. The log names them and the cause.", nil, nil)
+	send(prometheus.MustNewConstMetric(paused, prometheus.CounterValue, c.node.store.Paused().Seconds()))
 	for _, g := range largest(r.used, labelledHolders) {
 		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.", r.used[g], c.node.holderName(g))
 	}

@@ -3,6 +3,7 @@ package tree
 import (
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -16,6 +17,8 @@ type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
 	index int          // in Pool.caches
+
+	bypassed atomic.Int64 // bytes of the leaves that were refused free space since the cache was last emptied
 }
 
 func (c *cache) get(r ref) node {
@@ -68,6 +71,7 @@ func (p *Pool) forget(c *cache, r ref) bool {
 func (p *Pool) forgetAll(c *cache) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	c.bypassed.Store(0)
 	for r := range c.nodes {
 		p.forgetLocked(c, r)
 	}

@@ -50,8 +50,11 @@ func (l Layer) rebuilt() (own Layer) {
 }
 
 // Since returns a new layer with the changes of l that earlier lacks. On top of earlier, that reads as l does.
-// Apply waits meanwhile, so Since sorts nothing, and looks up only the keys that may have changed.
-func (l Layer) Since(earlier Layer) (later Layer) {
+func (l Layer) Since(earlier Layer) Layer { return l.AddSince(earlier, Layer{}) }
+
+// AddSince is Since, but adds the changes to later. Apply waits meanwhile, so it sorts nothing, and looks up only the keys that may
+// have changed.
+func (l Layer) AddSince(earlier, later Layer) Layer {
 	if l == earlier || l.memory == nil {
 		return later
 	}

@@ -25,6 +25,8 @@ func TestSinceHasExactlyTheLaterChanges(t *testing.T) {
 			change(new(l))
 		}
 		change(&l)
+		middle := l
+		change(&l)
 		change(new(l))
 		for _, e := range l.Changes() {
 			if old, found := earlier.get(e.Key); !found || !reflect.DeepEqual(old, e.Value) {
@@ -33,6 +35,12 @@ func TestSinceHasExactlyTheLaterChanges(t *testing.T) {
 		}
 		if got := l.Since(earlier).Changes(); !reflect.DeepEqual(got, want.Changes()) {
 			t.Fatalf("round %d: got %v, want %v", round, got, want.Changes())
+		}
+		inSteps := Reader{Map: Map{Recent: l.AddSince(middle, middle.Since(earlier)), Sealed: earlier}}
+		for _, e := range l.Changes() {
+			if got := inSteps.Get(e.Key); !reflect.DeepEqual(got, e.Value) {
+				t.Fatalf("round %d: in two steps, key %v is %v, want %v", round, e.Key, got, e.Value)
+			}
 		}
 	}
 }

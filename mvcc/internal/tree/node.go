@@ -25,6 +25,7 @@
 //	merge.go   writing a new version
 //	window.go  reading ahead
 //	cache.go   nodes in memory
+//	admission.go  which leaves are worth caching
 //	pool.go    the limits that the files of a node share
 //	verify.go  checking a file
 //	readback.go  checking what was just written

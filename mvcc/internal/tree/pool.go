@@ -21,9 +21,14 @@ type Pool struct {
 	open   atomic.Int64
 	cached atomic.Int64
 
+	misses, missesWhenFull recentMisses // see Version.admits
+
 	mu     sync.Mutex // held while any cache changes, and taken before that cache's lock
 	caches []*cache   // those that are not empty
 }
 
 // OpenFiles returns the number of descriptors in use.
 func (p *Pool) OpenFiles() int { return int(p.open.Load()) }
+
+// CachedBytes returns the memory of the cached nodes.
+func (p *Pool) CachedBytes() int64 { return p.cached.Load() }

@@ -18,7 +18,7 @@ type Reader struct {
 
 	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
 	got, uncached, parent node
-	buffer                window // for the node of GetUncached
+	buffer                window // for a leaf that is not cached
 }
 
 type visit = func(key, value []byte) bool
@@ -32,17 +32,33 @@ func (r *Reader) Emptied() (next Reader) {
 }
 
 // Get returns the value of key, or nil.
-func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
+func (r *Reader) Get(key []byte) []byte { return r.find(key, cacheAlways) }
 
-// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next GetUncached.
-func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, &r.uncached, &r.buffer) }
+// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next GetUncached or GetSparingly.
+func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, cacheNever) }
 
-func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
+// GetSparingly is GetUncached, but caches the leaf once that is likely to pay (admission.go).
+func (r *Reader) GetSparingly(key []byte) []byte { return r.find(key, cacheIfAdmitted) }
+
+// caching says whether a lookup caches a leaf that it has read from the file.
+type caching int
+
+const (
+	cacheAlways caching = iota
+	cacheNever
+	cacheIfAdmitted
+)
+
+func (r *Reader) find(key []byte, how caching) []byte {
 	if value, found := r.Recent.get(key); found {
 		return value
 	}
 	if value, found := r.Sealed.get(key); found {
 		return value
+	}
+	leaf, buffer := &r.uncached, &r.buffer
+	if how == cacheAlways {
+		leaf, buffer = &r.got, nil
 	}
 	if !leaf.covers(key) {
 		n := r.parent
@@ -51,7 +67,11 @@ func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
 		}
 		for n != nil && n.level() > 0 {
 			i, _ := n.search(key)
-			r.parent, n = n, r.child(n, i, buffer)
+			if r.parent = n; how == cacheIfAdmitted && n.level() == 1 {
+				n = r.admittedLeaf(n.child(i), key)
+			} else {
+				n = r.child(n, i, buffer)
+			}
 		}
 		if *leaf = n; n == nil {
 			return nil
@@ -62,6 +82,17 @@ func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
 		return value
 	}
 	return nil
+}
+
+// admittedLeaf returns the leaf that covers key. If that is neither in the cache nor admitted to it, it goes to r's buffer.
+func (r *Reader) admittedLeaf(at ref, key []byte) node {
+	if n := r.Stored.File.cache.get(at); n != nil && r.Err == nil {
+		return n
+	}
+	if r.Stored.admits(at, key) {
+		return r.node(at, nil)
+	}
+	return r.node(at, &r.buffer)
 }
 
 func (n node) covers(key []byte) bool {

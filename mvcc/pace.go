@@ -1,0 +1,123 @@
+package mvcc
+
+import (
+	"context"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	// maxPause bounds the pause before one batch while the machine has room. A put may meet two: its own, and that of the batch before.
+	maxPause = 200 * time.Millisecond
+	// minPause is the shortest pause that is worth a timer. Shorter ones add up.
+	minPause = time.Millisecond
+	// maxHorizon bounds the time over which the room is spread, and the last 1/lastRoomPart of Options.FlushBytes is not spread further.
+	// So a file that hangs soon stops Apply, and the engine reports the replica as stuck.
+	maxHorizon   = 20 * time.Second
+	lastRoomPart = 4
+	// The log gets one warning for each reportInterval in which the pauses of a keyspace add up to reportedPause.
+	reportedPause  = time.Second
+	reportInterval = time.Minute
+)
+
+// chore is work on a machine's file.
+type chore int32
+
+const (
+	choreNone chore = iota
+	choreFlush
+	choreSweep
+	choreRewrite
+	chores
+)
+
+// busyWith notes a chore until done is called. The caller holds m.fileMu.
+func (m *Machine) busyWith(c chore) (done func()) {
+	m.chore.Store(int32(c))
+	return func() { m.chore.Store(int32(choreNone)) }
+}
+
+// pacer spreads a machine's room over the time for which the work on its file may still go on. A round of that work ends when a flush
+// frees memory or the file rests. Its length is not known, so it is taken to last as long again as it has, or as recent rounds have.
+type pacer struct {
+	began, seen time.Time     // when the current round was first and last seen; zero between rounds
+	recent      time.Duration // the longest of the last rounds, halved for each round after it
+	dirty       int64         // the machine's changes before the last batch
+	due         time.Time     // when the next batch may begin
+
+	counted  time.Time // the start of the current reportInterval
+	paused   [chores]time.Duration
+	reported bool
+}
+
+// Pace pauses while changes come faster than the file takes them. Without it, Apply runs at full speed until the memory for changes is
+// used up, and then stops for seconds. Call it before each Apply, from the same goroutine. It is the only method that reads the clock.
+// If Tick is late, it has the file written by a goroutine of its own. It does not wait for a disk that is full.
+func (m *Machine) Pace() {
+	if !m.fileIsBusy() {
+		m.pacer.endRound()
+		return
+	}
+	if m.pacer == nil {
+		m.pacer = new(pacer)
+	}
+	p := m.pacer
+	p.charge(time.Now(), m.view.Load().dirty(), max(m.room(), m.store.options.FlushBytes/lastRoomPart, 1))
+	for m.fileIsBusy() {
+		// The steps are short, so that the pause ends soon after the flush.
+		step := max(min(p.seen.Sub(p.began), maxPause)/8, minPause)
+		if m.room() > 0 || !m.behind() {
+			if step = min(step, p.due.Sub(p.seen)); step < minPause || m.view.Load().dirty() < p.dirty {
+				return
+			}
+		}
+		m.pause(step)
+	}
+}
+
+// fileIsBusy reports whether somebody works on the file. If the machine is behind, it sees to that.
+func (m *Machine) fileIsBusy() bool {
+	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
+}
+
+// endRound does nothing to a nil pacer.
+func (p *pacer) endRound() {
+	if p != nil && !p.began.IsZero() {
+		p.recent, p.began, p.seen = max(p.seen.Sub(p.began), p.recent/2), time.Time{}, time.Time{}
+	}
+}
+
+// charge moves due on by the last batch's share of the horizon, which is its share of the room.
+func (p *pacer) charge(now time.Time, dirty, room int64) {
+	if dirty < p.dirty || now.Sub(p.seen) > maxHorizon {
+		p.endRound()
+	}
+	if p.began.IsZero() {
+		p.began, p.due, p.dirty = now, now, dirty
+	}
+	horizon := min(max(now.Sub(p.began), p.recent), maxHorizon)
+	share := time.Duration(float64(horizon) * min(float64(dirty-p.dirty)/float64(room), 1))
+	p.seen, p.dirty, p.due = now, dirty, now.Add(min(max(p.due.Add(share).Sub(now), 0), maxPause))
+}
+
+// pause sleeps, and books the time to the chore that it waits for.
+func (m *Machine) pause(d time.Duration) {
+	p, cause, before := m.pacer, max(chore(m.chore.Load()), choreFlush), time.Now()
+	_ = syncutil.Sleep(context.Background(), d) // a committed command is applied whoever has left
+	p.seen = time.Now()
+	if before.Sub(p.counted) > reportInterval {
+		p.counted, p.paused, p.reported = before, [chores]time.Duration{}, false
+	}
+	p.paused[cause] += p.seen.Sub(before)
+	m.store.paused.Add(int64(p.seen.Sub(before)))
+	if !p.reported && p.paused[choreFlush]+p.paused[choreSweep]+p.paused[choreRewrite] >= reportedPause {
+		p.reported = true
+		waited := func(c chore) time.Duration { return p.paused[c].Round(time.Millisecond) }
+		m.store.options.Logger.Warn("a keyspace's writes are slowed down: its file does not keep up", "group", m.group,
+			"for_flush", waited(choreFlush), "for_compaction", waited(choreSweep), "for_rewrite", waited(choreRewrite))
+	}
+}
+
+// Paused returns the time that all machines have spent in Pace.
+func (s *Store) Paused() time.Duration { return time.Duration(s.paused.Load()) }

@@ -24,9 +24,6 @@ import (
 )
 
 const (
-	// streamWorkers keep their grown stacks between requests. If all are busy, a request gets a new goroutine.
-	// More do not help: each is then used less often, so the collector shrinks their stacks between requests.
-	streamWorkers = 128
 	// Fixed windows avoid the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
@@ -47,7 +44,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	limits := s.cfg.Limits
 	return grpc.NewServer(
 		grpc.UnknownServiceHandler(s.serveGRPC), grpc.ForceServerCodecV2(passThrough{}), grpc.ReadBufferSize(readBuffer),
-		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow),
+		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow),
 		grpc.MaxRecvMsgSize(s.cfg.messageBytes()), grpc.MaxHeaderListSize(maxHeaderBytes), grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)), // one more, to be refused instead of queued
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
@@ -64,7 +61,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		return unknownMethod(name)
 	}
-	if !m.isLongLived() { // long streams occupy gRPC's workers, so a request often starts on a new, small stack
+	if !m.isLongLived() { // each request starts on a new, small stack
 		stack.Grow16KiB()
 	}
 	from, _ := peer.FromContext(ctx)

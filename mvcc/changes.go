@@ -85,6 +85,9 @@ type SliceQuery struct {
 	MaxBytes int
 	// Wants says whether a change belongs in the slice, and whether with its previous pair. It must not keep key.
 	Wants func(key []byte, deleted bool) (event, prev bool)
+	// With Ranges, the slice may leave out all other changes, which takes no time for them. If finding those of the ranges would take too
+	// long, the answer is an ordinary slice of a few KiB at most. Slice.Leapt tells which it is.
+	Ranges []KeyRange
 }
 
 // Slice is either whole revisions or a part of one revision. It is a part if the query's Skip or its own Rest is not 0.
@@ -95,6 +98,8 @@ type Slice struct {
 	Rest int64
 	// If Need is not 0, the first event alone takes so many bytes, more than MaxBytes, and the slice is empty.
 	Need int
+	// Leapt says that the slice has only changes of the query's Ranges.
+	Leapt bool
 }
 
 // scanFactor is how many times MaxBytes of records a slice passes at most. That bounds its time if few changes are wanted.
@@ -109,8 +114,14 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 			through = from
 		}
 		s.Through = through
+		var found []position
+		if len(q.Ranges) > 0 && q.Skip == 0 {
+			if found, s.Leapt = d.findChanges(q.Ranges, from, q.MaxBytes); !s.Leapt {
+				q.MaxBytes = min(q.MaxBytes, fallbackBytes)
+			}
+		}
 		bytesLeft, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
-		d.eachChange(s, position{from, q.Skip}, oldest, through, func(r record) bool {
+		add := func(r record) bool {
 			first := r.position == position{from, q.Skip}
 			if scan -= len(r.pair) + int(recordOverhead); scan < 0 && !first {
 				s.cutBefore(r.position, from)
@@ -132,7 +143,12 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 				s.cutBefore(r.position, from)
 			}
 			return bytesLeft >= 0
-		})
+		}
+		if s.Leapt {
+			d.eachRecordAt(found, add)
+		} else {
+			d.eachChange(s, position{from, q.Skip}, oldest, through, add)
+		}
 	})
 }
 

@@ -65,6 +65,7 @@
 //	recover.go      going on after the loss of the quorum, above all revisions and logins that may be lost
 //	hash.go         Hash and HashKV
 //	changes.go      reading the history, for watches
+//	leap.go         finding the changes of some keys in the index, for watches that are far behind
 //	quota.go        the size of a keyspace, its quota and its alarms
 //	growth.go       how much a command would add, estimated before it is proposed
 //	deletecost.go   how much a delete would write, estimated likewise

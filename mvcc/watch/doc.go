@@ -17,5 +17,7 @@
 //		stream.CatchUp(read(from))
 //	}
 //
+// That walks over all events of the keyspace. A stream that is far behind can [Leap] instead, with just the events of its own keys.
+//
 // Calls on a hub and its streams must not overlap. Other calls may come between any two of them.
 package watch

@@ -6,7 +6,7 @@ type Hub struct {
 	live     index
 	watches  int
 	withPrev int       // how many of them have PrevKV
-	serial   uint64    // of the newest watch
+	serial   uint64    // of the newest watch, leap or sieve
 	waiting  []*Stream // to be woken by the next revision, because they have yet to answer a progress request
 	matches  []*watch  // scratch
 }
@@ -71,10 +71,7 @@ func (h *Hub) publish(e *Event, bytes int) {
 			continue
 		}
 		if !w.stream.admit(e.Revision, bytes) {
-			w.next = e.Revision
-			w.wasLive = true
-			w.moveTo(&w.stream.behind)
-			w.stream.wake() // its queue may be empty
+			w.fallBehind(e.Revision)
 			continue
 		}
 		if shared == nil {

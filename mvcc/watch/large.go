@@ -7,19 +7,58 @@ import (
 
 // Skip passes over a revision that is too large for a batch. The live watches fall behind, so that each stream reads its own part.
 // It does nothing unless the revision comes right after Revision.
-func (h *Hub) Skip(revision int64) {
+func (h *Hub) Skip(revision int64) { h.skip(revision, func(*watch) bool { return true }) }
+
+func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 	if revision != h.revision+1 {
 		return
 	}
 	for _, w := range h.live.all() {
-		if w.next <= revision {
-			w.next, w.wasLive = revision, true
-			w.moveTo(&w.stream.behind)
-			w.stream.wake()
+		if w.next <= revision && mayWant(w) {
+			w.fallBehind(revision)
 		}
 	}
 	h.Publish(Batch{From: revision, Through: revision})
 }
+
+// Sieve is Skip for a caller that reads the large revision once, in parts. Only the watches that want some of it fall behind.
+// Its calls are calls on the hub.
+type Sieve struct {
+	hub      *Hub
+	revision int64
+	serial   uint64
+}
+
+// Sieve begins to pass over the revision after Revision.
+func (h *Hub) Sieve() *Sieve {
+	h.serial++
+	for _, w := range h.live.all() {
+		w.sieve = h.serial
+	}
+	return &Sieve{hub: h, revision: h.revision + 1, serial: h.serial}
+}
+
+// Add takes a part of the revision's events, which need no records. It reports whether the other parts still matter.
+func (x *Sieve) Add(events []Event) (more bool) {
+	h := x.hub
+	if x.revision != h.revision+1 {
+		return false
+	}
+	for i := range events {
+		h.matches = h.live.root.appendMatches(h.matches[:0], events[i].Key)
+		for _, w := range h.matches {
+			if w.wants(&events[i]) {
+				w.fallBehind(x.revision)
+			}
+		}
+		clear(h.matches)
+	}
+	return h.live.root != nil
+}
+
+// Finish passes over the revision, once Add has had all parts that matter. A watch that has become live meanwhile has missed some
+// parts, so it falls behind too.
+func (x *Sieve) Finish() { x.hub.skip(x.revision, func(w *watch) bool { return w.sieve != x.serial }) }
 
 // Selection is a copy of the watches of a stream that need one revision next. It may be read while the hub is in use.
 type Selection struct {
@@ -107,7 +146,7 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 	}
 	s.reserveExisting()
 	for _, w := range s.selected(x) {
-		w.busy = w.busy || events == nil
+		w.busy, w.walks = w.busy || events == nil, false
 		if w.next++; w.next > s.hub.revision {
 			w.moveTo(&s.hub.live)
 		}

@@ -16,12 +16,20 @@ type world struct {
 	hubs    []*Hub
 	clients []*client
 	seen    map[string]int
+	sieves  map[*Hub]*sifting
+}
+
+// sifting is a revision that a hub takes event by event, as if it were large.
+type sifting struct {
+	*Sieve
+	rest []Event
 }
 
 type client struct {
 	stream  *Stream
 	woken   bool
 	reading *Batch // read for CatchUp and not passed yet
+	leap    *Leap  // that it was read for, or nil
 	watches []*expected
 }
 
@@ -137,18 +145,59 @@ func (w *world) check(x *expected, r Response) {
 	}
 }
 
+// readFor answers as a replica that leaves out what l does not ask for.
+func (w *world) readFor(l *Leap) Batch {
+	b := w.read(l.From)
+	b.Events = slices.DeleteFunc(b.Events, func(e Event) bool {
+		return !slices.ContainsFunc(l.Ranges, func(r Range) bool {
+			return r.Key <= string(e.Key) && bound(r.End).above(e.Key) && r.From <= e.Revision
+		})
+	})
+	return b
+}
+
+// feed does one step of the work of a hub's feed.
+func (w *world) feed(h *Hub) {
+	if x := w.sieves[h]; x != nil {
+		if len(x.rest) > 0 && x.Add(x.rest[:1]) {
+			x.rest = x.rest[1:]
+			return
+		}
+		x.Finish()
+		delete(w.sieves, h)
+		return
+	}
+	switch b := w.read(h.Revision() + 1); {
+	case len(b.Events) == 0 || w.IntN(4) > 0:
+		h.Publish(b)
+	case w.IntN(4) == 0:
+		h.Skip(b.From)
+	default:
+		events, _ := firstRevision(b.Events)
+		w.sieves[h] = &sifting{h.Sieve(), events}
+	}
+}
+
 // advance does one step of the work of the nodes.
 func (w *world) advance(c *client) {
 	switch from, behind := c.stream.Behind(); {
 	case w.IntN(3) == 0:
-		c.stream.hub.Publish(w.read(c.stream.hub.Revision() + 1))
+		w.feed(c.stream.hub)
 	case w.IntN(2) == 0:
 		w.receive(c)
 	case c.reading != nil:
-		c.stream.CatchUp(*c.reading)
+		if c.leap == nil {
+			c.stream.CatchUp(*c.reading)
+		} else if c.stream.Leap(c.leap, *c.reading); w.IntN(4) == 0 {
+			c.stream.Walk(c.leap)
+		}
 		c.reading, c.woken = nil, true
 	case behind:
-		c.reading = new(w.read(from))
+		if c.leap = c.stream.PlanLeap(); c.leap != nil && w.IntN(2) == 0 {
+			c.reading = new(w.readFor(c.leap))
+		} else {
+			c.leap, c.reading = nil, new(w.read(from))
+		}
 	}
 }
 
@@ -178,7 +227,7 @@ func (w *world) step(c *client) {
 // settle  checks that one progress request brings every watch to the end of the history.
 func (w *world) settle(c *client) {
 	c.stream.RequestProgress(w.Position)
-	for range 600 {
+	for range 900 {
 		w.advance(c)
 	}
 	for _, x := range c.watches {
@@ -193,7 +242,7 @@ func TestNoGapAndNoRepetition(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range uint64(300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), Position: Position{Revision: 1}, seen: seen}
+			w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), Position: Position{Revision: 1}, seen: seen, sieves: map[*Hub]*sifting{}}
 			w.hubs, w.clients = []*Hub{NewHub(1), NewHub(1)}, []*client{{}, {}, {}}
 			for _, c := range w.clients {
 				w.connect(c)

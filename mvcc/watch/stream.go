@@ -140,7 +140,10 @@ func (s *Stream) Behind() (from int64, behind bool) {
 
 // CatchUp queues events of b for the watches that are behind: whole revisions, until it has added the stream's maxBytes.
 // A watch that reaches the hub becomes live. One that needs a compacted revision is canceled.
-func (s *Stream) CatchUp(b Batch) {
+func (s *Stream) CatchUp(b Batch) { s.catchUp(b, nil) }
+
+// catchUp advances the watches of l.
+func (s *Stream) catchUp(b Batch, l *Leap) {
 	if b.NoPrev && s.hub.WantsPrev() {
 		return
 	}
@@ -157,13 +160,15 @@ func (s *Stream) CatchUp(b Batch) {
 			through = events[0].Revision - 1
 			break
 		}
-		for _, e := range events {
-			s.replay(&e, b)
+		for i := range events {
+			if s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], events[i].Key); len(s.hub.matches) > 0 {
+				s.replay(&events[i], b, l)
+			}
 		}
 	}
 	s.reserveExisting()
 	for _, w := range s.behind.all() {
-		if w.next < b.From || w.next > through {
+		if w.next < b.From || w.next > through || !l.has(w) {
 			continue
 		}
 		if r := s.openResponse(w); r != nil {
@@ -175,14 +180,13 @@ func (s *Stream) CatchUp(b Batch) {
 	}
 }
 
-// replay queues e for the watches that are behind and need nothing before b.
-func (s *Stream) replay(e *Event, b Batch) {
+// replay queues e for those of the hub's matches that belong to l and need nothing before b.
+func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 	var shared, bare *Event
-	s.hub.matches = s.behind.root.appendMatches(s.hub.matches[:0], e.Key)
 	defer clear(s.hub.matches)
 	for _, w := range s.hub.matches {
 		switch {
-		case w.next < b.From || !w.wants(e):
+		case w.next < b.From || !w.wants(e) || !l.has(w):
 		case e.Revision <= b.Compacted && !w.wasLive: // the answer must not depend on what a replica still has in memory
 			if bare == nil {
 				bare = (&Event{Key: e.Key, Revision: e.Revision, Deleted: e.Deleted, KV: e.KV}).clone()

@@ -136,6 +136,35 @@ func TestCompactionKeepsAWatchThatABurstPutBehind(t *testing.T) {
 	expect(t, s, "0@3 3(k)")
 }
 
+func TestSieveLeavesOtherWatchesLive(t *testing.T) {
+	s := NewHub(1).Open(1<<20, func() {})
+	for _, r := range []Request{{Key: key}, {Key: []byte("other")}, {Key: key, Options: Options{NoPut: true}}} {
+		s.Create(r, Position{})
+	}
+	x := s.hub.Sieve()
+	x.Add(put(2, 1).Events)
+	s.Create(Request{Key: []byte("late")}, Position{})
+	x.Finish()
+	if got, want := s.PlanLeap().Ranges, []Range{{"k", "k\x00", 2}, {"late", "late\x00", 2}}; !slices.Equal(got, want) || s.hub.Revision() != 2 {
+		t.Errorf("at revision %d these are behind: %v, want %v", s.hub.Revision(), got, want)
+	}
+}
+
+func TestLeapsAreBoundedAndLeaveOutWatchesThatWalk(t *testing.T) {
+	s := NewHub(5).Open(1<<20, func() {})
+	s.Create(Request{Key: make([]byte, maxLeapKeyBytes), Start: 1}, Position{})
+	for range MaxLeapRanges + 1 {
+		s.Create(Request{Key: key, Start: 2}, Position{})
+	}
+	first := s.PlanLeap()
+	s.Walk(first)
+	second := s.PlanLeap()
+	s.Leap(second, Batch{From: 2, Through: 5})
+	if first.From != 2 || len(first.Ranges) != MaxLeapRanges || len(second.Ranges) != 1 || s.PlanLeap() != nil || len(s.hub.live.all()) != 1 {
+		t.Errorf("leaps of %d and %d ranges have made %d watches live", len(first.Ranges), len(second.Ranges), len(s.hub.live.all()))
+	}
+}
+
 func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
 	woken, reserved, capacity := 0, 0, 30<<10
 	s := NewHub(1).Open(1<<20, func() { woken++ })

@@ -56,6 +56,10 @@ type watch struct {
 	busy bool
 	// wasLive is set once the watch has fallen behind. A compaction then does not cancel it for as long as a replica has its events.
 	wasLive bool
+	// walks is set while the watch is left out of leaps.
+	walks bool
+	// leap and sieve are the serial numbers of the last Leap and Sieve that have taken the watch in.
+	leap, sieve uint64
 }
 
 func (w *watch) wants(e *Event) bool {
@@ -71,10 +75,17 @@ func (w *watch) moveTo(to *index) {
 		w.in.remove(w)
 		w.stream.hub.count(w, -1)
 	}
-	if w.in = to; to != nil {
+	if w.in, w.walks = to, false; to != nil {
 		to.add(w)
 		w.stream.hub.count(w, 1)
 	}
+}
+
+// fallBehind has a live watch read the history by itself, from a revision on.
+func (w *watch) fallBehind(revision int64) {
+	w.next, w.wasLive = revision, true
+	w.moveTo(&w.stream.behind)
+	w.stream.wake() // its queue may be empty
 }
 
 // cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id

@@ -9,6 +9,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/testutil/peerrpctest"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/watch"
 )
 
 // Other versions rely on these bytes. historywire_test.go has those of a history.
@@ -21,7 +22,9 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		Steps: []protocol.Load{{Reads: 1, Writes: 2}}, Events: []protocol.KeyspaceEvent{{UnixMS: 300, Code: "c", Text: "t"}},
 	}, "9291990102000000000000009193cd012ca163a174")
 	peerrpctest.Golden(t, historyService, "keyspace.history",
-		historyRequest{7, 4, true, true, 300, 2}, "080710041801200128ac023002", []byte{8, 4}, "0804")
+		historyRequest{7, 4, true, true, 300, 2, ""}, "080710041801200128ac023002", []byte{8, 4}, "0804")
+	peerrpctest.Golden(t, historyService, "keyspace.history",
+		historyRequest{group: 7, from: 4, ranges: encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}})}, "080710043a080a01611201621805", []byte{8, 4}, "0804")
 
 	peerrpctest.Golden(t, renewService, "keyspace.renew",
 		renewRequest{7, [][]byte{{1, 2}}}, "920791c4020102", renewReply{[][]byte{{3}, nil}}, "9192c40103c0")

@@ -79,8 +79,9 @@
 //	historywire.go    the request for history between nodes, and its response
 //	hungread.go       abandoning a read of a disk that hangs
 //	position.go       the revision at which a new watch begins
+//	leap.go           a stream that is far behind reads only the events of its own keys
 //	sharedbatch.go    streams that need the same history read it once
-//	largerevision.go  sending a revision that is too large for one batch
+//	largerevision.go  a revision that is too large for one batch: finding its watches, and sending it
 //	slicewalk.go      reading such a revision slice by slice
 //
 // Leases and locks:

@@ -19,10 +19,27 @@ func (n *Node) BeforeSlices(f func(mvcc.SliceQuery)) {
 	}
 }
 
-// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their size and their skip.
+// AfterSlices has n call f after each read of a replica's history. No watch may be open.
+func (n *Node) AfterSlices(f func(mvcc.Slice)) {
+	n.slice = func(m *mvcc.Machine, q mvcc.SliceQuery) (mvcc.Slice, error) {
+		s, err := m.Slice(q)
+		f(s)
+		return s, err
+	}
+}
+
+// ServeWithoutLeaps has n answer requests for history as version 0.4 does, which ignores their ranges.
+func (n *Node) ServeWithoutLeaps() {
+	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
+		q.ranges = ""
+		return n.serveHistory(ctx, from, q)
+	})
+}
+
+// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their size, skip and ranges.
 func (n *Node) ServeWholeRevisions() {
 	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
-		q.maxBytes, q.skip = 0, 0
+		q.maxBytes, q.skip, q.ranges = 0, 0, ""
 		return n.serveHistory(ctx, from, q)
 	})
 }

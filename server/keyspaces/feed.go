@@ -150,22 +150,26 @@ func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 		return f.read(ctx, q)
 	}
 	for backlog := false; err == nil; {
-		err = f.withBatch(ctx, revision+1, backlog, read, func(b history) {
-			f.Do(func(h *watch.Hub) {
-				if b.large() {
-					h.Skip(b.From)
-				} else {
+		large := false
+		err = f.withBatch(ctx, historyRequest{from: revision + 1}, backlog, read, func(b history) {
+			if large = b.large(); large {
+				revision = b.From
+			} else {
+				f.Do(func(h *watch.Hub) {
 					h.Publish(b.Batch)
-				}
-				revision = h.Revision()
-			})
+					revision = h.Revision()
+				})
+			}
 			backlog = revision < b.revision
 		})
+		if large {
+			err = f.passLarge(ctx, revision)
+		}
 	}
 	return err
 }
 
-// CatchUp gives s one batch of the history that begins at from. It fails only if ctx ends or a read panics.
+// CatchUp gives s one batch of the history, which it needs from revision from on. It fails only if ctx ends or a read panics.
 // If the stream's watches want more of one revision than a batch holds, it cancels them.
 func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 	return f.CatchUpSending(ctx, s, from, nil)
@@ -174,13 +178,29 @@ func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 // CatchUpSending is CatchUp for a caller that has sent the stream's queue. Events that do not fit in a batch go straight to send,
 // whose errors it returns.
 func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, send SendEvents) error {
-	large := false
-	err := f.withBatch(ctx, from, true, f.readShared, func(b history) {
-		if large = b.large(); !large {
-			f.Do(func(*watch.Hub) { s.CatchUp(b.Batch) })
+	var plan *watch.Leap
+	f.Do(func(h *watch.Hub) {
+		if h.Revision()-from >= minLeap {
+			plan = s.PlanLeap()
 		}
 	})
-	if large {
+	if plan != nil {
+		return f.leap(ctx, s, plan)
+	}
+	large := false
+	err := f.withBatch(ctx, historyRequest{from: from}, true, f.readShared, func(b history) {
+		f.Do(func(*watch.Hub) {
+			if large = b.large(); large {
+				plan = s.PlanLeap() // the watches may want only a few of its events
+			} else {
+				s.CatchUp(b.Batch)
+			}
+		})
+	})
+	switch {
+	case plan != nil:
+		return f.leap(ctx, s, plan)
+	case large:
 		return f.deliverLarge(ctx, s, from, send)
 	}
 	return err
@@ -189,14 +209,15 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 // readFunc reads history whose memory is counted in reservation.
 type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error)
 
-// withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
+// withBatch calls use with a batch for the revision and the ranges of q, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
 //
 // Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for minBatch, which
-// needs no memory of its own, and reserves more only if revision from does not fit. With a backlog it begins with a whole batch,
+// needs no memory of its own, and reserves more only if the first revision does not fit. With a backlog it begins with a whole batch,
 // if the memory for that is free now.
-func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read readFunc, use func(history)) error {
-	return f.retry(ctx, from, func() (again bool, err error) {
-		q, reservation := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: minBatch}, f.memory.Reservation()
+func (f *Feed) withBatch(ctx context.Context, q historyRequest, backlog bool, read readFunc, use func(history)) error {
+	return f.retry(ctx, q.from, func() (again bool, err error) {
+		q.noPrev, q.maxBytes = !f.wantsPrev.Load(), minBatch
+		reservation := f.memory.Reservation()
 		defer reservation.Close()
 		if backlog && reservation.TryTakeOptional(batchCopies*historyBytes) {
 			q.maxBytes = historyBytes

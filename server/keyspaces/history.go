@@ -57,6 +57,10 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	if now.Revision < q.from {
 		return h, nil
 	}
+	ranges, err := decodeRanges(q.ranges)
+	if err != nil {
+		return h, err
+	}
 	h.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
 		if q.skip > 0 || q.from < now.Revision-liveLag {
@@ -67,9 +71,9 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 			defer slot.End(ctx)
 		}
 		wants := func([]byte, bool) (event, prev bool) { return true, !q.noPrev }
-		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants})
+		return n.slice(m, mvcc.SliceQuery{From: q.from, Skip: q.skip, MaxBytes: q.maxBytes, Wants: wants, Ranges: ranges})
 	})
-	h.rest, h.need = changes.Rest, changes.Need
+	h.rest, h.need, h.leapt = changes.Rest, changes.Need, changes.Leapt
 	if err != nil || changes.Compacted != 0 {
 		h.Compacted = changes.Compacted
 		return h, err

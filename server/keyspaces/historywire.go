@@ -2,6 +2,7 @@ package keyspaces
 
 import (
 	"flotilla"
+	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -15,6 +16,9 @@ type historyRequest struct {
 	// With maxBytes, the response is an mvcc.Slice that begins after skip changes. Version 0.2 knows neither: it has whole revisions.
 	maxBytes int
 	skip     int64
+	// With ranges, the response may leave out the events of other keys. Versions before 0.5 ignore them. They are kept as encodeRanges
+	// returns them, so that requests can be compared.
+	ranges string
 }
 
 // The fields of an encoded historyRequest.
@@ -25,24 +29,63 @@ const (
 	requestNoPrev
 	requestMaxBytes
 	requestSkip
+	requestRanges
 )
 
 func (q historyRequest) encode() []byte {
 	b := mvccwire.AppendInt(mvccwire.AppendInt(nil, requestGroup, int64(q.group)), requestFrom, q.from)
 	b = mvccwire.AppendBool(mvccwire.AppendBool(b, requestWait, q.wait), requestNoPrev, q.noPrev)
-	return mvccwire.AppendInt(mvccwire.AppendInt(b, requestMaxBytes, int64(q.maxBytes)), requestSkip, q.skip)
+	b = mvccwire.AppendInt(mvccwire.AppendInt(b, requestMaxBytes, int64(q.maxBytes)), requestSkip, q.skip)
+	if q.ranges != "" {
+		b = mvccwire.AppendBytes(b, requestRanges, []byte(q.ranges))
+	}
+	return b
 }
 
 func decodeHistoryRequest(b []byte) (historyRequest, error) {
 	var n [requestSkip + 1]int64
-	err := mvccwire.Decode(b, n[:], nil)
+	var blobs [requestRanges + 1][]byte
+	err := mvccwire.Decode(b, n[:], blobs[:])
 	if err != nil || n[requestFrom] < 1 || n[requestMaxBytes] < 0 || n[requestMaxBytes] > maxResponse || n[requestSkip] < 0 {
 		return historyRequest{}, mvccwire.ErrMalformed
 	}
 	return historyRequest{
 		group: flotilla.GroupID(n[requestGroup]), from: n[requestFrom], wait: n[requestWait] != 0, noPrev: n[requestNoPrev] != 0,
-		maxBytes: int(n[requestMaxBytes]), skip: n[requestSkip],
+		maxBytes: int(n[requestMaxBytes]), skip: n[requestSkip], ranges: string(blobs[requestRanges]),
 	}, nil
+}
+
+// The fields of encoded ranges. Each range begins with its key.
+const (
+	rangeKey = iota + 1
+	rangeEnd
+	rangeFrom
+)
+
+func encodeRanges(ranges []watch.Range) string {
+	var b []byte
+	for _, r := range ranges {
+		b = mvccwire.AppendBytes(mvccwire.AppendBytes(b, rangeKey, []byte(r.Key)), rangeEnd, []byte(r.End))
+		b = mvccwire.AppendInt(b, rangeFrom, r.From)
+	}
+	return string(b)
+}
+
+func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
+	f := mvccwire.Fields{Rest: []byte(encoded)}
+	for f.Next() {
+		switch n := len(ranges); {
+		case f.Number == rangeKey && n < watch.MaxLeapRanges:
+			ranges = append(ranges, mvcc.KeyRange{Key: string(f.Bytes)})
+		case f.Number == rangeEnd && n > 0:
+			ranges[n-1].End = string(f.Bytes)
+		case f.Number == rangeFrom && n > 0:
+			ranges[n-1].From = f.Int
+		default:
+			return nil, mvccwire.ErrMalformed
+		}
+	}
+	return ranges, f.Err
 }
 
 // history answers a historyRequest.
@@ -51,9 +94,10 @@ type history struct {
 	// revision and term are those of the replica. Only other nodes are told the term, and not by version 0.2.
 	revision int64
 	term     flotilla.Term
-	// skip repeats that of the request. rest and need are those of an mvcc.Slice.
+	// skip repeats that of the request. rest, need and leapt are those of an mvcc.Slice.
 	skip, rest int64
 	need       int
+	leapt      bool
 }
 
 // large reports whether revision From does not fit in one slice.
@@ -83,6 +127,7 @@ const (
 	historyRest
 	historyNeed
 	historyTerm
+	historyLeapt
 )
 
 func (h history) encode() []byte {
@@ -92,6 +137,7 @@ func (h history) encode() []byte {
 	b = mvccwire.AppendInt(mvccwire.AppendInt(b, historySkip, h.skip), historyRest, h.rest)
 	b = mvccwire.AppendInt(b, historyNeed, int64(h.need))
 	b = mvccwire.AppendInt(b, historyTerm, int64(h.term))
+	b = mvccwire.AppendBool(b, historyLeapt, h.leapt)
 	for _, e := range h.Events {
 		field := historyPut
 		if e.Deleted {
@@ -106,13 +152,13 @@ func (h history) encode() []byte {
 
 // decodeHistory refuses events that are out of order or outside the batch. The events are parts of b.
 func decodeHistory(from int64, b []byte) (history, error) {
-	var n [historyTerm + 1]int64
+	var n [historyLeapt + 1]int64
 	if err := mvccwire.Decode(b, n[:], nil); err != nil {
 		return history{}, err
 	}
 	h := history{Batch: watch.Batch{From: from, Through: n[historyThrough], Compacted: n[historyCompacted]}, revision: n[historyRevision]}
 	h.skip, h.rest, h.need = n[historySkip], n[historyRest], int(n[historyNeed])
-	h.term = flotilla.Term(n[historyTerm])
+	h.term, h.leapt = flotilla.Term(n[historyTerm]), n[historyLeapt] != 0
 	last := h.Through
 	if h.rest > 0 {
 		last = from

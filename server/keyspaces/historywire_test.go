@@ -28,7 +28,17 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 
 func FuzzHistory(f *testing.F) {
 	f.Add([]byte(storedHistory))
+	f.Add([]byte(encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}, {Key: "c"}})))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		if ranges, err := decodeRanges(string(b)); err == nil {
+			var sent []watch.Range
+			for _, r := range ranges {
+				sent = append(sent, watch.Range(r))
+			}
+			if again, err := decodeRanges(encodeRanges(sent)); err != nil || !reflect.DeepEqual(again, ranges) {
+				t.Errorf("%+v became %+v, %v", ranges, again, err)
+			}
+		}
 		if q, err := decodeHistoryRequest(b); err == nil {
 			if again, err := decodeHistoryRequest(q.encode()); err != nil || !reflect.DeepEqual(again, q) {
 				t.Errorf("%+v became %+v, %v", q, again, err)

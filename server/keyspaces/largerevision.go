@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc/watch"
 )
@@ -19,6 +20,35 @@ const memoryWait = time.Minute
 type SendEvents = func(selection *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
+
+// errNoneLive ends the feed's walk over a large revision once all watches are behind.
+var errNoneLive = errors.New("no watch is live")
+
+// passLarge takes the hub past its next revision, which is too large for a batch. It reads the revision once, so that only the watches
+// that want some of it fall behind. If it cannot, they all do, and each stream finds out what that means for it.
+// It fails only if ctx ends or a read panics.
+func (f *Feed) passLarge(ctx context.Context, revision int64) error {
+	var sieve *watch.Sieve
+	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
+	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes, wants: func([]byte, bool) (event, prev bool) { return true, false }}
+	err := walk.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) (err error) {
+		f.Do(func(*watch.Hub) {
+			if !sieve.Add(events) {
+				err = errNoneLive
+			}
+		})
+		return err
+	})
+	switch {
+	case guard.Aborted(err):
+		return err
+	case err == nil:
+		f.Do(func(*watch.Hub) { sieve.Finish() })
+	default:
+		f.Do(func(h *watch.Hub) { h.Skip(revision) })
+	}
+	return ctx.Err()
+}
 
 // deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want little of it, that is queued.
 // Otherwise each watch gets its part through send.

@@ -1,12 +1,14 @@
 package keyspaces
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
 	"flotilla/internal/tenant/budget"
+	"flotilla/mvcc/watch"
 )
 
 const (
@@ -17,6 +19,8 @@ const (
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
+	// maxSearched is how many of the newest batches are searched for one that contains a revision.
+	maxSearched = 512
 )
 
 // sharedBatches has the batches that the streams of a keyspace are reading or have just read.
@@ -76,14 +80,37 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
 	if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
 		defer f.catchUps.Release(1)
+		if b.history = f.shared.tailFor(b.key); !b.Empty() { // only now, because other reads have ended during the wait
+			return
+		}
 		b.history, b.err = f.read(ctx, b.key.historyRequest)
 	}
 	kept = f.reserveToKeep(b, reservation)
 }
 
+// tailFor answers a request with the end of a kept batch that contains its revision, or else with an empty batch. The stream's next
+// request is then the same as that of the batch's reader. So streams that begin at different revisions fall into step.
+func (all *sharedBatches) tailFor(key batchKey) history {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	h := history{Batch: watch.Batch{From: key.from}}
+	if key.skip > 0 || key.ranges != "" {
+		return h
+	}
+	for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {
+		same := key
+		if same.from = b.From; same == b.key && b.From <= key.from && b.Through >= max(key.from, h.Through) {
+			h = b.history
+		}
+	}
+	first, _ := slices.BinarySearchFunc(h.Events, key.from, func(e watch.Event, from int64) int { return cmp.Compare(e.Revision, from) })
+	h.From, h.Events = key.from, h.Events[first:]
+	return h
+}
+
 // reserveToKeep returns the reservation with which b may stay, or nil.
 func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
-	size := int64(batchOverhead + memoryOf(b.Events))
+	size := int64(batchOverhead + len(b.key.ranges) + memoryOf(b.Events))
 	if b.err != nil || b.Empty() || f.memory.StarvesOthers() {
 		return nil
 	}

@@ -127,25 +127,6 @@ func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 	})
 }
 
-func TestStreamsThatResumeTogetherShareTheHistory(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		const keys, streams = 4000, 40 // five batches
-		w := startWatchCluster(t, etcdtest.Options{})
-		reads := w.countSlices()
-		w.fill(keys, 800)
-		var all []pb.Watch_WatchClient
-		for range streams {
-			all = append(all, w.open(1, &pb.WatchCreateRequest{Key: numbered(keys - 1), StartRevision: 2}))
-		}
-		for _, stream := range all {
-			w.check(expectKeys(stream, keys-1, keys, 0))
-		}
-		if n := reads.Load(); n > 2*streams {
-			t.Errorf("%d streams have read %d batches", streams, n)
-		}
-	})
-}
-
 func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})

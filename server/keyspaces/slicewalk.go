@@ -22,8 +22,10 @@ func (c compactedAt) Error() string { return fmt.Sprint("the history is compacte
 //
 // Between two steps a walk has only its position. So a stream whose client is slow keeps no slice in memory.
 type sliceWalk struct {
-	feed      *Feed
-	selection *watch.Selection
+	feed     *Feed
+	revision int64
+	// wants is like watch.Selection.Wants.
+	wants func(key []byte, deleted bool) (event, prev bool)
 	// reserved says that the caller has reserved memory for all steps.
 	reserved bool
 	// sliceBytes is the size of the largest slice that a step may read. It grows if one event is larger.
@@ -34,7 +36,7 @@ type sliceWalk struct {
 }
 
 func (f *Feed) walk(selection *watch.Selection) *sliceWalk {
-	return &sliceWalk{feed: f, selection: selection, sliceBytes: historyBytes}
+	return &sliceWalk{feed: f, revision: selection.Revision(), wants: selection.Wants, sliceBytes: historyBytes}
 }
 
 // stepBytes returns the memory that a step needs.
@@ -63,7 +65,7 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 		return !ok, failed
 	}
 	for !w.done && err == nil {
-		if ended := w.feed.retry(ctx, w.selection.Revision(), step); ended != nil {
+		if ended := w.feed.retry(ctx, w.revision, step); ended != nil {
 			return ended
 		}
 	}
@@ -103,7 +105,7 @@ func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (
 
 // read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
 func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, reservation *budget.Reservation) (h history, ok bool, err error) {
-	q := historyRequest{from: w.selection.Revision(), skip: skip, noPrev: noPrev, maxBytes: historyBytes}
+	q := historyRequest{from: w.revision, skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, reservation)
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
 		q.maxBytes = h.need
@@ -123,14 +125,14 @@ func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, reservati
 }
 
 func (w *sliceWalk) needsPrev(e watch.Event) bool {
-	_, prev := w.selection.Wants(e.Key, e.Deleted)
+	_, prev := w.wants(e.Key, e.Deleted)
 	return prev
 }
 
 // wanted returns a new list with just what the watches want of events.
 func (w *sliceWalk) wanted(events []watch.Event) (kept []watch.Event) {
 	for _, e := range events {
-		if event, prev := w.selection.Wants(e.Key, e.Deleted); event {
+		if event, prev := w.wants(e.Key, e.Deleted); event {
 			if !prev {
 				e.Prev = nil
 			}

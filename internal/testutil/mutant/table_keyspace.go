@@ -48,8 +48,35 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{
 			"mvcc/watch/hub.go",
-			"w.next = e.Revision",
-			"w.next = mutant.If(FAULT, e.Revision+1, e.Revision)",
+			"w.fallBehind(e.Revision)",
+			"w.fallBehind(mutant.If(FAULT, e.Revision+1, e.Revision))",
+		}},
+	},
+	{
+		Name: "keyspace-leap-too-far", Breaks: "leaps to the latest version of a key, over the earlier ones",
+		Killer: "mvcc TestLeapingWatchGetsWhatAWalkGets",
+		Edits: []Edit{{
+			"mvcc/leap.go",
+			"d.data.Scan(d.key, d.value, add)",
+			"if !FAULT {\nd.data.Scan(d.key, d.value, add)\n}",
+		}},
+	},
+	{
+		Name: "keyspace-leap-takes-others", Breaks: "takes a watch along on a leap that was planned without it",
+		Killer: "mvcc/watch TestNoGapAndNoRepetition",
+		Edits: []Edit{{
+			"mvcc/watch/leap.go",
+			"l == nil || w.leap == l.serial",
+			"l == nil || w.leap == l.serial || FAULT",
+		}},
+	},
+	{
+		Name: "keyspace-sieve-spares-latecomer", Breaks: "skips a large revision for a watch that became live while it was read",
+		Killer: "mvcc/watch TestNoGapAndNoRepetition",
+		Edits: []Edit{{
+			"mvcc/watch/large.go",
+			"return w.sieve != x.serial",
+			"return w.sieve != x.serial && !FAULT",
 		}},
 	},
 	{

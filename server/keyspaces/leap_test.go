@@ -1,0 +1,86 @@
+//go:build integration
+
+package keyspaces_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/mvcc"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// startWithOneReplica returns a cluster of two nodes, the one with the replica, and the count of the events that are read from that.
+func startWithOneReplica(t *testing.T) (w watchCluster, replica flotilla.NodeID, read *atomic.Int64) {
+	w = startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	replica, read = w.Leader(etcd.DefaultKeyspace), new(atomic.Int64)
+	w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) { read.Add(int64(len(s.Events))) })
+	return w, replica, read
+}
+
+func TestResumingWatchesReadLittle(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const keys, streams = 200, 8
+		w, replica, read := startWithOneReplica(t)
+		kv := pb.NewKVClient(w.Dial(replica, etcd.DefaultKeyspace))
+		for i := range keys { // key i is at revision i+2
+			_, err := kv.Put(w.ctx, &pb.PutRequest{Key: numbered(i)})
+			w.check(err)
+		}
+		// resume has stream i watch from the revision of key i on. It expects the keys from first(i) to the last.
+		resume := func(what string, node flotilla.NodeID, maxEvents int64, first func(i int) int) {
+			read.Store(0)
+			for i := range streams {
+				stream := w.open(node, &pb.WatchCreateRequest{Key: numbered(first(i)), RangeEnd: []byte{0}, StartRevision: int64(i + 2)})
+				w.check(expectKeys(stream, first(i), keys, 0))
+			}
+			if n := read.Load(); n > maxEvents {
+				t.Errorf("%s at node %d have read %d events, want at most %d", what, node, n, maxEvents)
+			}
+		}
+		for _, node := range []flotilla.NodeID{replica, 3 - replica} {
+			resume("narrow watches", node, streams, func(int) int { return keys - 1 })
+			resume("wide watches", node, 2*keys, func(i int) int { return i })
+		}
+		w.Node(replica).Keyspaces.ServeWithoutLeaps()
+		resume("watches beside version 0.4", 3-replica, streams*keys, func(int) int { return keys - 2 })
+	})
+}
+
+func TestLargeRevisionIsReadOnceForWatchesOfOtherKeys(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const keys, streams = 3500, 10 // two slices
+		w, replica, _ := startWithOneReplica(t)
+		var leaps, events atomic.Int64
+		w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) {
+			if events.Add(int64(len(s.Events))); s.Leapt {
+				leaps.Add(1)
+			}
+		})
+		w.fill(keys, 1)
+		var others []pb.Watch_WatchClient
+		for i := range streams {
+			others = append(others, w.open(flotilla.NodeID(1+i%2), &pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "l", i)}))
+		}
+		touched := w.open(3-replica, &pb.WatchCreateRequest{Key: numbered(keys - 1)})
+		w.deleteAll()
+		revision := w.put()
+		w.check(expectKeys(touched, keys-1, keys, 0))
+		for _, stream := range others {
+			r, err := stream.Recv()
+			if w.check(err); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != revision {
+				t.Fatalf("got %v, want the put at revision %d", r, revision)
+			}
+		}
+		// Each of the two feeds reads the revision, and its first slice once more to find that it is large.
+		if leaps.Load() != 1 || events.Load() > 4*keys {
+			t.Errorf("%d watches have fallen behind, and %d events were read", leaps.Load(), events.Load())
+		}
+	})
+}

@@ -6,14 +6,17 @@ import (
 )
 
 const (
-	// A search of the index takes one step for each key that it passes, and lookupSteps for each change that it finds. It may take
-	// minLeapSteps, and one more for every revisionsPerStep that it saves, up to maxLeapSteps. So a search that gives up has cost little
-	// beside the walk that follows, even if many readers share that walk.
-	minLeapSteps     = 2 << 10
-	maxLeapSteps     = 64 << 10
-	revisionsPerStep = 4
-	// keyBytesPerStep makes a long key count as several.
-	keyBytesPerStep = 128
+	// A search of the index may pass minLeapKeys, and keysPerRevision more for each revision that it saves, up to maxLeapKeys. That takes
+	// about as long as a slice of a walk. Each keyBytesPerKey make a long key count once more.
+	minLeapKeys     = 2 << 10
+	maxLeapKeys     = 64 << 10
+	keysPerRevision = 128
+	keyBytesPerKey  = 128
+	// It may find minLeapChanges, and one more for each range and for every revisionsPerChange, up to maxLeapChanges. Each change takes
+	// two lookups, so a walk is cheaper where they are dense.
+	minLeapChanges     = 256
+	maxLeapChanges     = 4 << 10
+	revisionsPerChange = 16
 	// bytesPerFound is what a change that was found counts towards SliceQuery.MaxBytes: its position, in a list that grows.
 	bytesPerFound = 32
 	// fallbackBytes bounds the slice that answers a query for which the search has given up.
@@ -35,16 +38,18 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	if from < d.Compacted {
 		return nil, false
 	}
-	steps := int(min(minLeapSteps+(d.Revision-from)/revisionsPerStep, maxLeapSteps)) + lookupSteps*len(ranges)
-	affordable := func() bool { return steps >= 0 && len(found) <= maxBytes/bytesPerFound }
+	saved := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
+	keysLeft := min(minLeapKeys+saved*keysPerRevision, maxLeapKeys)
+	maxFound := min(minLeapChanges+len(ranges)+saved/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
+	affordable := func() bool { return keysLeft >= 0 && len(found) <= maxFound }
 	add := func(_, value []byte) bool {
-		found, steps = append(found, readVersion(value).position), steps-lookupSteps
+		found = append(found, readVersion(value).position)
 		return affordable()
 	}
 	for _, r := range ranges {
 		first, keys := max(r.From, from), span{[]byte(r.Key), []byte(cmp.Or(r.End, "\x00"))}
 		d.data.Scan(latestKey(nil, keys.key), keys.tableEnd(), func(key, value []byte) bool {
-			steps -= 1 + len(key)/keyBytesPerStep
+			keysLeft -= 1 + len(key)/keyBytesPerKey
 			if latest := readVersion(value); latest.revision >= first && add(key, value) {
 				d.key, d.value = historyKey(d.key[:0], key[1:], latest.position), historyKey(d.value[:0], key[1:], endOf(first-1))
 				d.data.Scan(d.key, d.value, add)

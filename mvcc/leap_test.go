@@ -101,19 +101,20 @@ func TestLeapGivesUpOnManyKeysOrChanges(t *testing.T) {
 	for i := range 300 {
 		commands = append(commands, put(fmt.Sprintf("wide/%01000d", i), 1))
 	}
-	for range 200 {
+	for range 300 {
 		commands = append(commands, put("hot", 1))
 	}
 	r.apply(append(commands, put("quiet", 1))...)
 	for keys, leaps := range map[mvcc.KeyRange]bool{
-		{Key: "quiet", End: "r"}:          true,
-		{Key: "hot", End: "i", From: 501}: true,
-		{Key: "hot", End: "i"}:            false,
-		{Key: "wide/", From: 400}:         false,
+		{Key: "quiet", End: "r", From: 2}: true,
+		{Key: "hot", End: "i", From: 601}: true,
+		{Key: "hot", End: "i", From: 2}:   false,
+		{Key: "quiet", From: 400}:         true,
+		{Key: "quiet", From: 600}:         false,
 	} {
-		s, err := r.Slice(mvcc.SliceQuery{From: 2, MaxBytes: 1 << 20, Wants: wantsAll, Ranges: []mvcc.KeyRange{keys}})
+		s, err := r.Slice(mvcc.SliceQuery{From: keys.From, MaxBytes: 1 << 20, Wants: wantsAll, Ranges: []mvcc.KeyRange{keys}})
 		must(t, err)
-		if s.Leapt != leaps || leaps && (len(s.Events) != 1 || s.Through != 502) || !leaps && s.Through > 10 {
+		if s.Leapt != leaps || leaps && (len(s.Events) != 1 || s.Through != 602) || len(s.Events) > 4 {
 			t.Errorf("%+v: leapt %v, with %d events up to revision %d", keys, s.Leapt, len(s.Events), s.Through)
 		}
 	}

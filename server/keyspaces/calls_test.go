@@ -24,7 +24,7 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	peerrpctest.Golden(t, historyService, "keyspace.history",
 		historyRequest{7, 4, true, true, 300, 2, ""}, "080710041801200128ac023002", []byte{8, 4}, "0804")
 	peerrpctest.Golden(t, historyService, "keyspace.history",
-		historyRequest{group: 7, from: 4, ranges: encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}})}, "080710043a080a01611201621805", []byte{8, 4}, "0804")
+		historyRequest{group: 7, from: 4, ranges: encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}}, 4)}, "080710043a080a01611201621805", []byte{8, 4}, "0804")
 
 	peerrpctest.Golden(t, renewService, "keyspace.renew",
 		renewRequest{7, [][]byte{{1, 2}}}, "920791c4020102", renewReply{[][]byte{{3}, nil}}, "9192c40103c0")

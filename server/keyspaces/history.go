@@ -14,7 +14,8 @@ import (
 const (
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
-	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot.
+	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot. So does a read of the previous
+	// records of a large revision. Its bare events do not, because all live watches wait for them.
 	liveLag = 1024
 	// historyWait is how long the call of another node waits for a revision.
 	historyWait = 2 * time.Second
@@ -63,7 +64,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 	}
 	h.NoPrev = q.noPrev
 	changes, err := n.readOrAbandon(ctx, q.group, m, q.maxBytes, func() (mvcc.Slice, error) {
-		if q.skip > 0 || q.from < now.Revision-liveLag {
+		if q.skip > 0 && !q.noPrev || q.from < now.Revision-liveLag {
 			slot := n.Tenant(q.group).Share.Slot()
 			if err := slot.Yield(ctx); err != nil {
 				return mvcc.Slice{}, err

@@ -62,11 +62,14 @@ const (
 	rangeFrom
 )
 
-func encodeRanges(ranges []watch.Range) string {
+// encodeRanges leaves out a range's revision if that is the request's. So streams with the same keys have the same ranges, and share a leap.
+func encodeRanges(ranges []watch.Range, from int64) string {
 	var b []byte
 	for _, r := range ranges {
 		b = mvccwire.AppendBytes(mvccwire.AppendBytes(b, rangeKey, []byte(r.Key)), rangeEnd, []byte(r.End))
-		b = mvccwire.AppendInt(b, rangeFrom, r.From)
+		if r.From != from {
+			b = mvccwire.AppendInt(b, rangeFrom, r.From)
+		}
 	}
 	return string(b)
 }

@@ -28,14 +28,14 @@ func TestStoredHistoryMessagesAreRead(t *testing.T) {
 
 func FuzzHistory(f *testing.F) {
 	f.Add([]byte(storedHistory))
-	f.Add([]byte(encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}, {Key: "c"}})))
+	f.Add([]byte(encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}, {Key: "c"}}, 0)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if ranges, err := decodeRanges(string(b)); err == nil {
 			var sent []watch.Range
 			for _, r := range ranges {
 				sent = append(sent, watch.Range(r))
 			}
-			if again, err := decodeRanges(encodeRanges(sent)); err != nil || !reflect.DeepEqual(again, ranges) {
+			if again, err := decodeRanges(encodeRanges(sent, 0)); err != nil || !reflect.DeepEqual(again, ranges) {
 				t.Errorf("%+v became %+v, %v", ranges, again, err)
 			}
 		}

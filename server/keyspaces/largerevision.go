@@ -30,7 +30,7 @@ var errNoneLive = errors.New("no watch is live")
 func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	var sieve *watch.Sieve
 	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
-	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes, wants: func([]byte, bool) (event, prev bool) { return true, false }}
+	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes}
 	err := walk.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) (err error) {
 		f.Do(func(*watch.Hub) {
 			if !sieve.Add(events) {

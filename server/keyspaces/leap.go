@@ -14,7 +14,7 @@ const minLeap = 64
 // The watches walk from then on if their ranges have too many keys or changes, if they want more of one revision than a batch holds, or
 // if the replica's version cannot leap. Such a replica answers with all events, which serves the watches too.
 func (f *Feed) leap(ctx context.Context, s *watch.Stream, plan *watch.Leap) error {
-	q := historyRequest{from: plan.From, ranges: encodeRanges(plan.Ranges)}
+	q := historyRequest{from: plan.From, ranges: encodeRanges(plan.Ranges, plan.From)}
 	return f.withBatch(ctx, q, true, f.readShared, func(b history) {
 		f.Do(func(*watch.Hub) {
 			if !b.large() {

@@ -26,7 +26,7 @@ func startWithOneReplica(t *testing.T) (w watchCluster, replica flotilla.NodeID,
 
 func TestResumingWatchesReadLittle(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const keys, streams = 200, 8
+		const keys, streams = 300, 6
 		w, replica, read := startWithOneReplica(t)
 		kv := pb.NewKVClient(w.Dial(replica, etcd.DefaultKeyspace))
 		for i := range keys { // key i is at revision i+2
@@ -45,11 +45,12 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 			}
 		}
 		for _, node := range []flotilla.NodeID{replica, 3 - replica} {
-			resume("narrow watches", node, streams, func(int) int { return keys - 1 })
-			resume("wide watches", node, 2*keys, func(i int) int { return i })
+			resume("watches of different keys", node, streams*streams, func(i int) int { return keys - 1 - i })
+			resume("watches of the same keys", node, 2*20, func(int) int { return keys - 20 })
+			resume("watches of many changes", node, 2*keys, func(i int) int { return i })
 		}
 		w.Node(replica).Keyspaces.ServeWithoutLeaps()
-		resume("watches beside version 0.4", 3-replica, streams*keys, func(int) int { return keys - 2 })
+		resume("watches beside version 0.4", 3-replica, streams*keys, func(int) int { return keys - 30 })
 	})
 }
 

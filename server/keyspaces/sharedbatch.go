@@ -88,13 +88,13 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 	kept = f.reserveToKeep(b, reservation)
 }
 
-// tailFor answers a request with the end of a kept batch that contains its revision, or else with an empty batch. The stream's next
-// request is then the same as that of the batch's reader. So streams that begin at different revisions fall into step.
+// tailFor answers a request with the end of a kept batch that has the same ranges and contains its revision, or else with an empty
+// batch. The stream's next request is then that of the batch's reader. So streams that begin at different revisions fall into step.
 func (all *sharedBatches) tailFor(key batchKey) history {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	h := history{Batch: watch.Batch{From: key.from}}
-	if key.skip > 0 || key.ranges != "" {
+	if key.skip > 0 {
 		return h
 	}
 	for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {

@@ -24,7 +24,7 @@ func (c compactedAt) Error() string { return fmt.Sprint("the history is compacte
 type sliceWalk struct {
 	feed     *Feed
 	revision int64
-	// wants is like watch.Selection.Wants.
+	// wants is like watch.Selection.Wants. If it is nil, the walk yields the bare slices themselves.
 	wants func(key []byte, deleted bool) (event, prev bool)
 	// reserved says that the caller has reserved memory for all steps.
 	reserved bool
@@ -125,12 +125,18 @@ func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, reservati
 }
 
 func (w *sliceWalk) needsPrev(e watch.Event) bool {
+	if w.wants == nil {
+		return false
+	}
 	_, prev := w.wants(e.Key, e.Deleted)
 	return prev
 }
 
-// wanted returns a new list with just what the watches want of events.
+// wanted returns a list with just what the watches want of events.
 func (w *sliceWalk) wanted(events []watch.Event) (kept []watch.Event) {
+	if w.wants == nil {
+		return events
+	}
 	for _, e := range events {
 		if event, prev := w.wants(e.Key, e.Deleted); event {
 			if !prev {

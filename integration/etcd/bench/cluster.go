@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"flotilla/integration/etcd/rig"
@@ -21,12 +19,19 @@ import (
 type cluster struct {
 	*rig.Cluster
 	clients []*clientv3.Client
-	root    *clientv3.Client // the one of them that compacts in the scenario beside
-	pool    pool             // those that make its load
+	// connectLoad sets these: an administrator, the clients of a load, and one for each member that talks only to it.
+	root         *clientv3.Client
+	pool, direct pool
+	kept         bool // its directory stays
 }
 
+// systems are those that are compared, ours first.
+var systems = [2]*rig.Program{rig.Flotilla, rig.Etcd}
+
+func newHome() (string, error) { return os.MkdirTemp(*dir, "flotilla-etcd-bench-") }
+
 func start(ctx context.Context, o rig.Options) (*cluster, error) {
-	home, err := os.MkdirTemp(*dir, "flotilla-etcd-bench-")
+	home, err := newHome()
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +63,7 @@ func onFlotilla(f func(context.Context, *cluster) error) func(context.Context) e
 // close ends the cluster. If a node has died, the directory stays for its log.
 func (c *cluster) close() error {
 	c.disconnect()
-	if err := c.Close(); err != nil {
+	if err := c.Close(); err != nil || c.kept {
 		return err
 	}
 	return os.RemoveAll(c.Dir)
@@ -130,45 +135,32 @@ func randomValue(size int) string {
 	return string(value)
 }
 
+// stampBytes of a value that fill writes repeat the end of its key, so that a reader can check it.
+const stampBytes = 8
+
+func stamp(key string, size int) string { return key[len(key)-stampBytes:][:min(size, stampBytes)] }
+
+func valueOf(key, padding string) string {
+	return stamp(key, len(padding)) + padding[min(len(padding), stampBytes):]
+}
+
 // fill writes the keys 0 to n-1.
 func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
-	value, batch := randomValue(size), min(100, 1+512<<10/(size+1))
-	for first := 0; first < n; first += batch {
+	return fillNamed(ctx, kv, n, size, key)
+}
+
+// fillNamed writes n keys in transactions that are as large as etcd allows. It repeats those that fail.
+func fillNamed(ctx context.Context, kv clientv3.KV, n, size int, name func(int) string) error {
+	padding, batch := randomValue(size), min(128, 1+512<<10/(size+1))
+	return inParallel((n+batch-1)/batch, 8, func(b int) error {
 		var ops []clientv3.Op
-		for i := first; i < min(n, first+batch); i++ {
-			ops = append(ops, clientv3.OpPut(key(i), value))
+		for i := b * batch; i < min(n, (b+1)*batch); i++ {
+			k := name(i)
+			ops = append(ops, clientv3.OpPut(k, valueOf(k, padding)))
 		}
-		if err := rig.Eventually(ctx, func(ctx context.Context) error {
+		return rig.Eventually(ctx, func(ctx context.Context) error {
 			_, err := kv.Txn(ctx).Then(ops...).Commit()
 			return err
-		}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// profile starts the profiles that -profile asks for, unless name is empty.
-func (c *cluster) profile(name string) (wait func() error) {
-	var g errgroup.Group
-	if *profiles == "" || name == "" || c.Server != rig.Flotilla {
-		return g.Wait
-	}
-	for _, m := range c.Members {
-		g.Go(func() error {
-			file := filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+strconv.Itoa(m.ID))
-			return errors.Join(os.MkdirAll(*profiles, 0o755),
-				download(m, fmt.Sprintf("profile?seconds=%.0f", max(1, duration.Seconds())), file+".cpu"),
-				download(m, "heap", file+".heap"))
 		})
-	}
-	return g.Wait
-}
-
-func download(m *rig.Member, path, file string) error {
-	body, err := m.Get(context.Background(), "/debug/pprof/"+path)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(file, body, 0o644)
+	})
 }

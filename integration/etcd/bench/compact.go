@@ -12,22 +12,21 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var compactInterval = flag.Duration("compact", 5*time.Second, "beside, lag: time between compactions during a measurement; 0 for none")
+var compactInterval = flag.Duration("compact", 5*time.Second, "table: time between compactions in the load saturated; 0 for none")
 
-// compacting lets -duration pass, and compacts as Kubernetes does: at each turn, up to the revision of the turn before.
+// compacting returns a task that lets d pass, and compacts as Kubernetes does: at each turn, up to the revision of the turn before.
 // Its turns are five minutes apart. Ours are closer, so that a measurement pays for removing the history that it writes.
-func (c *cluster) compacting(ctx context.Context) error {
-	began := time.Now()
-	var compacted, previous int64
-	for at := time.Duration(0); *compactInterval > 0 && at < *duration; at += *compactInterval {
-		if !testbed.Sleep(ctx, at-time.Since(began)) {
-			break
+func (c *cluster) compacting(d time.Duration) func(context.Context) error {
+	return func(ctx context.Context) error {
+		began := time.Now()
+		var compacted, previous int64
+		for *compactInterval > 0 && time.Since(began) < d-*compactInterval && testbed.Sleep(ctx, *compactInterval) {
+			if err := c.compactTurn(ctx, &compacted, &previous); err != nil {
+				return fmt.Errorf("compact: %w", err)
+			}
 		}
-		if err := c.compactTurn(ctx, &compacted, &previous); err != nil {
-			return fmt.Errorf("compact: %w", err)
-		}
+		return sleepFor(d - time.Since(began))(ctx)
 	}
-	return sleepFor(*duration - time.Since(began))(ctx)
 }
 
 func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {
@@ -37,7 +36,7 @@ func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) e
 	if err != nil {
 		return err
 	}
-	if *previous > *compacted && *previous < now.Header.Revision { // a load that only reads leaves nothing to remove
+	if *previous > *compacted && *previous < now.Header.Revision {
 		_, err = c.root.Compact(ctx, *previous)
 		*compacted = *previous
 	}

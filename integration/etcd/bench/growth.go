@@ -22,7 +22,6 @@ var (
 	growthSizes   = flag.String("sizes", "150000,1500000", "growth: numbers of keys, each at least four times the one before")
 	growthPuts    = flag.Int("growth-puts", 600_000, "growth: single puts whose bytes are counted at each size: no more than it has keys, but enough for four flushes")
 	growthClients = flag.Int("growth-clients", 1000, "growth: clients that make those puts")
-	growthListed  = flag.Int("listed", 1_000_000, "growth: keys of the long list, or all if there are fewer")
 )
 
 // minGrowthSize is about the keys that the measurements themselves add to a small keyspace.
@@ -30,13 +29,9 @@ const minGrowthSize = 100_000
 
 // The figures of the scenario growth.
 const (
-	grownBytes     = "bytes written per node and put"
-	grownSlowest   = "slowest put, ms"
-	grownFirstPage = "page with its first count over JSON, ms"
-	grownPage      = "the same page again, ms"
-	grownPaged     = "list in pages, ms"
-	grownStream    = "list as one stream, ms"
-	grownRestart   = "restart after kill -9, ms"
+	grownBytes   = "bytes written per node and put"
+	grownSlowest = "slowest put, ms"
+	grownRestart = "restart after kill -9, ms"
 )
 
 // growing is a cluster that gets new random keys.
@@ -65,7 +60,7 @@ func growth(ctx context.Context) error {
 		}
 	}
 	fmt.Println("| median | keys | flotilla | etcd |\n|---|--:|--:|--:|")
-	for _, name := range []string{grownBytes, grownSlowest, grownFirstPage, grownPage, grownPaged, grownStream, grownRestart} {
+	for _, name := range []string{grownBytes, grownSlowest, grownRestart} {
 		for step, both := range samples {
 			fmt.Printf("| %s | %d | %s | %s |\n", name, sizes[step], growthCell(both[0], name), growthCell(both[1], name))
 		}
@@ -74,8 +69,8 @@ func growth(ctx context.Context) error {
 }
 
 func parseGrowthSizes() (sizes []int64, err error) {
-	if min(*growthPuts, *growthClients, *growthListed) < 1 {
-		return nil, errors.New("-growth-puts, -growth-clients and -listed must be positive")
+	if min(*growthPuts, *growthClients) < 1 {
+		return nil, errors.New("-growth-puts and -growth-clients must be positive")
 	}
 	minSize := int64(minGrowthSize)
 	for text := range strings.SplitSeq(*growthSizes, ",") {
@@ -91,11 +86,7 @@ func parseGrowthSizes() (sizes []int64, err error) {
 func growthCell(samples []sample, name string) string {
 	var values []float64
 	for _, s := range samples {
-		value, measured := s[name]
-		if !measured {
-			return ""
-		}
-		values = append(values, value)
+		values = append(values, s[name])
 	}
 	return fmt.Sprintf("%.1f", latency.Quantile(values, 0.5))
 }
@@ -123,7 +114,7 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 	})
 }
 
-// measureAt makes half of the single puts before the size is reached and half after it, and times the page between them.
+// measureAt makes half of the single puts before the size is reached and half after it.
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	s, half := sample{}, min(size, int64(*growthPuts))/2
 	if g.Server == rig.Etcd {
@@ -133,26 +124,15 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 		return nil, err
 	}
 	cycles := make(flushCycles, g.Nodes)
-	for _, goal := range []int64{size, size + half} {
-		slowest, err := g.putUntil(ctx, func() (bool, error) {
-			err := cycles.observe(g)
-			return g.keys.Load() >= goal && (goal == size || cycles.enough()), err
-		})
-		if s[grownSlowest] = max(s[grownSlowest], slowest); err == nil && goal == size {
-			err = g.timePage(ctx, s)
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
 	var err error
-	if s[grownBytes], err = cycles.bytesPerPut(); err != nil {
+	if s[grownSlowest], err = g.putUntil(ctx, func() (bool, error) {
+		err := cycles.observe(g)
+		return g.keys.Load() >= size+half && cycles.enough(), err
+	}); err != nil {
 		return nil, err
 	}
-	if g.Server == rig.Flotilla {
-		if err := g.timeLists(ctx, s); err != nil {
-			return nil, err
-		}
+	if s[grownBytes], err = cycles.bytesPerPut(); err != nil {
+		return nil, err
 	}
 	s[grownRestart], err = g.timeRestart(ctx, cycles)
 	return s, err
@@ -197,7 +177,7 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 // timeRestart kills a follower just before its next flush is expected, when it has most log to replay. It returns the
 // milliseconds from its start until it is ready and has answered a linearizable read.
 func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
-	leader, err := g.leader(ctx, g.root)
+	leader, err := g.leader(ctx)
 	if err != nil {
 		return 0, err
 	}

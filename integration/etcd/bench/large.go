@@ -103,7 +103,7 @@ func (k *largeKeyspace) fill(ctx context.Context) error {
 
 // restart comes right after the last put, so the node has a log to replay.
 func (k *largeKeyspace) restart(ctx context.Context) error {
-	leader, err := k.leader(ctx, k.root)
+	leader, err := k.leader(ctx)
 	if err != nil {
 		return err
 	}

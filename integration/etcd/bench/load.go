@@ -38,11 +38,15 @@ func newLoad(mix workload.Mix, r workload.Request, rate float64, clients int, te
 
 // shared returns clients that work at full speed on the same keys.
 func (p pool) shared(clients, keys int, r workload.Request) *load {
+	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, p.asOneTenant())
+}
+
+func (p pool) asOneTenant() []workload.Tenant {
 	tenant := workload.Tenant{Name: rig.Default}
 	for _, client := range p {
 		tenant.Conns = append(tenant.Conns, client.ActiveConnection())
 	}
-	return newLoad(workload.Mix{Keys: keys}, r, 0, clients, []workload.Tenant{tenant})
+	return []workload.Tenant{tenant}
 }
 
 // separate returns clients that each have their own keys and leases, and one request under way at a time.
@@ -81,6 +85,32 @@ func (l *load) play(ctx context.Context, meanwhile func(context.Context) error) 
 		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v", r.Missed, r.Failed, r.Causes))
 	}
 	return r, err
+}
+
+// warmUp prepares the load, and plays about n requests. The load is closed when ctx ends.
+func (l *load) warmUp(ctx context.Context, n int) error {
+	if l.err != nil {
+		return l.err
+	}
+	context.AfterFunc(ctx, l.Close)
+	if err := l.Prepare(ctx); err != nil {
+		return err
+	}
+	_, err := l.play(ctx, l.until(ctx, n))
+	return err
+}
+
+// until returns a task for the next play, which ends after n requests, or after -duration if that is sooner.
+func (l *load) until(ctx context.Context, n int) func(context.Context) error {
+	_, _ = l.Play(ctx, 0) // this sets the counts to zero, and the task reports the end of ctx
+	return func(ctx context.Context) error {
+		for began := time.Now(); time.Since(began) < *duration && testbed.Sleep(ctx, 10*time.Millisecond); {
+			if _, succeeded, failed := l.Counts(); succeeded >= int64(max(1, n)) || failed > 0 {
+				break
+			}
+		}
+		return ctx.Err()
+	}
 }
 
 // sleepFor returns a task that lets d pass.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,7 +16,6 @@ import (
 var (
 	lossPercent = flag.Float64("loss", 5, "loss: `percent` of the packets between nodes that are lost, in each direction")
 	lossDelay   = flag.Duration("delay", 0, "loss: delay of the packets between nodes, in each direction")
-	lossShapes  = flag.String("loss-shapes", "put/1,put/64", "loss: loads, as in -shapes")
 )
 
 // isolation is set by isolate.
@@ -64,23 +64,16 @@ func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	return f(n, places)
 }
 
-// loss is the scenario beside on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
+// loss is the table on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
+// Without -only it measures two loads of puts.
 func loss(ctx context.Context) error {
-	return withNetwork(func(n *network.Network, places []rig.Place) error { return lossOn(ctx, n, places) })
-}
-
-func lossOn(ctx context.Context, n *network.Network, places []rig.Place) error {
-	var o [2]rig.Options
-	for i, system := range systems {
-		o[i] = options(system)
-		o[i].Places, o[i].Secure = places, true // off loopback, flotilla wants TLS
-	}
-	return withPair(ctx, o, func(ctx context.Context, both pair) error {
+	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}
 		if _, err := n.Inject(fault, allLinks); err != nil {
 			return err
 		}
-		if err := both.compareShapes(ctx, subject{Scenario: "loss", Setting: setting(inWords(fault))}, *lossShapes); err != nil {
+		t := comparison{systems: tableSystems(places), setting: setting(inWords(fault))}
+		if err := t.run(ctx, tableLoads(), cmp.Or(*only, "^put-(1|100)$")); err != nil {
 			return err
 		}
 		did := n.Counts()

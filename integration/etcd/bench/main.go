@@ -3,7 +3,7 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing, loss, large, growth, replace and chart.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, sizing, loss, large, growth, replace, print and chart.
 // CPU and memory are those of all nodes together.
 package main
 
@@ -22,7 +22,7 @@ import (
 
 var (
 	dir        = flag.String("dir", os.TempDir(), "where the nodes keep their data")
-	duration   = flag.Duration("duration", 20*time.Second, "length of one measurement")
+	duration   = flag.Duration("duration", 20*time.Second, "length of one measurement; a round of the table ends sooner, when its requests are done")
 	rounds     = flag.Int("rounds", 5, "measurements of which the median is shown")
 	valueBytes = flag.Int("value", 256, "bytes of a value")
 	profiles   = flag.String("profile", "", "`directory` for CPU and heap profiles of flotilla's nodes, for each measurement")
@@ -36,7 +36,7 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"beside", onBoth(beside)},
+	{"table", table},
 	{"fleet", onFlotilla(fleet)},
 	{"leases", onFlotilla(leases)},
 	{"fleets", fleets},
@@ -45,18 +45,17 @@ var scenarios = []scenario{
 	{"guesses", onFlotilla(guesses)},
 	{"create", onFlotilla(create)},
 	{"import", onFlotilla(importFile)},
-	{"crash", crash},
 	{"disk", disk},
-	{"lag", onBoth(lag)},
 	{"loss", loss},
 	{"large", large},
 	{"growth", growth},
 	{"replace", onFlotilla(replacement)},
+	{"print", printTables},
 	{"chart", chart},
 }
 
 // onlyByName are the scenarios that need root, much disk or the figures of other runs.
-var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replace", "chart"}
+var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replace", "print", "chart"}
 
 func main() {
 	log.SetFlags(0)
@@ -101,12 +100,16 @@ func parseArguments() (chosen []scenario) {
 		chosen = append(chosen, scenarios[i])
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB,
-		*replaceMiB, *replaceRate, *sizingTenants) < 1 || min(*sizingFor, *sizingEvery, *duration, *putTimeout, *quietFor, *window, *recovery) <= 0 {
+		*importMiB, *importValue, *diskMiB, *fillValue, *fillClients, *listed, *saturateKeys, *largeMiB, *memoryMiB,
+		*replaceMiB, *replaceRate, *sizingTenants) < 1 || min(*sizingFor, *sizingEvery, *duration, *quietFor, *window, *recovery) <= 0 ||
+		!(*scale > 0) || *saturateFor < 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {
 		log.Fatal("chart needs -json, and -svg or -fleet-svg")
+	}
+	if *keepDir != "" && (*withTLS || *withAuth || slices.Contains(flag.Args(), "loss")) {
+		log.Fatal("-keep works only without -tls, -auth and loss")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool { return slices.Contains(onlyByName, s.name) })

@@ -14,7 +14,7 @@ import (
 	"flotilla/internal/util/latency"
 )
 
-var jsonFile = flag.String("json", "", "`file` for the figures of beside, fleet, fleets, leases, crash, disk, lag, loss and large; its rows of other loads stay")
+var jsonFile = flag.String("json", "", "`file` for the figures, with an absolute path; its rows of other loads stay")
 
 // sample is the figures of one round, by name.
 type sample map[string]float64
@@ -56,6 +56,8 @@ func newRow(of subject, samples []sample) row {
 const (
 	rateName         = "per second"
 	p99Name          = "p99 ms"
+	slowestName      = "slowest ms"
+	secondsName      = "seconds"
 	coresName        = "nodes' cores"
 	cpuName          = "nodes' CPU µs"
 	clientCoresName  = "client's cores"

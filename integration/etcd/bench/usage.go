@@ -47,6 +47,21 @@ func usageOf(members []*rig.Member) (u usage, err error) {
 	return u, err
 }
 
+// awaitCPUIdle waits until the nodes have done their deferred work, which would slow the other system down.
+func (c *cluster) awaitCPUIdle() error {
+	const step, idleCores = 100 * time.Millisecond, 0.15
+	before, err := c.usage()
+	for i := 0; i < 100 && err == nil; i++ {
+		time.Sleep(step)
+		var now usage
+		if now, err = c.usage(); now.cpuSeconds-before.cpuSeconds < idleCores*step.Seconds() {
+			break
+		}
+		before = now
+	}
+	return err
+}
+
 // cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc has steps of 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	var t unix.Timespec
@@ -109,7 +124,7 @@ func (h *deployment) read() (reading, error) {
 // since returns the figures of the round between two readings.
 func (r reading) since(before reading, played workload.Result) sample {
 	seconds := r.at.Sub(before.at).Seconds()
-	s := sample{"seconds": seconds, anonymousName: r.anonymousMiB, failedName: float64(played.Failed), saturatedName: 0}
+	s := sample{secondsName: seconds, anonymousName: r.anonymousMiB, failedName: float64(played.Failed), saturatedName: 0}
 	for name, n := range r.counters {
 		s[name] = (n - before.counters[name]) / seconds
 	}

@@ -46,6 +46,8 @@ type Options struct {
 	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
+	// Reopen has what Peers returned for an earlier cluster in the same directory, whose data the nodes start from. It may be empty.
+	Reopen []string
 	// Flags come last on every node's command line.
 	Flags []string
 }
@@ -105,6 +107,9 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 		if err != nil {
 			return err
 		}
+		if len(c.Reopen) > 0 {
+			m.Peer = c.Reopen[i]
+		}
 		if c.IsEtcd() {
 			c.addEtcdFlags(m)
 		} else {
@@ -124,6 +129,8 @@ func (c *Cluster) start(ctx context.Context, bin string) error {
 				return err
 			}
 		}
+	}
+	if c.Server == Flotilla && len(c.Reopen) == 0 {
 		if _, err := c.Admin(ctx, "keyspace", "create", Default); err != nil {
 			return err
 		}

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"flotilla/integration/etcd/rig"
+)
+
+var keepDir = flag.String("keep", "", "table: `directory` that keeps the clusters with a million keys, so that a later run need not fill them")
+
+// dataset is what new clusters are filled with. The zero value is nothing.
+type dataset struct {
+	fill func(context.Context, *cluster) error
+	// stored, if set, names data that no load changes and -keep keeps. Its nodes restart after the fill, also without -keep.
+	stored string
+}
+
+// open returns a cluster that has its clients and the data. The caller closes it unless it is nil, even after an error.
+func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
+	if d.stored != "" {
+		return d.openStored(ctx, s)
+	}
+	c, err := start(ctx, s.Options)
+	if err != nil {
+		return nil, err
+	}
+	if err = c.connectLoad(ctx); err == nil && d.fill != nil {
+		err = d.fill(ctx, c)
+	}
+	return c, err
+}
+
+func (d *dataset) openStored(ctx context.Context, s system) (_ *cluster, err error) {
+	home := filepath.Join(*keepDir, s.name+"-"+d.stored)
+	if *keepDir == "" {
+		if home, err = newHome(); err != nil {
+			return nil, err
+		}
+	}
+	// This file is written last. The members must get the same addresses again, because their data has them.
+	peersFile := filepath.Join(home, "peers")
+	if _, err := os.Stat(peersFile); err != nil {
+		if err := d.store(ctx, s, home, peersFile); err != nil {
+			return nil, err
+		}
+	}
+	peers, err := os.ReadFile(peersFile)
+	if err := errors.Join(err, warmFiles(home)); err != nil {
+		return nil, err
+	}
+	s.Reopen = strings.Fields(string(peers))
+	started, err := rig.Start(ctx, home, s.Options)
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{Cluster: started, kept: *keepDir != ""}
+	return c, c.connectLoad(ctx)
+}
+
+// store begins anew, because an earlier run may have ended in the middle of its fill.
+func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (err error) {
+	if err := os.RemoveAll(home); err != nil {
+		return err
+	}
+	started, err := rig.Start(ctx, home, s.Options)
+	if err != nil {
+		return err
+	}
+	c := &cluster{Cluster: started, kept: true}
+	defer func() { err = errors.Join(err, c.close()) }()
+	if c.pool, err = c.connect(rig.Default, rig.Default, rig.Default); err != nil {
+		return err
+	}
+	if err := errors.Join(d.fill(ctx, c), c.Wait(ctx), c.awaitCPUIdle()); err != nil {
+		return err
+	}
+	c.disconnect()
+	if err := inParallel(c.Nodes, c.Nodes, func(i int) error { return c.Members[i].Stop(ctx) }); err != nil {
+		return err
+	}
+	return os.WriteFile(peersFile, []byte(strings.Join(c.Peers(), "\n")), 0o644)
+}
+
+// warmFiles reads all files below home, so that the first round does not wait for the disk.
+func warmFiles(home string) error {
+	return filepath.WalkDir(home, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			return fmt.Errorf("read the kept data: %w", err)
+		}
+		defer f.Close()
+		_, err = io.Copy(io.Discard, f)
+		return err
+	})
+}

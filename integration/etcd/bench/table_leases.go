@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func leaseLoads() []tableLoad {
+	return []tableLoad{
+		{name: "keepalive", title: "keep-alive, 64 clients", prepare: played(15_000, keepAlives)},
+		{name: "keepalive-long", title: "keep-alive at a follower, TTL 10 min, 1 client", prepare: unprepared(longKeepAlives)},
+		{name: "lease", title: "grant, put and revoke, 16 clients", prepare: unprepared(shortLeases)},
+		{name: "expiry", title: "1,000 leases expire; p99 of the delay", prepare: unprepared(expiry)},
+	}
+}
+
+// keepAlives has leases that outlast the other systems' rounds, and that a keyspace still renews in memory.
+func keepAlives(_ context.Context, p pool) (*load, error) {
+	return p.separate(sized(64), 0, workload.Mix{Leases: 1}, workload.Request{Kind: workload.KeepAlive, TTL: time.Minute}), nil
+}
+
+func longKeepAlives(ctx context.Context, m *meter) error {
+	return m.at(ctx, aFollower, func(client *clientv3.Client) error {
+		l := pool{client}.separate(1, 0, workload.Mix{Leases: 1}, workload.Request{Kind: workload.KeepAlive, TTL: 10 * time.Minute})
+		if err := l.warmUp(ctx, 2); err != nil {
+			return err
+		}
+		return m.play(ctx, l, l.until(ctx, scaled(500)))
+	})
+}
+
+// putWithLease grants a lease, and gives it key i.
+func putWithLease(ctx context.Context, client *clientv3.Client, i int, ttl time.Duration) (clientv3.LeaseID, error) {
+	lease, err := client.Grant(ctx, int64(ttl.Seconds()))
+	if err != nil {
+		return 0, err
+	}
+	_, err = client.Put(ctx, key(i), "", clientv3.WithLease(lease.ID))
+	return lease.ID, err
+}
+
+func shortLeases(ctx context.Context, m *meter) error {
+	err := m.repeat(16, scaled(400), func(client, i int) error {
+		id, err := putWithLease(ctx, m.pool.of(client), i, time.Minute)
+		if err == nil {
+			_, err = m.pool.of(client).Revoke(ctx, id)
+		}
+		return err
+	})
+	return errors.Join(err, wantKeys(ctx, m.root, 0))
+}
+
+// expiry counts the CPU time from just before the first lease is due, and the delay from each grant's TTL to its key's event.
+// No key may go early.
+func expiry(ctx context.Context, m *meter) error {
+	const ttl = 2 * time.Second // etcd grants none that is shorter
+	events, err := watch(ctx, m.pool[0], keyPrefix, clientv3.WithPrefix(), clientv3.WithFilterPut())
+	if err != nil {
+		return err
+	}
+	n, began := sized(1000), time.Now()
+	var due sync.Map // by key
+	if err := inParallel(n, 100, func(i int) error {
+		return rig.Eventually(ctx, func(ctx context.Context) error { // on a busy machine the lease may expire before the put
+			due.Store(key(i), time.Now().Add(ttl))
+			_, err := putWithLease(ctx, m.pool.of(i), i, ttl)
+			return err
+		})
+	}); err != nil {
+		return err
+	}
+	if err := sleepFor(time.Until(began.Add(ttl - 50*time.Millisecond)))(ctx); err != nil {
+		return err
+	}
+	return m.timed(func() (expired int, err error) {
+		for r := range events {
+			for _, e := range r.Events {
+				at, known := due.LoadAndDelete(string(e.Kv.Key))
+				if !known || time.Now().Before(at.(time.Time)) {
+					return expired, fmt.Errorf("%s was deleted early or twice", e.Kv.Key)
+				}
+				m.observe(time.Since(at.(time.Time)))
+				expired++
+			}
+			if expired == n {
+				return n, nil
+			}
+		}
+		return expired, errors.Join(fmt.Errorf("only %d of %d leases expired", expired, n), ctx.Err())
+	})
+}

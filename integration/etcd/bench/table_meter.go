@@ -1,0 +1,138 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/util/latency"
+)
+
+const (
+	memoryInterval = 50 * time.Millisecond
+	// maxAttempts bounds the repetitions of a round in which the leader has moved.
+	maxAttempts = 3
+)
+
+// meter takes the figures of one round on one system.
+type meter struct {
+	*cluster
+	name    string // of its profiles
+	index   int    // of the round
+	last    bool
+	figures sample
+
+	mu sync.Mutex
+	ms []float64
+}
+
+func (m *meter) run(ctx context.Context, r round) (err error) {
+	for range maxAttempts {
+		m.figures, m.ms = sample{}, nil
+		ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+*duration+*saturateFor)
+		err = r(ctx, m)
+		if cancel(); !errors.Is(err, errLeaderMoved) {
+			break
+		}
+	}
+	if len(m.ms) > 0 {
+		m.setLatencies(latency.Quantile(m.ms, 0.5), latency.Quantile(m.ms, 0.99), latency.Quantile(m.ms, 1))
+	}
+	return err
+}
+
+func (m *meter) setLatencies(median, p99, slowest float64) {
+	m.figures["median ms"], m.figures[p99Name], m.figures[slowestName] = median, p99, slowest
+}
+
+// observe records a latency. It is safe for concurrent use.
+func (m *meter) observe(took time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ms = append(m.ms, inMs(took))
+}
+
+// timed is the measured part of a round. The CPU time goes on until the nodes are idle, because a follower may do its share
+// after the answer.
+func (m *meter) timed(work func() (operations int, err error)) error {
+	profiled := m.profile(m.name)
+	before, err := m.usage()
+	var operations int
+	var seconds float64
+	memory := func() (float64, error) {
+		u, err := m.usage()
+		return u.anonymousMiB, err
+	}
+	peak, workErr := peakDuring(memoryInterval, memory, func() (err error) {
+		began := time.Now()
+		operations, err = work()
+		seconds = time.Since(began).Seconds()
+		return errors.Join(err, m.awaitCPUIdle())
+	})
+	after, usageErr := m.usage()
+	m.figures[rateName], m.figures[secondsName], m.figures[anonymousName] = float64(operations)/seconds, seconds, peak
+	m.figures[cpuName] = (after.cpuSeconds - before.cpuSeconds) * 1e6 / float64(max(1, operations))
+	return errors.Join(err, workErr, usageErr, profiled())
+}
+
+// repeat times n calls of op, which the clients take in turn. It ends after -duration at the latest.
+func (m *meter) repeat(clients, n int, op func(client, i int) error) error {
+	return m.timed(func() (int, error) {
+		var taken, done atomic.Int64
+		began := time.Now()
+		err := inParallel(clients, clients, func(client int) error {
+			for i := int(taken.Add(1)) - 1; i < n && time.Since(began) < *duration; i = int(taken.Add(1)) - 1 {
+				sent := time.Now()
+				if err := op(client, i); err != nil {
+					taken.Store(int64(n)) // stops the others
+					return err
+				}
+				m.observe(time.Since(sent))
+				done.Add(1)
+			}
+			return nil
+		})
+		return int(done.Load()), err
+	})
+}
+
+// once times a single call of op, which counts as that many operations.
+func (m *meter) once(operations int, op func() error) error {
+	return m.timed(func() (int, error) {
+		defer func(began time.Time) { m.observe(time.Since(began)) }(time.Now())
+		return operations, op()
+	})
+}
+
+// play times l for as long as meanwhile takes. If l has watches, the latencies are those from a write to its events.
+// After the last round it checks all keys and events.
+func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Context) error) error {
+	var r workload.Result
+	err := m.timed(func() (_ int, err error) {
+		r, err = l.play(ctx, meanwhile)
+		return int(r.All.Count), err
+	})
+	if r.Events.Count > 0 {
+		r.All = r.Events
+	}
+	m.setLatencies(inMs(r.All.P50), inMs(r.All.P99), inMs(r.All.Max))
+	if err == nil && m.last {
+		_, err = l.Check(ctx)
+	}
+	return err
+}
+
+// played returns the preparer of a workload of which each round plays about n requests.
+func played(n int, build func(context.Context, pool) (*load, error)) preparer {
+	return func(ctx context.Context, c *cluster) (round, error) {
+		l, err := build(ctx, c.pool)
+		if err == nil {
+			err = l.warmUp(ctx, scaled(n)/10)
+		}
+		return func(ctx context.Context, m *meter) error { return m.play(ctx, l, l.until(ctx, scaled(n))) }, err
+	}
+}

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math"
+	"math/rand/v2"
+
+	"flotilla/internal/admin/workload"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+)
+
+var listed = flag.Int("listed", 62_500, "table: keys in the lists of million-pages and million-stream; etcd takes minutes for all in pages")
+
+const (
+	// The million keys have 16 parts. A load of first reads takes another part in each round, and begins five after the load before.
+	// Only more than five rounds read a part again. The last part is for the loads that repeat.
+	parts, partsPerLoad = 16, 5
+	shortList           = 250
+)
+
+func millionKeys() int { return max(parts, sized(1_000_000)) }
+
+// part returns the first key of a part, or an earlier one if n keys would not follow it.
+func part(i, n int) int { return min(i%parts*(millionKeys()/parts), millionKeys()-n) }
+
+// millionLoads read from the leader alone, so that first and repeated reads are so for the node too.
+func millionLoads() []tableLoad {
+	data := &dataset{fill: fillMillion, stored: fmt.Sprintf("%dx%d", millionKeys(), *valueBytes)}
+	return []tableLoad{
+		{name: "million-first", title: "a million keys: first list of 250", data: data, prepare: atLeader(firstShortLists)},
+		{name: "million-again", title: "the same, repeated", data: data, prepare: afterTwoReads(scaled(600), 20, shortList, shortListOf)},
+		{name: "million-pages", title: "a long list in pages of 500, per key", data: data, prepare: longList(partsPerLoad, listInPages)},
+		{name: "million-pages-again", title: "10,000 keys in pages, repeated", data: data, prepare: afterTwoReads(scaled(8), 1, 10_000, listInPages)},
+		{name: "million-stream", title: "a long list as a stream, per key", data: data, prepare: longList(2*partsPerLoad, listAsStream)},
+		{name: "million-count", title: "first count of 250,000 keys", data: data, prepare: atLeader(firstCount)},
+		{name: "million-get", title: "get of a random key, 100 clients", data: data, prepare: unprepared(randomGets)},
+	}
+}
+
+// fillMillion writes the keys in a random order that is the same for each system.
+func fillMillion(ctx context.Context, c *cluster) error {
+	order := rand.New(rand.NewPCG(1, 1)).Perm(millionKeys())
+	if err := fillNamed(ctx, c.pool[0], len(order), *valueBytes, func(i int) string { return key(order[i]) }); err != nil {
+		return err
+	}
+	// Etcd reads its log since the last snapshot into memory when it starts, and makes a snapshot every 10,000 entries.
+	// These small entries keep the large ones of the fill out of its memory.
+	return inParallel(sized(10_000), 500, func(i int) error {
+		return fillNamed(ctx, c.pool.of(i), 1, 0, func(int) string { return loadPrefix + "filled" })
+	})
+}
+
+func atLeader(r func(context.Context, *meter, *clientv3.Client) error) preparer {
+	return unprepared(func(ctx context.Context, m *meter) error {
+		return m.at(ctx, theLeader, func(client *clientv3.Client) error { return r(ctx, m, client) })
+	})
+}
+
+func firstShortLists(ctx context.Context, m *meter, client *clientv3.Client) error {
+	lists := sized(200)
+	stride := max(1, millionKeys()/parts/lists)
+	return m.repeat(1, lists, func(_, i int) error {
+		return list(ctx, client, part(m.index, lists*stride)+i*stride, min(shortList, stride))
+	})
+}
+
+// lister reads and checks n keys.
+type lister func(ctx context.Context, client *clientv3.Client, first, n int) error
+
+// afterTwoReads times n reads that go round a few adjacent lists. Each was read twice before, since a cache may wait for that.
+func afterTwoReads(n, lists, keysEach int, read lister) preparer {
+	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
+		keys := min(keysEach, max(1, millionKeys()/parts/lists))
+		op := func(_, i int) error { return read(ctx, client, part(parts-1, lists*keys)+i%lists*keys, keys) }
+		if err := inParallel(2*lists, 1, func(i int) error { return op(0, i) }); err != nil {
+			return err
+		}
+		return m.repeat(1, n, op)
+	})
+}
+
+func longList(firstPart int, read lister) preparer {
+	return atLeader(func(ctx context.Context, m *meter, client *clientv3.Client) error {
+		n := min(sized(*listed), millionKeys())
+		return m.once(n, func() error { return read(ctx, client, part(firstPart+m.index, n), n) })
+	})
+}
+
+func shortListOf(ctx context.Context, client *clientv3.Client, first, n int) error {
+	return list(ctx, client, first, n)
+}
+
+// listInPages reads all pages at the revision of the first, as Kubernetes does.
+func listInPages(ctx context.Context, client *clientv3.Client, first, n int) error {
+	var revision int64
+	for end := first + n; first < end; first += workload.DefaultPage {
+		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(end)), clientv3.WithLimit(workload.DefaultPage), clientv3.WithRev(revision))
+		if err != nil {
+			return err
+		}
+		if r.Count != int64(end-first) {
+			return fmt.Errorf("a page counts %d keys in place of %d", r.Count, end-first)
+		}
+		if err := checkPairs(r.Kvs, first, min(workload.DefaultPage, end-first), *valueBytes); err != nil {
+			return err
+		}
+		revision = cmp.Or(revision, r.Header.Revision)
+	}
+	return nil
+}
+
+func listAsStream(ctx context.Context, client *clientv3.Client, first, n int) error {
+	end, request := first+n, &pb.RangeRequest{Key: []byte(key(first)), RangeEnd: []byte(key(first + n))}
+	stream, err := pb.NewKVClient(client.ActiveConnection()).RangeStream(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	for err == nil {
+		var chunk *pb.RangeStreamResponse
+		if chunk, err = stream.Recv(); err == nil {
+			kvs := chunk.GetRangeResponse().GetKvs()
+			err, first = checkPairs(kvs, first, len(kvs), *valueBytes), first+len(kvs)
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		return err
+	}
+	if first != end {
+		return fmt.Errorf("the stream ended at key %d in place of %d", first, end)
+	}
+	return nil
+}
+
+func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
+	n := millionKeys() / 4
+	first := (m.index*n + m.index + 1) % (millionKeys() - n) // no other request has had these bounds
+	return m.once(1, func() error {
+		r, err := client.Get(ctx, key(first), clientv3.WithRange(key(first+n)), clientv3.WithCountOnly())
+		if err == nil && r.Count != int64(n) {
+			return fmt.Errorf("a count of %d in place of %d", r.Count, n)
+		}
+		return err
+	})
+}
+
+func randomGets(ctx context.Context, m *meter) error {
+	return m.repeat(100, scaled(10_000), func(client, _ int) error { return list(ctx, m.pool.of(client), rand.N(millionKeys()), 1) })
+}

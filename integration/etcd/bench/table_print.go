@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/bench/bars"
+	"flotilla/integration/etcd/rig"
+)
+
+// markAbove is the ratio to the other system from which a figure is marked.
+const markAbove = 1.1
+
+// printTables is the scenario print. It measures nothing, and prints a table for each setting in the file -json.
+func printTables(context.Context) error {
+	rows, err := readRows(*jsonFile)
+	if err != nil {
+		return err
+	}
+	settings := tableSettings(rows)
+	if len(settings) == 0 {
+		return fmt.Errorf("-json %q has no figures of the table", *jsonFile)
+	}
+	for _, setting := range settings {
+		fmt.Print(tablesOf(rows, setting))
+	}
+	return nil
+}
+
+func tableSettings(rows []row) (settings []string) {
+	for _, r := range rows {
+		if r.Scenario == "table" {
+			settings = append(settings, r.Setting)
+		}
+	}
+	slices.Sort(settings)
+	return slices.Compact(settings)
+}
+
+func printTable(setting string) error {
+	rows, err := readRows(*jsonFile)
+	fmt.Print(tablesOf(rows, setting))
+	return err
+}
+
+// tablesOf returns the table beside etcd, and one beside -older if that was measured.
+func tablesOf(rows []row, setting string) string {
+	return markdown(rows, setting, rig.Etcd.Name) + markdown(rows, setting, olderName)
+}
+
+// markdown returns a line for each load that has figures of flotilla and of the other system, and nothing if none has.
+// The names of the loads with a mark follow, by column.
+func markdown(rows []row, setting, other string) (text string) {
+	sides := strings.TrimSuffix("flotilla / "+other+", "+setting, ", ")
+	columns := []string{"name", "load: " + sides, "a second", "CPU time in µs", "ratio", "memory in MiB", "p99 in ms"}
+	marked := make([][]string, len(columns))
+	for _, l := range tableLoads() {
+		ours, theirs, ok := findPair(rows, subject{Scenario: "table", Load: l.name, Setting: setting}, other)
+		if !ok {
+			continue
+		}
+		cells := l.cells(ours, theirs)
+		text += tableLine(cells)
+		for i, cell := range cells {
+			if strings.Contains(cell, "**") {
+				marked[i] = append(marked[i], l.name)
+			}
+		}
+	}
+	if text == "" {
+		return ""
+	}
+	text = "\n" + tableLine(columns) + "|---|---|--:|--:|--:|--:|--:|\n" + text + "\n"
+	for i, names := range marked {
+		if len(names) > 0 {
+			text += fmt.Sprintf("Above %v times %s, %s: %s\n", markAbove, other, columns[i], strings.Join(names, ", "))
+		}
+	}
+	return text
+}
+
+func tableLine(cells []string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) {
+	find := func(system string) int {
+		of.System = system
+		return slices.IndexFunc(rows, func(r row) bool { return r.subject == of })
+	}
+	i, k := find(rig.Flotilla.Name), find(other)
+	if i < 0 || k < 0 {
+		return ours, theirs, false
+	}
+	return rows[i], rows[k], true
+}
+
+func (l tableLoad) cells(ours, theirs row) []string {
+	name, a, b := "`"+l.name+"`", ours.Median, theirs.Median
+	if a[failedName]+b[failedName] > 0 {
+		return []string{name, l.title, "FAILED", "", "", "", ""}
+	}
+	if l.long {
+		l.title += ", for " + (time.Duration(a[secondsName]) * time.Second).String()
+	}
+	var rate, cpu, ratio, memory string
+	if _, timed := a[cpuName]; timed {
+		rate, cpu, memory = both(a[rateName], b[rateName]), costs(a[cpuName], b[cpuName]), costs(a[anonymousName], b[anonymousName])
+		ratio = fmt.Sprintf("%.2f", a[cpuName]/b[cpuName])
+	}
+	p99 := costs(a[p99Name], b[p99Name])
+	if l.worst {
+		p99 += ", at worst " + costs(ours.most(slowestName), theirs.most(slowestName))
+	}
+	return []string{name, l.title, rate, cpu, ratio, memory, p99}
+}
+
+func (r row) most(name string) (most float64) {
+	for _, s := range r.Samples {
+		most = max(most, s[name])
+	}
+	return most
+}
+
+func both(ours, theirs float64) string { return rounded(ours) + " / " + rounded(theirs) }
+
+// costs is both for figures of which less is better. It marks them if ours is too high.
+func costs(ours, theirs float64) string {
+	if ours > markAbove*theirs {
+		return "**" + both(ours, theirs) + "**"
+	}
+	return both(ours, theirs)
+}
+
+// rounded returns three significant digits, with commas between the thousands.
+func rounded(n float64) string {
+	if n < 999.5 {
+		return bars.Number(n)
+	}
+	unit := 1.0
+	for n/unit >= 999.5 {
+		unit *= 10
+	}
+	text := fmt.Sprintf("%.0f", float64(int(n/unit+0.5))*unit)
+	for i := len(text) - 3; i > 0; i -= 3 {
+		text = text[:i] + "," + text[i:]
+	}
+	return text
+}

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func smallKeys() int { return sized(10_000) }
+
+var smallData = dataset{fill: func(ctx context.Context, c *cluster) error { return fill(ctx, c.pool[0], smallKeys(), *valueBytes) }}
+
+// readLoads has those with small answers first, because they share their clusters.
+func readLoads() []tableLoad {
+	small, long := new(smallData), new(smallData)
+	return []tableLoad{
+		{name: "get-leader", title: "get at the leader, 1 client", data: small, prepare: loneGets(theLeader)},
+		{name: "get-follower", title: "get at a follower, 1 client", data: small, prepare: loneGets(aFollower)},
+		{name: "get-serializable", title: "serializable get, 100 clients", data: small, prepare: ranges(100, 15_000, 1, clientv3.WithSerializable())},
+		{name: "get-100", title: "get, 100 clients", data: small, prepare: ranges(100, 12_000, 1)},
+		{name: "range-100", title: "range of 100 keys, 10 clients", data: small, prepare: ranges(10, 2000, 100)},
+		{name: "count", title: "count of 10,000 keys, 2 clients", data: long, prepare: wholeRanges(400, checkCount, clientv3.WithCountOnly())},
+		{name: "keys-only", title: "10,000 keys without values, 2 clients", data: long, prepare: wholeRanges(50, checkKeysOnly, clientv3.WithKeysOnly())},
+		{
+			name: "sorted", title: "the last 100 of 10,000 keys, 2 clients", data: long,
+			prepare: wholeRanges(50, checkSorted, clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend), clientv3.WithLimit(100)),
+		},
+		{name: "range-10000", title: "range of 10,000 keys, 2 clients", data: long, prepare: ranges(2, 40, 10_000)},
+		{name: "get-1m", title: "get of 1 MB, 2 clients", prepare: largeGets},
+		{name: "snapshot", title: "snapshot of 40 MB", prepare: snapshots},
+	}
+}
+
+// list reads and checks n keys that fill has written.
+func list(ctx context.Context, kv clientv3.KV, first, n int, opts ...clientv3.OpOption) error {
+	if n > 1 {
+		opts = append([]clientv3.OpOption{clientv3.WithRange(key(first + n))}, opts...)
+	}
+	r, err := kv.Get(ctx, key(first), opts...)
+	if err != nil {
+		return err
+	}
+	return checkPairs(r.Kvs, first, n, *valueBytes)
+}
+
+// checkPairs accepts the n keys from first on, each with the value of that size that fill has given it.
+func checkPairs(kvs []*mvccpb.KeyValue, first, n, size int) error {
+	if len(kvs) != n {
+		return fmt.Errorf("%d keys from %s in place of %d", len(kvs), key(first), n)
+	}
+	for i, kv := range kvs {
+		want := key(first + i)
+		if string(kv.Key) != want || len(kv.Value) != size || string(kv.Value[:min(size, stampBytes)]) != stamp(want, size) {
+			return fmt.Errorf("%s with %d bytes %.8q in place of %s", kv.Key, len(kv.Value), kv.Value, want)
+		}
+	}
+	return nil
+}
+
+func loneGets(r role) preparer {
+	return unprepared(func(ctx context.Context, m *meter) error {
+		return m.at(ctx, r, func(client *clientv3.Client) error {
+			return m.repeat(1, scaled(1200), func(int, int) error { return list(ctx, client, rand.N(smallKeys()), 1) })
+		})
+	})
+}
+
+func ranges(clients, n, span int, opts ...clientv3.OpOption) preparer {
+	return unprepared(func(ctx context.Context, m *meter) error {
+		span := sized(span)
+		return m.repeat(clients, scaled(n), func(client, _ int) error {
+			return list(ctx, m.pool.of(client), rand.N(smallKeys()-span+1), span, opts...)
+		})
+	})
+}
+
+func wholeRanges(n int, check func(*clientv3.GetResponse) error, opts ...clientv3.OpOption) preparer {
+	opts = append(opts, clientv3.WithPrefix())
+	return unprepared(func(ctx context.Context, m *meter) error {
+		return m.repeat(2, scaled(n), func(client, _ int) error {
+			r, err := m.pool.of(client).Get(ctx, keyPrefix, opts...)
+			if err != nil {
+				return err
+			}
+			return check(r)
+		})
+	})
+}
+
+func checkCount(r *clientv3.GetResponse) error {
+	if r.Count != int64(smallKeys()) {
+		return fmt.Errorf("a count of %d in place of %d", r.Count, smallKeys())
+	}
+	return nil
+}
+
+func checkKeysOnly(r *clientv3.GetResponse) error { return checkPairs(r.Kvs, 0, smallKeys(), 0) }
+
+func checkSorted(r *clientv3.GetResponse) error {
+	n := min(100, smallKeys())
+	slices.Reverse(r.Kvs)
+	return checkPairs(r.Kvs, smallKeys()-n, n, *valueBytes)
+}
+
+func largeGets(ctx context.Context, c *cluster) (round, error) {
+	const size = 1e6
+	keys := sized(16)
+	return func(ctx context.Context, m *meter) error {
+		return m.repeat(2, scaled(300), func(client, i int) error {
+			r, err := m.pool.of(client).Get(ctx, key(i%keys))
+			if err != nil {
+				return err
+			}
+			return checkPairs(r.Kvs, i%keys, 1, size)
+		})
+	}, fill(ctx, c.pool[0], keys, size)
+}
+
+// snapshots writes before each one, so that none can be reused. It checks the hash at the end of the file.
+func snapshots(ctx context.Context, c *cluster) (round, error) {
+	const size = 1000
+	keys := sized(40_000)
+	return func(ctx context.Context, m *meter) error {
+		file := bytes.NewBuffer(make([]byte, 0, 2*keys*size))
+		err := errors.Join(fill(ctx, m.root, 1, size), m.once(1, func() error {
+			r, err := m.root.SnapshotWithVersion(ctx)
+			if err != nil {
+				return err
+			}
+			_, err = io.Copy(file, r.Snapshot)
+			return errors.Join(err, r.Snapshot.Close())
+		}))
+		if err != nil {
+			return err
+		}
+		if sum := sha256.Sum256(file.Next(max(0, file.Len()-sha256.Size))); !bytes.Equal(sum[:], file.Bytes()) {
+			return errors.New("the snapshot does not end with its hash")
+		}
+		return nil
+	}, fill(ctx, c.pool[0], keys, size)
+}

@@ -1,0 +1,274 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"flotilla/integration/internal/testbed"
+	"flotilla/internal/admin/workload"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+)
+
+// quietKey changes only when a load wants an event.
+const quietKey = loadPrefix + "quiet"
+
+func watchLoads() []tableLoad {
+	return []tableLoad{
+		{name: "watch-new", title: "new watch at a follower, 1 client", prepare: unprepared(newWatches)},
+		{name: "watch", title: "put and its event, 1,000 watched keys, 100 clients", prepare: watched(4000, 100, 10, 1)},
+		{name: "watch-fanout", title: "put and its events, 1,000 watches of one key", prepare: watched(30, 1, 1, 1000)},
+		{name: "watch-latency", title: "500 puts a second with 10 events each", prepare: played(400, pacedEvents)},
+		{name: "watch-get", title: "2,000 watches catch up; p99 of gets meanwhile", prepare: getsBesideCatchUp},
+		{name: "resume-narrow", title: "100 watches of a key resume, 50,000 other changes", prepare: resumes(0)},
+		{name: "resume-wide", title: "the same, of 10,000 keys", prepare: resumes(10_000)},
+		{name: "catch-up", title: "4 watches replay 50,000 changes, per event", prepare: catchUp},
+		{name: "delete", title: "50,000 keys deleted beside 300 watches; their next event", prepare: unprepared(deleteBesideWatches)},
+		{name: "reconnect", title: "500 clients reconnect, read and resume a watch", prepare: unprepared(reconnect)},
+	}
+}
+
+// watch returns once the watch exists, which lasts until ctx ends. A new clientv3.Watcher gives it a stream of its own.
+func watch(ctx context.Context, w clientv3.Watcher, key string, opts ...clientv3.OpOption) (clientv3.WatchChan, error) {
+	events := w.Watch(ctx, key, append([]clientv3.OpOption{clientv3.WithCreatedNotify()}, opts...)...)
+	if r := <-events; !r.Created || r.Err() != nil {
+		return nil, errors.Join(errors.New("a watch was not created"), r.Err(), ctx.Err())
+	}
+	return events, nil
+}
+
+// awaitEvents accepts exactly n events in the order of their revisions, of which the last has the revision last.
+func awaitEvents(ctx context.Context, events clientv3.WatchChan, n int, last int64) error {
+	var got int
+	var revision int64
+	for revision < last {
+		select {
+		case r, open := <-events:
+			if !open || r.Err() != nil {
+				return errors.Join(fmt.Errorf("a watch ended after %d of %d events", got, n), r.Err(), ctx.Err())
+			}
+			for _, e := range r.Events {
+				if e.Kv.ModRevision < revision {
+					return fmt.Errorf("an event of revision %d came after one of %d", e.Kv.ModRevision, revision)
+				}
+				got, revision = got+1, e.Kv.ModRevision
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if got != n || revision != last {
+		return fmt.Errorf("%d events up to revision %d in place of %d up to %d", got, revision, n, last)
+	}
+	return nil
+}
+
+// touch writes a key, and returns the revision.
+func touch(ctx context.Context, kv clientv3.KV, key string) (int64, error) {
+	r, err := kv.Put(ctx, key, "")
+	if err != nil {
+		return 0, err
+	}
+	return r.Header.Revision, nil
+}
+
+// newWatches adds watches to one stream, and then checks that each gets an event.
+func newWatches(ctx context.Context, m *meter) error {
+	var all []clientv3.WatchChan
+	err := m.at(ctx, aFollower, func(client *clientv3.Client) error {
+		w := clientv3.NewWatcher(client)
+		return m.repeat(1, scaled(1000), func(int, int) error {
+			events, err := watch(ctx, w, quietKey)
+			all = append(all, events)
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	revision, err := touch(ctx, m.root, quietKey)
+	for i := 0; i < len(all) && err == nil; i++ {
+		err = awaitEvents(ctx, all[i], 1, revision)
+	}
+	return err
+}
+
+// watched has each client write one of its keys, and wait until all watches of that key have the event.
+func watched(n, clients, keysEach, watchesEach int) preparer {
+	return played(n, func(ctx context.Context, p pool) (*load, error) {
+		clients, watchesEach := sized(clients), sized(watchesEach)
+		value, watches := randomValue(*valueBytes), make([]clientv3.WatchChan, clients*keysEach*watchesEach)
+		err := inParallel(len(watches), 16, func(i int) (err error) {
+			watches[i], err = watch(ctx, p.of(i), key(i/watchesEach))
+			return err
+		})
+		return p.repeat(clients, 0, func(ctx context.Context, client int) error {
+			k := client*keysEach + rand.N(keysEach)
+			put, err := p.of(client).Put(ctx, key(k), value)
+			for i := 0; i < watchesEach && err == nil; i++ {
+				err = awaitEvents(ctx, watches[k*watchesEach+i], 1, put.Header.Revision)
+			}
+			return err
+		}), err
+	})
+}
+
+func pacedEvents(_ context.Context, p pool) (*load, error) {
+	mix := workload.Mix{Keys: 10 + sized(1000), Resources: 10, Watches: 10 * sized(10)}
+	return newLoad(mix, workload.Request{Kind: workload.Put}, 500, 0, p.asOneTenant()), nil
+}
+
+// getsBesideCatchUp starts watches of one key at each of its last revisions, on ten streams.
+func getsBesideCatchUp(ctx context.Context, c *cluster) (round, error) {
+	const streams = 10
+	revisions := make([]int64, 10)
+	err := errors.Join(fill(ctx, c.root, 1, *valueBytes), inParallel(len(revisions), 1, func(i int) (err error) {
+		revisions[i], err = touch(ctx, c.root, quietKey)
+		return err
+	}))
+	catchUp := func(ctx context.Context, stream int) (err error) {
+		w, watches := clientv3.NewWatcher(c.pool.of(stream)), make([]clientv3.WatchChan, scaled(200))
+		for i := 0; i < len(watches) && err == nil; i++ {
+			watches[i], err = watch(ctx, w, quietKey, clientv3.WithRev(revisions[i%len(revisions)]))
+		}
+		for i := 0; i < len(watches) && err == nil; i++ {
+			err = awaitEvents(ctx, watches[i], len(revisions)-i%len(revisions), revisions[len(revisions)-1])
+		}
+		return err
+	}
+	return func(ctx context.Context, m *meter) error {
+		return m.timed(func() (int, error) {
+			gets, stop := context.WithCancel(ctx)
+			var g errgroup.Group
+			g.Go(func() error {
+				defer stop()
+				return inParallel(streams, streams, func(i int) error { return catchUp(ctx, i) })
+			})
+			g.Go(func() (err error) {
+				// The pause keeps the number of gets small, because their CPU time counts too.
+				for more := true; more && err == nil; more = testbed.Sleep(gets, 5*time.Millisecond) {
+					began := time.Now()
+					err = list(ctx, m.pool[0], 0, 1, clientv3.WithSerializable())
+					m.observe(time.Since(began))
+				}
+				return err
+			})
+			return streams * scaled(200), g.Wait()
+		})
+	}, err
+}
+
+func busyChanges() int { return sized(50_000) }
+
+// writeHistory changes other keys than the quiet ones, and returns the revisions before and after that.
+func (c *cluster) writeHistory(ctx context.Context) (before, after int64, err error) {
+	if before, err = touch(ctx, c.root, quietKey); err != nil {
+		return 0, 0, err
+	}
+	if err := fill(ctx, c.pool[0], busyChanges(), *valueBytes); err != nil {
+		return 0, 0, err
+	}
+	after, err = touch(ctx, c.root, quietKey)
+	return before, after, err
+}
+
+// resumes starts each watch on its own stream at another revision. They watch quietKey, with so many more keys behind it.
+func resumes(moreKeys int) preparer {
+	return func(ctx context.Context, c *cluster) (round, error) {
+		var opts []clientv3.OpOption
+		if moreKeys > 0 {
+			opts = append(opts, clientv3.WithPrefix())
+			if err := fillNamed(ctx, c.pool[0], sized(moreKeys), *valueBytes, func(i int) string { return quietKey + key(i) }); err != nil {
+				return nil, err
+			}
+		}
+		before, after, err := c.writeHistory(ctx)
+		return func(ctx context.Context, m *meter) error {
+			n := sized(100)
+			return m.repeat(n, n, func(_, i int) error {
+				from := clientv3.WithRev(before + 1 + (after-before)*int64(i)/int64(2*n))
+				events, err := watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey, append([]clientv3.OpOption{from}, opts...)...)
+				if err != nil {
+					return err
+				}
+				return awaitEvents(ctx, events, 1, after)
+			})
+		}, err
+	}
+}
+
+func catchUp(ctx context.Context, c *cluster) (round, error) {
+	const watches = 4
+	before, after, err := c.writeHistory(ctx)
+	return func(ctx context.Context, m *meter) error {
+		return m.once(watches*busyChanges(), func() error {
+			return inParallel(watches, watches, func(i int) error {
+				events, err := watch(ctx, clientv3.NewWatcher(m.direct.of(i)), loadPrefix, clientv3.WithPrefix(), clientv3.WithRev(before+1))
+				if err != nil {
+					return err
+				}
+				return awaitEvents(ctx, events, busyChanges()+1, after)
+			})
+		})
+	}, err
+}
+
+// deleteBesideWatches times from sending the deletion until each watch has the event of a put that follows it.
+func deleteBesideWatches(ctx context.Context, m *meter) error {
+	watches := make([]clientv3.WatchChan, sized(300))
+	if err := errors.Join(fill(ctx, m.pool[0], busyChanges(), 16), inParallel(len(watches), 32, func(i int) (err error) {
+		watches[i], err = watch(ctx, clientv3.NewWatcher(m.pool.of(i)), quietKey)
+		return err
+	}), m.awaitCPUIdle()); err != nil {
+		return err
+	}
+	return m.timed(func() (int, error) {
+		began := time.Now()
+		deleted, err := m.pool[0].Delete(ctx, keyPrefix, clientv3.WithPrefix())
+		if err != nil {
+			return 0, err
+		} else if deleted.Deleted != int64(busyChanges()) {
+			return 0, fmt.Errorf("%d keys were deleted in place of %d", deleted.Deleted, busyChanges())
+		}
+		revision, err := touch(ctx, m.pool[0], quietKey)
+		if err != nil {
+			return 0, err
+		}
+		return 1, inParallel(len(watches), len(watches), func(i int) error {
+			defer func() { m.observe(time.Since(began)) }()
+			return awaitEvents(ctx, watches[i], 1, revision)
+		})
+	})
+}
+
+// reconnect has all clients come back at once on new connections, as after a load balancer's restart. Each has missed an event.
+func reconnect(ctx context.Context, m *meter) error {
+	missed, err := touch(ctx, m.root, quietKey)
+	if err := errors.Join(err, fill(ctx, m.root, 1, *valueBytes)); err != nil {
+		return err
+	}
+	clients := make(pool, sized(500))
+	err = m.repeat(len(clients), len(clients), func(_, i int) (err error) {
+		if clients[i], err = m.connectAs(loadUser, m.Members[i%m.Nodes].Addr); err != nil {
+			return err
+		}
+		if err := list(ctx, clients[i], 0, 1); err != nil {
+			return err
+		}
+		events, err := watch(ctx, clients[i], quietKey, clientv3.WithRev(missed))
+		if err != nil {
+			return err
+		}
+		return awaitEvents(ctx, events, 1, missed)
+	})
+	for _, client := range clients {
+		if client != nil {
+			_ = client.Close()
+		}
+	}
+	return err
+}

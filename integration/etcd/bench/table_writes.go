@@ -1,0 +1,174 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+
+	"flotilla/internal/admin/workload"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+var (
+	saturateFor  = flag.Duration("saturate", 0, "table: length of the load saturated, which has one round and is left out without this")
+	saturateKeys = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
+)
+
+func writeLoads() []tableLoad {
+	return []tableLoad{
+		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0)},
+		{name: "put-100", title: "put, 100 clients", prepare: puts(100, 7000, 10_000, 0)},
+		{name: "put-1000", title: "put, 1,000 clients", prepare: puts(1000, 12_000, 10_000, 0)},
+		{name: "saturated", title: "put, 1,000 clients, with compactions", prepare: saturate, worst: true, long: true},
+		{name: "put-16k", title: "put of 16 KiB, 16 clients", prepare: puts(16, 1000, 1000, 16<<10)},
+		{name: "put-1m", title: "put of 1 MB, 2 clients", prepare: puts(2, 25, 16, 1e6)},
+		{name: "txn-update", title: "compare and put, 100 clients", prepare: played(5000, updates)},
+		{name: "txn-put", title: "transaction of 16 puts, 100 clients", prepare: unprepared(txnPuts)},
+		{name: "txn-mixed", title: "put or range of 100 in a transaction, 100 clients", data: new(smallData), prepare: unprepared(txnMixed)},
+		{name: "stm", title: "transfer by STM, 16 clients", prepare: transfers},
+		{name: "lock", title: "lock and unlock, 30 contenders", prepare: locks},
+		{name: "compact", title: "compaction, per old version", prepare: unprepared(compaction)},
+	}
+}
+
+// puts overwrites random keys. A size of 0 means -value.
+func puts(clients, n, keys, size int) preparer {
+	return played(n, func(_ context.Context, p pool) (*load, error) {
+		return p.shared(sized(clients), sized(keys), workload.Request{Kind: workload.Put, Bytes: size}), nil
+	})
+}
+
+func saturate(ctx context.Context, c *cluster) (round, error) {
+	l := c.pool.shared(sized(1000), sized(*saturateKeys), workload.Request{Kind: workload.Put})
+	return func(ctx context.Context, m *meter) error { return m.play(ctx, l, c.compacting(*saturateFor)) }, l.warmUp(ctx, scaled(1000))
+}
+
+func updates(_ context.Context, p pool) (*load, error) {
+	return p.separate(sized(100), 0, workload.Mix{Keys: 1}, workload.Request{Kind: workload.Update}), nil
+}
+
+// txnPuts lets each client overwrite keys of its own, and then finds them all at the revision of its last transaction.
+func txnPuts(ctx context.Context, m *meter) error {
+	const each = 16
+	value, revisions := randomValue(*valueBytes), make([]int64, sized(100))
+	err := m.repeat(len(revisions), scaled(1500), func(client, _ int) error {
+		var ops []clientv3.Op
+		for k := range each {
+			ops = append(ops, clientv3.OpPut(key(client*each+k), value))
+		}
+		r, err := m.pool.of(client).Txn(ctx).Then(ops...).Commit()
+		if err == nil {
+			revisions[client] = r.Header.Revision
+		}
+		return err
+	})
+	for client, revision := range revisions {
+		if err != nil || revision == 0 {
+			continue
+		}
+		var r *clientv3.GetResponse
+		r, err = m.root.Get(ctx, key(client*each), clientv3.WithRange(key((client+1)*each)), clientv3.WithMinModRev(revision))
+		if err == nil && len(r.Kvs) != each {
+			err = fmt.Errorf("%d keys have revision %d in place of %d", len(r.Kvs), revision, each)
+		}
+	}
+	return err
+}
+
+func txnMixed(ctx context.Context, m *meter) error {
+	padding, span := randomValue(*valueBytes), sized(100)
+	return m.repeat(sized(100), scaled(2500), func(client, i int) error {
+		first := rand.N(smallKeys() - span + 1)
+		op := clientv3.OpPut(key(first), valueOf(key(first), padding))
+		if i%2 == 0 {
+			op = clientv3.OpGet(key(first), clientv3.WithRange(key(first+span)))
+		}
+		r, err := m.pool.of(client).Txn(ctx).Then(op).Commit()
+		if err != nil || op.IsPut() {
+			return err
+		}
+		return checkPairs(r.Responses[0].GetResponseRange().GetKvs(), first, span, *valueBytes)
+	})
+}
+
+// transfers moves money between accounts in serializable transactions of etcd's client. Their sum must stay zero.
+// A client stays with one node, because STM reads serializably at the revision of its first read, which another node may still lack.
+func transfers(context.Context, *cluster) (round, error) {
+	accounts := 1 + sized(1000)
+	add := func(s concurrency.STM, account, amount int) {
+		balance, _ := strconv.Atoi(s.Get(key(account))) // an account that is not there has nothing
+		s.Put(key(account), strconv.Itoa(balance+amount))
+	}
+	return func(ctx context.Context, m *meter) error {
+		err := m.repeat(16, scaled(1200), func(client, _ int) error {
+			from := rand.N(accounts)
+			to := (from + 1 + rand.N(accounts-1)) % accounts
+			_, err := concurrency.NewSTM(m.direct.of(client), func(s concurrency.STM) error {
+				add(s, from, -1)
+				add(s, to, 1)
+				return nil
+			}, concurrency.WithAbortContext(ctx))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		r, err := m.root.Get(ctx, keyPrefix, clientv3.WithPrefix())
+		if err != nil {
+			return err
+		}
+		sum := 0
+		for _, kv := range r.Kvs {
+			balance, _ := strconv.Atoi(string(kv.Value)) // anything else spoils the sum
+			sum += balance
+		}
+		if sum != 0 || len(r.Kvs) < 2 {
+			return fmt.Errorf("%d accounts have a sum of %d", len(r.Kvs), sum)
+		}
+		return nil
+	}, nil
+}
+
+// locks checks that the contenders get the lock in the order in which they asked for it.
+func locks(ctx context.Context, c *cluster) (round, error) {
+	sessions := make([]*concurrency.Session, 1+sized(29))
+	err := inParallel(len(sessions), len(sessions), func(i int) (err error) {
+		sessions[i], err = concurrency.NewSession(c.pool.of(i), concurrency.WithContext(ctx))
+		return err
+	})
+	var latest atomic.Int64
+	return func(ctx context.Context, m *meter) error {
+		return m.repeat(len(sessions), scaled(200), func(client, _ int) error {
+			mutex := concurrency.NewMutex(sessions[client], loadPrefix+"lock")
+			if err := mutex.Lock(ctx); err != nil {
+				return err
+			}
+			owner := mutex.IsOwner()
+			if place := owner.GetCompare().GetCreateRevision(); latest.Swap(place) >= place {
+				return fmt.Errorf("the contender of revision %d got the lock out of turn", place)
+			}
+			return mutex.Unlock(ctx)
+		})
+	}, err
+}
+
+func compaction(ctx context.Context, m *meter) error {
+	keys, versions := 128+sized(5000), sized(25_000)
+	if err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string { return key(i % keys) }); err != nil {
+		return err
+	}
+	if err := errors.Join(m.awaitCPUIdle(), m.once(versions, func() error { return m.compactAll(ctx) })); err != nil {
+		return err
+	}
+	if _, err := m.root.Get(ctx, key(0), clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {
+		return fmt.Errorf("a read of a compacted revision gave: %v", err)
+	}
+	return list(ctx, m.root, 0, keys)
+}

@@ -82,7 +82,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 
 	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and discards the log before it. Default
-	// 64 MiB. A log that has 1 MiB and four times the size of its state gets one after 300 election timeouts at the latest.
+	// 64 MiB. A log that has 1 MiB and four times the size of its state gets one sooner, at a write after 300 election timeouts.
 	// A machine that is no Snapshotter keeps its whole log. The log files, which all groups share, are four times this
 	// size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a quarter of this size refer to its
 	// file instead of copying it.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -189,6 +190,24 @@ func TestRestartRewritesNoMachineRecord(t *testing.T) {
 				t.Errorf("%s was written again: %v", path, err)
 			}
 		}
+	})
+}
+
+// A deletion closes the replica first, so it is out of service when it is removed.
+func TestDeletedGroupLeavesNoMachineRecord(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.change = withMachine(0, 0, nil)
+		c.openAll()
+		admin := c.hosts[1].Admin()
+		g, err := admin.CreateGroup(t.Context(), "", nil)
+		check(t, err)
+		recorded := func() bool {
+			_, err := os.Stat(filepath.Join(c.dirOf(1), "machines", strconv.FormatUint(uint64(g), 10)))
+			return err == nil
+		}
+		eventually(t, "the machine is recorded", recorded)
+		check(t, admin.DeleteGroup(t.Context(), g))
+		eventually(t, "the record is gone", func() bool { return !recorded() })
 	})
 }
 

@@ -411,10 +411,10 @@ func TestDropOfNothingKeepsNoRecord(t *testing.T) {
 
 func TestForgetKeepsWhatHasFilesOrMayComeBack(t *testing.T) {
 	s, _ := newStore(t)
-	for g := range wire.GroupID(3) {
+	for g := range wire.GroupID(4) {
 		mustMake(t, s, g+1, 5, 10)
 	}
-	must(t, errors.Join(s.Drop(1), s.Drop(2)))
+	must(t, errors.Join(s.Drop(1), s.Drop(2), s.Drop(4)))
 	s.Forget(func(g wire.GroupID) bool { return g != 2 })
 	if _, has := s.Newest(3); !has || s.Records() != 2 {
 		t.Errorf("%d records, want those of groups 2 and 3", s.Records())

@@ -12,8 +12,10 @@ const (
 	maxLeapKeys     = 64 << 10
 	keysPerRevision = 128
 	keyBytesPerKey  = 128
-	// It may find minLeapChanges, and one more for each range and for every revisionsPerChange, up to maxLeapChanges. Each change takes
-	// two lookups, so a walk is cheaper where they are dense.
+	// If the first revision has more than manyChanges, that alone is worth maxLeapKeys.
+	manyChanges = 2 << 10
+	// A search may find minLeapChanges, and one more for each range and for every revisionsPerChange, up to maxLeapChanges. Each change
+	// takes two lookups, so a walk is cheaper where they are dense.
 	minLeapChanges     = 256
 	maxLeapChanges     = 4 << 10
 	revisionsPerChange = 16
@@ -40,6 +42,9 @@ func (d *draft) findChanges(ranges []KeyRange, from int64, maxBytes int) (found 
 	}
 	saved := int(min(d.Revision-from, maxLeapChanges*revisionsPerChange))
 	keysLeft := min(minLeapKeys+saved*keysPerRevision, maxLeapKeys)
+	if keysLeft < maxLeapKeys && d.peek(recordKey(d.key[:0], position{from, manyChanges})) != nil {
+		keysLeft = maxLeapKeys
+	}
 	maxFound := min(minLeapChanges+len(ranges)+saved/revisionsPerChange, maxLeapChanges, maxBytes/bytesPerFound)
 	affordable := func() bool { return keysLeft >= 0 && len(found) <= maxFound }
 	add := func(_, value []byte) bool {

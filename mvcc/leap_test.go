@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
@@ -117,6 +119,20 @@ func TestLeapGivesUpOnManyKeysOrChanges(t *testing.T) {
 		if s.Leapt != leaps || leaps && (len(s.Events) != 1 || s.Through != 602) || len(s.Events) > 4 {
 			t.Errorf("%+v: leapt %v, with %d events up to revision %d", keys, s.Leapt, len(s.Events), s.Through)
 		}
+	}
+}
+
+func TestLeapOverALargeRevisionMayPassManyKeys(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	var commands [][]byte
+	for i := range 2100 {
+		commands = append(commands, put(fmt.Sprint("jobs/", i), 1), put(fmt.Sprint("wide/", i), 1))
+	}
+	r.apply(commands...)
+	r.apply(request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("j"), RangeEnd: []byte("k")}))
+	s, err := r.Slice(mvcc.SliceQuery{From: r.Summary().Revision, MaxBytes: 4 << 10, Wants: wantsAll, Ranges: []mvcc.KeyRange{{Key: "w"}}})
+	if must(t, err); !s.Leapt || s.Through != s.Revision {
+		t.Errorf("leapt %v, up to revision %d of %d", s.Leapt, s.Through, s.Revision)
 	}
 }
 

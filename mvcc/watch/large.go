@@ -22,7 +22,7 @@ func (h *Hub) skip(revision int64, mayWant func(*watch) bool) {
 }
 
 // Sieve is Skip for a caller that reads the large revision once, in parts. Only the watches that want some of it fall behind.
-// Its calls are calls on the hub.
+// Its methods use the hub, so they must not overlap with other calls on that.
 type Sieve struct {
 	hub      *Hub
 	revision int64
@@ -36,6 +36,22 @@ func (h *Hub) Sieve() *Sieve {
 		w.sieve = h.serial
 	}
 	return &Sieve{hub: h, revision: h.revision + 1, serial: h.serial}
+}
+
+// Ranges returns the keys of the live watches, outside of which no event matters. It returns nil if they are too many for a leap.
+func (x *Sieve) Ranges() (ranges []Range) {
+	keyBytes := 0
+	for _, w := range x.hub.live.all() {
+		if n := len(ranges); n == 0 || !bound(ranges[n-1].End).above([]byte(w.key)) {
+			ranges, keyBytes = append(ranges, Range{w.key, string(w.end), x.revision}), keyBytes+len(w.key)+len(w.end)
+		} else if last := &ranges[n-1]; last.End != "" && w.end.above([]byte(last.End)) {
+			last.End, keyBytes = string(w.end), keyBytes+len(w.end)-len(last.End)
+		}
+		if len(ranges) > MaxLeapRanges || keyBytes > maxLeapKeyBytes {
+			return nil
+		}
+	}
+	return ranges
 }
 
 // Add takes a part of the revision's events, which need no records. It reports whether the other parts still matter.

@@ -148,12 +148,16 @@ func (w *world) check(x *expected, r Response) {
 // readFor answers as a replica that leaves out what l does not ask for.
 func (w *world) readFor(l *Leap) Batch {
 	b := w.read(l.From)
-	b.Events = slices.DeleteFunc(b.Events, func(e Event) bool {
-		return !slices.ContainsFunc(l.Ranges, func(r Range) bool {
+	b.Events = within(l.Ranges, b.Events)
+	return b
+}
+
+func within(ranges []Range, events []Event) []Event {
+	return slices.DeleteFunc(events, func(e Event) bool {
+		return !slices.ContainsFunc(ranges, func(r Range) bool {
 			return r.Key <= string(e.Key) && bound(r.End).above(e.Key) && r.From <= e.Revision
 		})
 	})
-	return b
 }
 
 // feed does one step of the work of a hub's feed.
@@ -174,7 +178,11 @@ func (w *world) feed(h *Hub) {
 		h.Skip(b.From)
 	default:
 		events, _ := firstRevision(b.Events)
-		w.sieves[h] = &sifting{h.Sieve(), events}
+		x := h.Sieve()
+		if ranges := x.Ranges(); ranges != nil && w.IntN(2) == 0 {
+			events = within(ranges, events)
+		}
+		w.sieves[h] = &sifting{x, events}
 	}
 }
 
@@ -224,7 +232,7 @@ func (w *world) step(c *client) {
 	}
 }
 
-// settle  checks that one progress request brings every watch to the end of the history.
+// settle checks that one progress request brings every watch to the end of the history.
 func (w *world) settle(c *client) {
 	c.stream.RequestProgress(w.Position)
 	for range 900 {

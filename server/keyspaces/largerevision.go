@@ -24,21 +24,13 @@ var errTooMany = errors.New("the events of one revision do not fit in the watch'
 // errNoneLive ends the feed's walk over a large revision once all watches are behind.
 var errNoneLive = errors.New("no watch is live")
 
-// passLarge takes the hub past its next revision, which is too large for a batch. It reads the revision once, so that only the watches
-// that want some of it fall behind. If it cannot, they all do, and each stream finds out what that means for it.
+// passLarge takes the hub past its next revision, which is too large for a batch. Only the watches that want some of it fall behind.
+// If it cannot tell which those are, they all do, and each stream finds out what that means for it.
 // It fails only if ctx ends or a read panics.
 func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 	var sieve *watch.Sieve
 	f.Do(func(h *watch.Hub) { sieve = h.Sieve() })
-	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes}
-	err := walk.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) (err error) {
-		f.Do(func(*watch.Hub) {
-			if !sieve.Add(events) {
-				err = errNoneLive
-			}
-		})
-		return err
-	})
+	err := f.sift(ctx, sieve, revision)
 	switch {
 	case guard.Aborted(err):
 		return err
@@ -48,6 +40,33 @@ func (f *Feed) passLarge(ctx context.Context, revision int64) error {
 		f.Do(func(h *watch.Hub) { h.Skip(revision) })
 	}
 	return ctx.Err()
+}
+
+// sift gives sieve the events of its revision. If the live watches want few of them, a replica finds those in its index.
+// Otherwise sift reads the whole revision.
+func (f *Feed) sift(ctx context.Context, sieve *watch.Sieve, revision int64) error {
+	var ranges []watch.Range
+	f.Do(func(*watch.Hub) { ranges = sieve.Ranges() })
+	if ranges != nil {
+		// feedMemory covers a batch of this size.
+		h, err := f.read(ctx, historyRequest{from: revision, noPrev: true, maxBytes: minBatch, ranges: encodeRanges(ranges, revision)})
+		if guard.Aborted(err) {
+			return err
+		}
+		if err == nil && h.Through >= revision {
+			f.Do(func(*watch.Hub) { sieve.Add(h.firstRevision()) })
+			return nil
+		}
+	}
+	walk := sliceWalk{feed: f, revision: revision, sliceBytes: historyBytes}
+	return walk.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) (err error) {
+		f.Do(func(*watch.Hub) {
+			if !sieve.Add(events) {
+				err = errNoneLive
+			}
+		})
+		return err
+	})
 }
 
 // deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want little of it, that is queued.

@@ -54,34 +54,63 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 	})
 }
 
-func TestLargeRevisionIsReadOnceForWatchesOfOtherKeys(t *testing.T) {
+func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		const keys, streams = 3500, 10 // two slices
+		const revisions, keysEach, streams = 80, 20, 6 // no revision fits in the answer to a failed search
 		w, replica, _ := startWithOneReplica(t)
-		var leaps, events atomic.Int64
-		w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) {
-			if events.Add(int64(len(s.Events))); s.Leapt {
-				leaps.Add(1)
+		var searches atomic.Int64
+		w.Node(replica).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
+			if len(q.Ranges) > 0 {
+				searches.Add(1)
 			}
 		})
-		w.fill(keys, 1)
-		var others []pb.Watch_WatchClient
-		for i := range streams {
-			others = append(others, w.open(flotilla.NodeID(1+i%2), &pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "l", i)}))
+		for range revisions {
+			w.fill(keysEach, 1)
 		}
-		touched := w.open(3-replica, &pb.WatchCreateRequest{Key: numbered(keys - 1)})
-		w.deleteAll()
-		revision := w.put()
-		w.check(expectKeys(touched, keys-1, keys, 0))
-		for _, stream := range others {
-			r, err := stream.Recv()
-			if w.check(err); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != revision {
-				t.Fatalf("got %v, want the put at revision %d", r, revision)
+		for i := range streams {
+			start := int64(2 + streams - i)
+			r, err := w.open(replica, &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: start}).Recv()
+			if w.check(err); r.Events[0].Kv.ModRevision != start {
+				t.Errorf("the watch from revision %d begins with %v", start, r.Events[0])
 			}
 		}
-		// Each of the two feeds reads the revision, and its first slice once more to find that it is large.
-		if leaps.Load() != 1 || events.Load() > 4*keys {
-			t.Errorf("%d watches have fallen behind, and %d events were read", leaps.Load(), events.Load())
+		if n := searches.Load(); n != 1 {
+			t.Errorf("%d streams have had %d searches", streams, n)
 		}
 	})
+}
+
+// The two feeds and the stream that falls behind each read one slice, to find that the revision is large. A feed reads all of it only if
+// its watches want many of the events.
+func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
+	const keys, streams = 3500, 10 // two slices
+	for _, c := range []struct{ wanted, leaps, maxEvents int }{{1, 3, 3 * keys}, {200, 2, 3*keys + 400}} {
+		testenv.Bubble(t, func(t *testing.T) {
+			w, replica, _ := startWithOneReplica(t)
+			var leaps, events atomic.Int64
+			w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) {
+				if events.Add(int64(len(s.Events))); s.Leapt {
+					leaps.Add(1)
+				}
+			})
+			w.fill(keys, 1)
+			var others []pb.Watch_WatchClient
+			for i := range streams {
+				others = append(others, w.open(flotilla.NodeID(1+i%2), &pb.WatchCreateRequest{Key: []byte("k"), RangeEnd: fmt.Append(nil, "l", i)}))
+			}
+			touched := w.open(3-replica, &pb.WatchCreateRequest{Key: numbered(keys - c.wanted), RangeEnd: numbered(keys)})
+			w.deleteAll()
+			revision := w.put()
+			w.check(expectKeys(touched, keys-c.wanted, keys, 0))
+			for _, stream := range others {
+				r, err := stream.Recv()
+				if w.check(err); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != revision {
+					t.Fatalf("got %v, want the put at revision %d", r, revision)
+				}
+			}
+			if leaps.Load() != int64(c.leaps) || events.Load() > int64(c.maxEvents) {
+				t.Errorf("%+v: the feeds and watches have leapt %d times, and read %d events", c, leaps.Load(), events.Load())
+			}
+		})
+	}
 }

@@ -49,7 +49,8 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 
 // Apply never waits for the memory budget. From its return on, a response is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	m.Pace()                                                                                      // before the meter starts, because a pause is no load
+	// The pause comes before the meter starts, because it is no load.
+	m.Pace()
 	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2} // the engine copies results
 	defer func() {
 		meter.reservation.Close()

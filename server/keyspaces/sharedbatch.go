@@ -3,6 +3,7 @@ package keyspaces
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -19,7 +20,7 @@ const (
 	sharedMemoryDivisor = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
-	// maxSearched is how many of the newest batches are searched for one that contains a revision.
+	// maxSearched is how many of the newest batches are searched for one that serves a request for another revision.
 	maxSearched = 512
 )
 
@@ -83,7 +84,14 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 		if b.history = f.shared.tailFor(b.key); !b.Empty() { // only now, because other reads have ended during the wait
 			return
 		}
-		b.history, b.err = f.read(ctx, b.key.historyRequest)
+		q := b.key.historyRequest
+		if f.shared.leapHasFailed(b.key) {
+			// This is how a replica answers when its search gives up. It is not kept, or it would count as another failure.
+			q.ranges, q.maxBytes = "", minBatch
+			b.history, b.err = f.read(ctx, q)
+			return
+		}
+		b.history, b.err = f.read(ctx, q)
 	}
 	kept = f.reserveToKeep(b, reservation)
 }
@@ -97,15 +105,41 @@ func (all *sharedBatches) tailFor(key batchKey) history {
 	if key.skip > 0 {
 		return h
 	}
-	for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {
-		same := key
-		if same.from = b.From; same == b.key && b.From <= key.from && b.Through >= max(key.from, h.Through) {
+	for b := range all.like(key) {
+		if b.From <= key.from && b.Through >= max(key.from, h.Through) {
 			h = b.history
 		}
 	}
 	first, _ := slices.BinarySearchFunc(h.Events, key.from, func(e watch.Event, from int64) int { return cmp.Compare(e.Revision, from) })
 	h.From, h.Events = key.from, h.Events[first:]
 	return h
+}
+
+// leapHasFailed reports whether a replica has just given up its search for the ranges of key. Each stream with those ranges would
+// pay for such a search again. One that is more than twice as far behind gets its own, because a longer history is worth a longer search.
+func (all *sharedBatches) leapHasFailed(key batchKey) bool {
+	if key.ranges == "" {
+		return false
+	}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for b := range all.like(key) {
+		if !b.leapt && b.From >= b.Compacted && b.revision-key.from <= 2*(b.revision-b.From) {
+			return true
+		}
+	}
+	return false
+}
+
+// like yields the newest kept batches whose requests differ from key at most in the revision. The caller holds the lock.
+func (all *sharedBatches) like(key batchKey) iter.Seq[*sharedBatch] {
+	return func(yield func(*sharedBatch) bool) {
+		for _, b := range all.kept[max(len(all.kept)-maxSearched, 0):] {
+			if key.from = b.From; key == b.key && !yield(b) {
+				return
+			}
+		}
+	}
 }
 
 // reserveToKeep returns the reservation with which b may stay, or nil.

@@ -76,7 +76,7 @@ func (m *Machine) Pace() {
 	}
 }
 
-// fileIsBusy reports whether somebody works on the file. If the machine is behind, it sees to that.
+// fileIsBusy reports whether somebody works on the file. If the machine is behind and nobody does, it starts that work.
 func (m *Machine) fileIsBusy() bool {
 	return chore(m.chore.Load()) != choreNone || m.behind() && m.startMaintenance()
 }

@@ -53,7 +53,8 @@ func (r Revocation) Validate() error {
 	return fmt.Errorf("%.90q names no certificate: use serial:HEX or keyspace:NAME", r.String())
 }
 
-func (r Revocation) compare(o Revocation) int {
+// Compare orders revocations by kind and name.
+func (r Revocation) Compare(o Revocation) int {
 	return cmp.Or(strings.Compare(r.Kind, o.Kind), strings.Compare(r.Name, o.Name))
 }
 
@@ -63,7 +64,7 @@ func (s *View) Revocations() []Revocation {
 	a := s.ClusterAccess()
 	all := slices.AppendSeq(slices.Clip(a.Revoked), a.RevokedNames.All())
 	if len(all) > len(a.Revoked) {
-		slices.SortFunc(all, Revocation.compare)
+		slices.SortFunc(all, Revocation.Compare)
 	}
 	return all
 }
@@ -71,7 +72,7 @@ func (s *View) Revocations() []Revocation {
 // FindRevocation returns the revocation of this kind and name.
 func (s *View) FindRevocation(kind, name string) (Revocation, bool) {
 	a := s.ClusterAccess()
-	if i, found := slices.BinarySearchFunc(a.Revoked, Revocation{Kind: kind, Name: name}, Revocation.compare); found {
+	if i, found := slices.BinarySearchFunc(a.Revoked, Revocation{Kind: kind, Name: name}, Revocation.Compare); found {
 		return a.Revoked[i], true
 	} else if kind != RevokedKeyspace {
 		return Revocation{}, false
@@ -134,7 +135,7 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 	}
 	a.Revoked = without(a.Revoked, func(old Revocation) bool { return expired(old.Until, r.At) })
 	a.RevokedNames = a.RevokedNames.withoutExpired(r.At)
-	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.compare); {
+	switch i, found := slices.BinarySearchFunc(a.Revoked, r, Revocation.Compare); {
 	case found:
 		a.Revoked[i] = a.Revoked[i].repeatedBy(r)
 	case r.Kind == RevokedKeyspace && s.Level() >= level.Version05:
@@ -169,12 +170,12 @@ func (r Revocation) repeatedBy(later Revocation) Revocation {
 // expired reports whether a revocation with this Until can be dropped at a time.
 func expired(until, now uint64) bool { return until+revocationMargin < now }
 
-// packRevokedNames moves the revocations of keyspaces into Access.RevokedNames, when the cluster reaches upgrade level 5.
-func (s *pendingView) packRevokedNames() {
-	a := s.ClusterAccess()
+// Packed returns the Access of group 0 in a cluster below upgrade level 5 as that level stores it: the revocations of keyspaces
+// are in RevokedNames. It is exported for flotilla's own packages.
+func (a Access) Packed() Access {
 	a.RevokedNames = packNames(without(a.Revoked, func(r Revocation) bool { return r.Kind != RevokedKeyspace }))
 	a.Revoked = without(a.Revoked, func(r Revocation) bool { return r.Kind == RevokedKeyspace })
-	s.putClusterAccess(a)
+	return a
 }
 
 func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
@@ -227,7 +228,7 @@ func validClusterAccess(s *View, a Access) error {
 	switch {
 	case !s.Upgraded || a.Open || a.Suspended || len(a.Authorities) > 0:
 		return errors.New("group 0 has the access of a keyspace, or has revocations in a cluster that is not upgraded")
-	case !slices.IsSortedFunc(a.Revoked, Revocation.compare):
+	case !slices.IsSortedFunc(a.Revoked, Revocation.Compare):
 		return errors.New("the revocations are out of order")
 	case len(a.RevokedNames) > 0 && s.Level() < level.Version05:
 		return errors.New("group 0 has revoked names in a cluster below level 5")

@@ -85,7 +85,7 @@ func (t RevokedNames) pageOf(name string) int {
 // with returns a table that has r, in place of any revocation of its name.
 func (t RevokedNames) with(r Revocation) RevokedNames {
 	return t.edit(r.Name, func(page []Revocation) []Revocation {
-		i, found := slices.BinarySearchFunc(page, r, Revocation.compare)
+		i, found := slices.BinarySearchFunc(page, r, Revocation.Compare)
 		if !found {
 			return slices.Insert(page, i, r)
 		}

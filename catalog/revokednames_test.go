@@ -28,7 +28,7 @@ func pastTenants(n int, name func(int) string) []Revocation {
 	for i := range list {
 		list[i] = revokedName(name(i), 1_800_000_000+rand.Uint64N(365*24*60*60))
 	}
-	slices.SortFunc(list, Revocation.compare)
+	slices.SortFunc(list, Revocation.Compare)
 	return list
 }
 

@@ -104,7 +104,7 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	}
 	was := s.Level()
 	if s.setLevel(c.To); was < level.Version05 && c.To >= level.Version05 {
-		s.packRevokedNames()
+		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}

@@ -128,12 +128,12 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 	if !p.view.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.view)) == 0 {
 		return
 	}
+	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	if was := p.view.Level(); was < level.Version05 {
-		p.view.Finalized = level.Version05
+		p.view.Finalized, meta.Access = level.Version05, meta.Access.Packed()
 		p.notes = append(p.notes, fmt.Sprintf("the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
 			was, level.Version05))
 	}
-	meta, _ := p.view.FindGroup(wire.MetadataGroup)
 	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
 	p.put(meta)
 }

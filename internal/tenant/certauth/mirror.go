@@ -67,19 +67,25 @@ type Mirror struct {
 // just leaked does not wait for those of all past tenants.
 func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	concerns := func(r catalog.Revocation) bool { return r.Kind != catalog.RevokedKeyspace || m.Copies(r.Name) }
-	listed, lacking, now := map[string]bool{}, map[string]catalog.Revocation{}, uint64(time.Now().Unix())
+	// Both lists have an entry for each past tenant, so one that is here already must cost no more than a search.
+	here := Revocations(v.Revocations())
+	listed, lacking, now := make([]bool, len(here)), map[string]catalog.Revocation{}, uint64(time.Now().Unix())
 	for _, r := range m.Revocations {
-		listed[r.String()] = true
-		if r.Origin == m.Self || r.Until < now || r.Validate() != nil || IsRecord(r) || !concerns(r) {
+		var old catalog.Revocation
+		i, found := slices.BinarySearchFunc(here, r, catalog.Revocation.Compare)
+		if found {
+			old, listed[i] = here[i], true
+		}
+		if r.Origin == m.Self || r.Until < now {
 			continue
 		}
 		madeThere := r.Origin == 0
 		if madeThere {
 			r.Origin = m.Source
 		}
-		old, found := v.FindRevocation(r.Kind, r.Name)
 		adopted := madeThere && old.Origin != 0 && old.Origin != m.Source
-		if !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At {
+		differs := !found || adopted || r.Until > old.Until || r.Kind == catalog.RevokedKeyspace && r.At > old.At
+		if differs && r.Validate() == nil && !IsRecord(r) && concerns(r) {
 			lacking[r.String()] = r
 		}
 	}
@@ -89,8 +95,11 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 	}
 	room := maxEager - len(records(v, deletedPrefix)) // revocations must still fit
 	for _, name := range m.Reserved {
-		if _, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]; copied || room <= 0 {
+		if _, revoked := here.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
+		}
+		if _, copied := lacking[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}.String()]; copied {
+			continue
 		}
 		if b, found := find(v, deletedKey(name)); !found && !IsKeyspaceName(v, name) { // an operator may have had it forgotten
 			room--
@@ -104,8 +113,8 @@ func (m Mirror) Changes(v *catalog.View) (changes []catalog.Change) {
 			changes = append(changes, store(v, caPrefix+string(want.CA), b)...)
 		}
 	}
-	for _, r := range v.Revocations() {
-		if r.Origin == m.Source && !listed[r.String()] && concerns(r) {
+	for i, r := range here {
+		if r.Origin == m.Source && !listed[i] && concerns(r) {
 			changes = append(append(changes, BeforeUnrevoke(v, r)...), catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
 		}
 	}

@@ -45,14 +45,17 @@ func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 }
 
 // IsRevoked is CheckRevoked for the revocations that a client has been told.
-func IsRevoked(list []catalog.Revocation, c *x509.Certificate) bool {
-	find := func(kind, name string) (catalog.Revocation, bool) {
-		if i := slices.IndexFunc(list, func(r catalog.Revocation) bool { return r.Kind == kind && r.Name == name }); i >= 0 {
-			return list[i], true
-		}
-		return catalog.Revocation{}, false
+func IsRevoked(list Revocations, c *x509.Certificate) bool { return checkRevoked(list.Find, c) != nil }
+
+// Revocations is a list that is sorted by kind and name, as a node reports it.
+type Revocations []catalog.Revocation
+
+// Find returns the revocation of this kind and name.
+func (list Revocations) Find(kind, name string) (catalog.Revocation, bool) {
+	if i, found := slices.BinarySearchFunc(list, catalog.Revocation{Kind: kind, Name: name}, catalog.Revocation.Compare); found {
+		return list[i], true
 	}
-	return checkRevoked(find, c) != nil
+	return catalog.Revocation{}, false
 }
 
 func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x509.Certificate) error {

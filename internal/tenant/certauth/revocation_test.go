@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/big"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -54,6 +55,26 @@ func TestAStandbyCopiesTheNewestRevocationFirst(t *testing.T) {
 	}
 	if got := m.Changes(finalizedWith(t, past, leaked)); got != nil {
 		t.Errorf("afterwards they are %+v", got)
+	}
+}
+
+// The one allocation is the name in the unpacked list.
+func TestAPastTenantCostsAStandbyOneAllocation(t *testing.T) {
+	const tenants = 200
+	m := Mirror{Source: 7, Self: 9, Copies: func(string) bool { return true }}
+	for i := range tenants {
+		name := "past-" + strconv.Itoa(i)
+		m.Revocations = append(m.Revocations, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name, Until: 1 << 40, Origin: 7})
+		m.Reserved = append(m.Reserved, name)
+	}
+	v := finalizedWith(t, m.Revocations...)
+	if n := testing.AllocsPerRun(1, func() { m.Changes(v) }); n > tenants*3/2 {
+		t.Errorf("a pass makes %v allocations for %d past tenants", n, tenants)
+	}
+	m.Revocations = m.Revocations[1:]
+	want := catalog.Unrevoke{Kind: catalog.RevokedKeyspace, Name: "past-0"}
+	if got := m.Changes(v); len(got) != 2 || got[1] != want {
+		t.Errorf("the changes are %+v; want a record of the name, and %+v", got, want)
 	}
 }
 

@@ -1,12 +1,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"slices"
+	"strings"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
@@ -48,8 +48,21 @@ func badRevocation(op protocol.AdminOp, why error) error {
 }
 
 // Revocations lists those of unexpired certificates, sorted. It sees every change that was acknowledged before the call.
-func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ error) {
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations}})
+func (c *Client) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
+	return c.revocations(ctx, "")
+}
+
+// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the named ones. Its cost does not grow with
+// past tenants, unless the names take more than 500 bytes.
+func (c *Client) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
+	if filter := "only " + strings.Join(deleted, " "); len(filter) <= protocol.MaxTextBytes {
+		return c.revocations(ctx, filter)
+	}
+	return c.Revocations(ctx)
+}
+
+func (c *Client) revocations(ctx context.Context, filter string) (list []catalog.Revocation, _ error) {
+	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations, Text: filter}})
 	if err == nil {
 		list, err = certauth.DecodeRevocations(r.Value)
 	}
@@ -62,15 +75,12 @@ func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ 
 	if err != nil && !errors.Is(err, ErrUsage) { // nodes that lack the command have sent all that they have
 		return nil, err
 	}
-	compare := func(a, b catalog.Revocation) int {
-		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
-	}
 	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool {
-		_, found := slices.BinarySearchFunc(names, r, compare)
+		_, found := certauth.Revocations(names).Find(r.Kind, r.Name)
 		return found
 	})
 	list = append(list, names...)
-	slices.SortFunc(list, compare)
+	slices.SortFunc(list, catalog.Revocation.Compare)
 	return list, nil
 }
 

@@ -159,7 +159,13 @@ func (t *task) revokesItself() bool {
 }
 
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-	list, err := t.host().Admin().Revocations(ctx)
+	var list []catalog.Revocation
+	var err error
+	if words := strings.Fields(t.admin.Text); len(words) > 0 && words[0] == "only" {
+		list, err = t.host().Admin().RevocationsInUse(ctx, words[1:]...)
+	} else {
+		list, err = t.host().Admin().Revocations(ctx)
+	}
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}

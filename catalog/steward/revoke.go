@@ -147,14 +147,37 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
 	}
+	return reported(slices.Clone(a.s.cfg.Meta.View().Revocations())), nil
+}
+
+// RevocationsInUse is Revocations, but may leave out those of deleted keyspaces other than the named ones. So its cost does not grow with
+// past tenants.
+func (a *Admin) RevocationsInUse(ctx context.Context, deleted ...string) ([]catalog.Revocation, error) {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	v := a.s.cfg.Meta.View()
+	list, names := slices.Clone(v.ClusterAccess().Revoked), slices.Clone(deleted)
+	for _, k := range v.Keyspaces() {
+		names = append(names, k.Name)
+	}
+	for _, name := range names {
+		if r, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
+			list = append(list, r)
+		}
+	}
+	slices.SortFunc(list, catalog.Revocation.Compare)
+	return reported(slices.Compact(list)), nil
+}
+
+// reported changes list in place to what a client is told.
+func reported(list []catalog.Revocation) []catalog.Revocation {
 	now := uint64(time.Now().Unix())
-	list := slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool {
-		return r.Until < now || certauth.IsRecord(r)
-	})
+	list = slices.DeleteFunc(list, func(r catalog.Revocation) bool { return r.Until < now || certauth.IsRecord(r) })
 	for i := range list {
 		list[i].Origin = 0 // a client of version 0.4 could not read the list otherwise
 	}
-	return list, nil
+	return list
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do

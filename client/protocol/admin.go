@@ -39,7 +39,8 @@ const (
 	// OpRevoke adds a revocation and OpUnrevoke removes one. Text is a list of that one revocation, in base64.
 	OpRevoke   AdminOp = 15
 	OpUnrevoke AdminOp = 16
-	// OpRevocations is answered by a ReplyAccess whose Value is the list of all.
+	// OpRevocations is answered by a ReplyAccess whose Value is the list of all. If Text is "only", which names may follow
+	// after spaces, a node may leave out the deleted keyspaces that are not named.
 	OpRevocations AdminOp = 17
 )
 

@@ -79,7 +79,7 @@ func New(cfg Config) (*Controller, error) {
 	return c, nil
 }
 
-// Revocations returns those of the last poll. known is false if the cluster is out of reach.
+// Revocations returns those of the last poll, which may lack deleted keyspaces. known is false if the cluster is out of reach.
 func (c *Controller) Revocations() (_ []catalog.Revocation, known bool) {
 	o := c.observer.latest.Load()
 	return o.revoked, o.reachable
@@ -179,7 +179,11 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 // poll returns the resources for which something has changed in flotilla or in the mounted files.
 func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName) {
 	before := c.observer.latest.Load()
-	if err := c.observer.poll(ctx); err == nil {
+	var claimed []string
+	for _, h := range c.records.all() {
+		claimed = append(claimed, h.keyspaces...)
+	}
+	if err := c.observer.poll(ctx, claimed); err == nil {
 		c.gauges.lastPoll.SetToCurrentTime()
 	} else if ctx.Err() == nil {
 		log.FromContext(ctx).Error(err, "poll the cluster and the mounted files")

@@ -91,11 +91,19 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var earlier []string
+	if p.hasLostRecord() {
+		revokedAt, err := p.readLastRevoked(ctx, wanted)
+		if err != nil {
+			return err
+		}
+		earlier = p.unrevokedCAs(wanted[0], time.Time{}, revokedAt)
+	}
 	if err := p.records.reserve(p.record, has, claims, p.namespaceLimits()); err != nil {
 		return err
 	}
 	if isNew {
-		p.record.Earlier = p.unrevokedCAs(wanted, wanted[0], time.Time{})
+		p.record.Earlier = earlier
 	}
 	p.record.UID = p.resource.UID
 	if err := p.save(ctx); err != nil {

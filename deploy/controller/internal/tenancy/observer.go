@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/serving"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
@@ -40,7 +41,7 @@ type observation struct {
 type conditions struct {
 	policy    policy
 	serverCAs string
-	revoked   revocations
+	revoked   certauth.Revocations
 	settings  map[string]string
 	reachable bool
 	// mainFault and shardFault say why a client would refuse the nodes' certificates at those addresses, or are empty.
@@ -55,26 +56,22 @@ type keyspaceFacts struct {
 	obstacle            serving.Obstacle
 }
 
-// revocations are those of the cluster.
-type revocations []catalog.Revocation
-
-// latest returns when all certificates of one of these keyspaces were last revoked, or 0.
-func (all revocations) latest(claims []*claim) (at uint64) {
-	for _, r := range all {
-		if r.Kind == catalog.RevokedKeyspace && slices.ContainsFunc(claims, func(c *claim) bool { return c.Keyspace == r.Name }) {
-			at = max(at, r.At)
-		}
+// lastRevoked returns when all certificates of one of these keyspaces were last revoked, or 0.
+func lastRevoked(all certauth.Revocations, claims []*claim) (at uint64) {
+	for _, c := range claims {
+		r, _ := all.Find(catalog.RevokedKeyspace, c.Keyspace)
+		at = max(at, r.At)
 	}
 	return at
 }
 
-// poll replaces the latest observation. What it cannot read keeps its previous value.
-func (o *observer) poll(ctx context.Context) error {
+// poll replaces the latest observation. What it cannot read keeps its previous value. claimed are the keyspaces of all records.
+func (o *observer) poll(ctx context.Context, claimed []string) error {
 	reading, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	next := *o.latest.Load()
 	filesErr := o.readFiles(&next)
-	err := o.readCluster(reading, &next)
+	err := o.readCluster(reading, claimed, &next)
 	if err == nil {
 		o.failures, next.reachable = 0, true
 		o.readAddresses(ctx, &next)
@@ -134,15 +131,11 @@ func readServerCAs(path string) (string, error) {
 	return string(certPEM(cas...)), nil
 }
 
-func (o *observer) readCluster(ctx context.Context, into *observation) error {
+func (o *observer) readCluster(ctx context.Context, claimed []string, into *observation) error {
 	if err := o.connect(ctx); err != nil {
 		return err
 	}
 	into.client = o.client
-	revoked, err := o.client.Revocations(ctx)
-	if err != nil {
-		return err
-	}
 	settings, err := o.client.Settings(ctx)
 	if err != nil {
 		return err
@@ -163,6 +156,11 @@ func (o *observer) readCluster(ctx context.Context, into *observation) error {
 			}
 		}
 		keyspaces[k.Name] = v
+	}
+	missing := slices.DeleteFunc(slices.Clone(claimed), func(name string) bool { _, exists := keyspaces[name]; return exists })
+	revoked, err := o.client.RevocationsInUse(ctx, missing...)
+	if err != nil {
+		return err
 	}
 	into.revoked, into.settings, into.keyspaces = revoked, settings, keyspaces
 	return nil

@@ -119,6 +119,21 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 	w.wantEvent("CAReplaced")
 }
 
+func TestPollLeavesOutPastTenants(t *testing.T) {
+	w, ctx := newTestEnv(t), t.Context()
+	s := w.apply("a/r", "shards: [{name: events}]", reasonAvailable)
+	old := w.clientOf("a/r")
+	w.poll()
+	w.check(w.admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "past"}))
+	w.poll()
+	w.equal("revocations of the poll", w.controller.observer.latest.Load().revoked, "[]")
+
+	w.check(w.admin().DeleteKeyspaceAndRevoke(ctx, s.Keyspace))
+	w.poll()
+	w.equal("with a claimed keyspace deleted", w.controller.observer.latest.Load().revoked, "[keyspace:"+s.Keyspace+"]")
+	w.equal("its shard", w.swap(old, s.Shards[0].Keyspace, ""), "refused")
+}
+
 func TestDistrustReachesTheShardsWhileTheSpecIsRefused(t *testing.T) {
 	w := newTestEnv(t)
 	s := w.apply("a/r", "shards: [{name: events}]", reasonAvailable)

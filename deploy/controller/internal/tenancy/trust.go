@@ -33,13 +33,13 @@ func (p *reconciliation) loadCA() error {
 			"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`", main.Keyspace)
 	case exists && !p.trusts(main, ca):
 		main.Phase = pending // it may be another keyspace of the same name, which must be admitted again
-		if later := p.unrevokedCAs(given, main, ca.cert.NotBefore); len(later) > 0 {
+		if later := p.unrevokedCAs(main, ca.cert.NotBefore, lastRevoked(p.observed.revoked, given)); len(later) > 0 {
 			// The record is from a backup, and its CA was replaced after that. Clients have certificates of the later one.
 			p.record.CA, p.record.Earlier = "", later
 			return nil
 		}
 		p.record.CA = string(certPEM(ca.cert)) // without its key, no restore can bring it back into use
-	case p.observed.revoked.latest(given) <= p.record.RevokedAt:
+	case lastRevoked(p.observed.revoked, given) <= p.record.RevokedAt:
 		p.ca = ca
 	case exists:
 		p.record.CA = string(certPEM(ca.cert))
@@ -51,15 +51,20 @@ func (p *reconciliation) loadCA() error {
 }
 
 // unrevokedCAs returns the fingerprints of the CAs that a controller has made after a time and that the main keyspace trusts. It leaves out
-// those whose certificates the operator has revoked. If the record lacks their keys, they stay trusted for the sake of their clients.
-func (p *reconciliation) unrevokedCAs(claims []*claim, main *claim, after time.Time) (fingerprints []string) {
-	revokedAt := int64(p.observed.revoked.latest(claims))
+// those that were made by revokedAt. If the record lacks their keys, they stay trusted for the sake of their clients.
+func (p *reconciliation) unrevokedCAs(main *claim, after time.Time, revokedAt uint64) (fingerprints []string) {
 	for _, ca := range p.state.Keyspaces[main.Keyspace].Trust {
-		if certauth.MadeByController(ca) && ca.NotBefore.After(after) && revokedAt < ca.NotBefore.Add(backdate).Unix() {
+		if certauth.MadeByController(ca) && ca.NotBefore.After(after) && int64(revokedAt) < ca.NotBefore.Add(backdate).Unix() {
 			fingerprints = append(fingerprints, fingerprint(ca))
 		}
 	}
 	return fingerprints
+}
+
+// readLastRevoked is lastRevoked at this moment. The last poll may lack a recent revocation, and any of a keyspace that was missing then.
+func (p *reconciliation) readLastRevoked(ctx context.Context, claims []*claim) (uint64, error) {
+	revoked, err := p.observed.client.RevocationsInUse(ctx, usageOf(claims).keyspaces...)
+	return lastRevoked(revoked, claims), err
 }
 
 func (p *reconciliation) trusts(c *claim, ca *keyPair) bool {
@@ -71,11 +76,9 @@ func (p *reconciliation) syncCA(ctx context.Context) (err error) {
 	claims := p.record.active()
 	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
 	if p.ca == nil {
-		var revoked revocations // those of the last poll may lack one, which would then replace the new CA too
-		if revoked, err = p.observed.client.Revocations(ctx); err != nil {
+		if revokedAt, err = p.readLastRevoked(ctx, p.record.Claims); err != nil { // one that is missed would replace the new CA too
 			return err
 		}
-		revokedAt = revoked.latest(p.record.Claims)
 		p.ca, err = newCA(claims[0].Keyspace, time.Now())
 	} else if time.Until(p.ca.cert.NotAfter) < maxValidity+day {
 		p.ca, err = certifyCA(claims[0].Keyspace, p.ca.key, time.Now())

@@ -1,6 +1,7 @@
 package cert
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -124,7 +125,7 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			return err
 		}
 		for _, r := range all {
-			if !slices.ContainsFunc(known, func(k catalog.Revocation) bool { return k.String() == r.String() }) {
+			if _, found := certauth.Revocations(known).Find(r.Kind, r.Name); !found {
 				return exit.New(exit.Precondition, fmt.Errorf("%s is not revoked", r), "see what is: flotilla cert revoked")
 			}
 		}
@@ -172,11 +173,35 @@ type revocationResult struct {
 	Note  string    `json:"note,omitempty"`
 }
 
+// shownKeyspaces bounds the revocations of keyspaces on a terminal. There is one for each past tenant, and they would bury the others.
+const shownKeyspaces = 100
+
+// withLatestKeyspaces returns all in its order, but only the latest shownKeyspaces of the kind keyspace.
+func withLatestKeyspaces(all []catalog.Revocation) (shown []catalog.Revocation, hidden int) {
+	keyspaces := 0
+	for _, r := range slices.SortedStableFunc(slices.Values(all), func(a, b catalog.Revocation) int { return cmp.Compare(b.At, a.At) }) {
+		if r.Kind == catalog.RevokedKeyspace {
+			if keyspaces++; keyspaces > shownKeyspaces {
+				continue
+			}
+		}
+		shown = append(shown, r)
+	}
+	slices.SortFunc(shown, catalog.Revocation.Compare)
+	return shown, len(all) - len(shown)
+}
+
 func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		all, err := c.Revocations(ctx)
 		if err != nil {
 			return err
+		}
+		if sh.Terminal && !s.Given("output") {
+			var hidden int
+			if all, hidden = withLatestKeyspaces(all); hidden > 0 {
+				defer sh.PrintNotes([]string{fmt.Sprintf("earlier revocations of keyspaces are left out: add --output table to see %d more", hidden)})
+			}
 		}
 		var results []revocationResult
 		t := shell.NewTable("which", "revoked", "until", "note")

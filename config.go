@@ -82,10 +82,10 @@ type Config struct {
 	ElectionTimeout time.Duration
 
 	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and discards the log before it. Default
-	// 64 MiB. A log that has 1 MiB and four times the size of its state gets one sooner, at a write after 300 election timeouts.
-	// A machine that is no Snapshotter keeps its whole log. The log files, which all groups share, are four times this
-	// size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a quarter of this size refer to its
-	// file instead of copying it.
+	// 64 MiB. A log that has 1 MiB and four times the size of its state gets one sooner, at a write after 300 election timeouts,
+	// unless the threshold is above the default. A machine that is no Snapshotter keeps its whole log. The log files, which all
+	// groups share, are four times this size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a
+	// quarter of this size refer to its file instead of copying it.
 	//
 	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. The chunk is 256 KiB by default,
 	// and is reduced so that it takes at most a quarter of a second. Without a rate, snapshots are written and exported at 32 MiB/s,

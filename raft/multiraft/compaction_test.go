@@ -89,3 +89,23 @@ func TestSlowLogLevelsOff(t *testing.T) {
 		}
 	})
 }
+
+// A program that has asked for a long log, so that it can read old commands, keeps it however old it is.
+func TestRaisedThresholdKeepsASlowLog(t *testing.T) {
+	for _, c := range []struct {
+		snapshotBytes, tailBytes int64
+		want                     bool
+	}{
+		{defaultSnapshotBytes, defaultTailBytes, true},
+		{2 * defaultSnapshotBytes, defaultTailBytes, false},
+		{defaultSnapshotBytes, 2 * defaultTailBytes, false},
+	} {
+		w := &worker{e: &Engine{cfg: Config{SnapshotBytes: c.snapshotBytes, TailBytes: c.tailBytes}.withDefaults()}}
+		w.e.ticks.Store(int64(logAgeElections * w.e.cfg.electionTicks()))
+		s := &snapshots{machine: &recordingMachine{}, age: &logAge{}}
+		s.log.total = 2 * minSnapshotBytes
+		if got := w.dueByAge(s, 100); got != c.want {
+			t.Errorf("SnapshotBytes %d, TailBytes %d: a snapshot is due by age: %t, want %t", c.snapshotBytes, c.tailBytes, got, c.want)
+		}
+	}
+}

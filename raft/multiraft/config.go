@@ -43,7 +43,8 @@ type Config struct {
 	Courier   Courier
 	// SnapshotBytes is the growth of a group's log that triggers a snapshot: more for a large state, less with many groups.
 	// Default 64 MiB. TailBytes of log survive a compaction, for followers that lag a little. Default a quarter of SnapshotBytes,
-	// and less with many groups. A log that is minutes old and much larger than its state gets a snapshot and a shorter tail anyway.
+	// and less with many groups. Unless one of them is above its default, a log that is minutes old and much larger than its state
+	// gets a snapshot and a shorter tail anyway.
 	SnapshotBytes int64
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node in progress at once. Default 2.

@@ -90,6 +90,7 @@ const (
 	// defaultSnapshotBytes: a start replays up to that much of each group's log, which takes some seconds. With less, writing
 	// states would cost more than writing commands.
 	defaultSnapshotBytes = 64 << 20
+	defaultTailBytes     = defaultSnapshotBytes / 4
 	// defaultSnapshotSends is small because the courier's pace limits the transfers, so more of them would not be faster.
 	defaultSnapshotSends = 2
 	// minSnapshotBytes and fullLogs bound the sum of a node's logs. Up to fullLogs groups may each grow by SnapshotBytes between

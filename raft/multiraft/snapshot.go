@@ -110,8 +110,11 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 // tenant's log would otherwise grow for days, to hundreds of times its state. The tail then reaches back to the snapshot before.
 //
 // Replicas differ in these snapshots, which costs little with so small a state. bytesSinceLast goes on counting, so they still agree
-// on the others.
+// on the others. A configuration that asks for more log than the default gets it, because its program may read old commands.
 func (w *worker) dueByAge(s *snapshots, index wire.Index) bool {
+	if cfg := &w.e.cfg; cfg.SnapshotBytes > defaultSnapshotBytes || cfg.TailBytes > defaultTailBytes {
+		return false
+	}
 	if s.age == nil {
 		if s.log.total >= minSnapshotBytes {
 			s.age = &logAge{tick: w.e.ticks.Load()}

@@ -42,7 +42,7 @@ run() {
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
 	local optimize=-O1
 	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
-	case "$spec" in recovery | inplace | read | switch) optimize=-O0 ;; esac
+	case "$spec" in recovery | inplace | readindex | switch) optimize=-O0 ;; esac
 	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
@@ -98,12 +98,12 @@ if [ "$mode" = --bite ]; then
 	run anew NoStaleRead BUG_FOLLOW ONLY_READS ENTRIES=5
 	run anew OneLeaderPerTerm BUG_ELECT
 	run anew OneLeaderPerTerm BUG_STAND
-	run read NoStaleRead BUG_REBUILT_COUNTS
-	run read NoStaleRead BUG_LEARNER_COUNTS
-	run read NoStaleRead BUG_ONE_HALF
-	run read NoStaleRead BUG_RESCUE_BY_MAJORITY
-	run read NoStaleRead BUG_JOINS_SENT_REQUEST
-	run read NoStaleRead BUG_COUNTS_FOR_OTHERS
+	run readindex NoStaleRead BUG_REBUILT_COUNTS
+	run readindex NoStaleRead BUG_LEARNER_COUNTS
+	run readindex NoStaleRead BUG_ONE_HALF
+	run readindex NoStaleRead BUG_RESCUE_BY_MAJORITY
+	run readindex NoStaleRead BUG_JOINS_SENT_REQUEST
+	run readindex NoStaleRead BUG_COUNTS_FOR_OTHERS
 	run switch OneWriter BUG_ONE_ID
 	run switch OneWriter BUG_DISARM_UNKNOWN
 	run switch OneWriter BUG_ANY_ATTEMPT
@@ -138,7 +138,7 @@ else
 	run generation NothingLost LIMIT_TWO ONLY_LOSS TERMS=2 ENTRIES=3 WIPES=2
 	run generation OneLeaderPerTerm LIMIT_CLONE TERMS=2
 	run anew PASS "ENTRIES=${ANEW_ENTRIES:-5}" # five million states; the gate takes 4
-	run read PASS
+	run readindex PASS
 	run switch PASS EARLY_DISARM
 	run switch PASS LATE_DISARM
 	run switch OneWriter LIMIT_DISARM

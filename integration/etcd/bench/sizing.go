@@ -26,7 +26,7 @@ var (
 
 // These are the rules of docs/reference/sizing.md for what a busy kube-apiserver adds to a node.
 const (
-	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 13, 16, 12
+	ruleCores, ruleMiB, ruleSyncs, ruleGiBADay = 0.016, 19, 16, 12
 	ruleAllowedMiB                             = 46
 )
 

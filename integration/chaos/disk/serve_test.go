@@ -171,6 +171,12 @@ func TestARealNodeKeepsItsWritesThroughPowerCutsAndNoticesDamage(t *testing.T) {
 			}
 		})
 	}
+	// The first commits after a start also copy the older files of the log. They are so large that they soon reach bbolt, and damage to
+	// them in the journal is harmless from then on. These small ones stay in the journal alone.
+	for i := range 50 {
+		_, err := s.client.Put(t.Context(), fmt.Sprint("last/", i), "")
+		must(t, err)
+	}
 	s.kill()
 	if description, harmless := s.verify(0, func(*Disk) (string, error) { return "no damage", nil }); !harmless {
 		t.Fatal(description)

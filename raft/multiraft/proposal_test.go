@@ -54,6 +54,7 @@ func TestOutcomeUnknown(t *testing.T) {
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("unknown only after %v", took)
 		}
+		time.Sleep(time.Second) // the caller may give up in the same tick as the worker, and before it
 		if got := old.engine.Stats().WaitingBytes; got != 0 {
 			t.Errorf("%d bytes wait for nobody", got)
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -68,43 +67,18 @@ const (
 	secondReleasePolls = 100
 )
 
-// manageHeap lets the heap grow while the process is busy, and returns unused memory to the system whenever it is idle, until ctx
-// ends. By itself the runtime keeps twice the live heap. The library does not do this, because the heap belongs to its caller.
-func (m nodeMemory) manageHeap(ctx context.Context) {
-	percent, chosen := defaultPercent, os.Getenv("GOGC") != ""
+// returnIdleMemory returns unused memory to the system whenever the process is idle, until ctx ends. By itself the runtime keeps
+// twice the live heap. The library does not do this, because the heap belongs to its caller.
+func returnIdleMemory(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var idle idleDetector
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
-		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
-		if next := m.gcPercent(allocated-idle.lastAllocated, live); next != percent && !chosen {
-			percent = next
-			debug.SetGCPercent(percent)
-		}
-		if idle.due(allocated, live) {
+		if idle.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
 			runtime.GC() // a sync.Pool keeps its contents through one collection
 			debug.FreeOSMemory()
 		}
 	}
-}
-
-const (
-	// defaultPercent is Go's default for GOGC. maxPercent bounds the garbage if the live heap jumps between two polls.
-	defaultPercent = 100
-	maxPercent     = 400
-	// A busy process may have maxGarbage between two collections, or its memory / garbageDivisor if that is less.
-	maxGarbage     = 128 << 20
-	garbageDivisor = 16
-	// pollsPerCollection is the target interval between collections. A process that collects less often keeps defaultPercent.
-	pollsPerCollection = 3
-)
-
-// gcPercent returns GOGC for a process that has allocated so many bytes since the last poll. A node's data is in files, so its live
-// heap is small, and under load the runtime would collect many times a second. This aims at one collection in pollsPerCollection.
-// Go's memory limit holds regardless. The steps are coarse, because each change stops all goroutines.
-func (m nodeMemory) gcPercent(allocated, live uint64) int {
-	garbage := min(pollsPerCollection*allocated, maxGarbage, uint64(m.bytes/garbageDivisor))
-	return int(min(max(garbage/max(live, 1), 1)*defaultPercent, maxPercent))
 }
 
 // idleDetector decides when to return memory.

@@ -29,21 +29,3 @@ func TestMemoryIsReturnedAfterWork(t *testing.T) {
 		}
 	}
 }
-
-func TestOnlyABusySmallHeapGetsAHigherGOGC(t *testing.T) {
-	for name, c := range map[string]struct {
-		memory, allocated, live uint64 // MiB
-		want                    int
-	}{
-		"idle":                {8192, 0, 10, 100},
-		"lightly used":        {8192, 5, 10, 100},
-		"busy":                {8192, 60, 40, 300},
-		"before a collection": {8192, 60, 0, 400},
-		"large heap":          {8192, 900, 100, 100},
-		"small node":          {256, 60, 20, 100},
-	} {
-		if got := (nodeMemory{bytes: int64(c.memory << 20)}).gcPercent(c.allocated<<20, c.live<<20); got != c.want {
-			t.Errorf("%s: GOGC is %d, want %d", name, got, c.want)
-		}
-	}
-}

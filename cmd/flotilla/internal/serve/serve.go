@@ -60,7 +60,7 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer o.memory.limitHeap(log)()
-	go o.memory.manageHeap(ctx)
+	go returnIdleMemory(ctx)
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()

@@ -2,6 +2,8 @@ package mvcc_test
 
 import (
 	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
 	"testing"
 
 	"flotilla/mvcc"
@@ -81,5 +83,26 @@ func TestLongListsUseFreeSpaceButPushNothingOut(t *testing.T) {
 	}
 	if reads, _ := r.cost(hot); reads > 5 {
 		t.Errorf("%d nodes of a frequent list were pushed out", reads)
+	}
+}
+
+// A large value needs its response, but no new buffer for its leaf.
+func TestReadsOfLargeValuesShareABuffer(t *testing.T) {
+	const size, reads = 1 << 20, 40
+	r := start(t, mvcc.Options{})
+	for i := range 4 {
+		r.apply(put(string(objectKey(i)), size))
+	}
+	must(t, r.Flush())
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection would free the buffer
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range reads {
+		r.listKeys(2, 3)
+	}
+	runtime.ReadMemStats(&after)
+	// Under the race detector, a sync.Pool drops a quarter of what it gets.
+	if copies := float64(after.TotalAlloc-before.TotalAlloc) / size / reads; copies > 1.85 {
+		t.Errorf("a read allocates %.2f times its value", copies)
 	}
 }

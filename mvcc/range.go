@@ -168,7 +168,7 @@ func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
 	answered.candidates -= boolToInt(s.more(r))
 	hits := d.candidatesAgain(r, &answered)
 	if !r.keysOnly {
-		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits)
+		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits, d.peekRecord)
 		return nil
 	}
 	for h := range hits {

@@ -21,6 +21,8 @@ const (
 	maxLeaf = 2 << 20
 	// minGaps is how many gaps are filled at a time if there is no memory for more.
 	minGaps = 4096
+	// minSortedPairs is the number of pairs from which reading them in the order of the file saves more than sorting them costs.
+	minSortedPairs = 64
 )
 
 // responseBuilder is the part of a draft that builds responses.
@@ -135,7 +137,9 @@ func (d *draft) appendPairs(field int, hits []hit) error {
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
-		d.appendManyPairs(field, len(hits), slices.Values(hits))
+		d.appendManyPairs(field, len(hits), slices.Values(hits), d.peekRecord) // these would flood the cache
+	case len(hits) >= minSortedPairs:
+		d.appendManyPairs(field, len(hits), slices.Values(hits), d.record)
 	default:
 		for i := range hits {
 			d.out = mvccwire.AppendBytes(d.out, field, d.record(hits[i].position).pair)
@@ -153,8 +157,8 @@ type gap struct {
 const gapBytes = 24
 
 // appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and fills the gaps in the order
-// of the file. So it reads no part of that twice, if there is memory to record all gaps.
-func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool)) {
+// of the file, with read. So it reads no part of that twice, if there is memory to record all gaps.
+func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool), read func(position) record) {
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4
 	}
@@ -162,7 +166,7 @@ func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool
 	fill := func() {
 		slices.SortFunc(gaps, func(a, b gap) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
 		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
-			copy(d.out[gaps[i].at:], d.peekRecord(gaps[i].position).pair)
+			copy(d.out[gaps[i].at:], read(gaps[i].position).pair)
 		}
 		gaps = gaps[:0]
 	}

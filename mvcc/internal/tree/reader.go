@@ -1,6 +1,9 @@
 package tree
 
-import "bytes"
+import (
+	"bytes"
+	"sync"
+)
 
 // Map is a Version under two layers.
 type Map struct {
@@ -23,10 +26,16 @@ type Reader struct {
 
 type visit = func(key, value []byte) bool
 
-// Emptied returns an empty Reader that takes over r's buffer, if that is small.
+// largeBuffers has the buffers into which Readers have read large values. Allocating one costs more than the read. They are not
+// passed on with a Reader, because small reads would then keep them from being collected.
+var largeBuffers sync.Pool
+
+// Emptied returns an empty Reader that takes over r's buffer, if that is small. What r has returned from its buffer is invalid then.
 func (r *Reader) Emptied() (next Reader) {
 	if cap(r.buffer.data) <= maxReadAhead {
 		next.buffer.data = r.buffer.data[:0]
+	} else {
+		largeBuffers.Put(new(r.buffer.data[:0]))
 	}
 	return next
 }
@@ -156,6 +165,11 @@ func (r *Reader) child(n node, i int, buffer *window) node {
 }
 
 func (r *Reader) node(at ref, buffer *window) (n node) {
+	if buffer == &r.buffer && at.size > maxReadAhead && cap(buffer.data) < int(at.size) {
+		if large, ok := largeBuffers.Get().(*[]byte); ok {
+			buffer.data = *large
+		}
+	}
 	if r.Err == nil && at.size > 0 {
 		n, r.Err = r.Stored.File.read(at, buffer)
 	}

@@ -1,7 +1,6 @@
 package etcdfile
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,6 +17,9 @@ import (
 
 // entryMemory is what bbolt keeps for each key of an open transaction. It is several times the size of a lease.
 const entryMemory = 128
+
+// initialMapping is address space, not memory. Whenever bbolt outgrows its mapping, it copies all that the open transaction holds.
+const initialMapping = 128 << 20
 
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
 var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, clusterBucket, "members", "members_removed"}
@@ -44,7 +46,7 @@ func FromState(ctx context.Context, r io.Reader, dir string) (*Database, error) 
 		return nil, err
 	}
 	db, err := bolt.Open(f.Name(), 0o600, &bolt.Options{
-		NoSync: true, NoGrowSync: true, PageSize: boltfile.PageSize,
+		NoSync: true, NoGrowSync: true, PageSize: boltfile.PageSize, InitialMmapSize: initialMapping,
 		OpenFile: func(string, int, os.FileMode) (*os.File, error) { return f, nil },
 	})
 	if err != nil {
@@ -70,8 +72,9 @@ type builder struct {
 	db       *bolt.DB
 	dir      string
 	tx       *bolt.Tx
-	pending  int   // bytes in tx
-	revision int64 // of the last record
+	pending  int    // bytes in tx
+	values   []byte // of the records in tx, which bbolt needs until the commit
+	revision int64  // of the last record
 }
 
 func (b *builder) build(from *state.Reader) (size int64, err error) {
@@ -105,7 +108,8 @@ func (b *builder) lease(l state.Lease) error {
 
 func (b *builder) record(r state.Record) error {
 	b.revision = r.Revision
-	return b.put(keyBucket, position(r), bytes.Clone(r.KV))
+	b.values = append(b.values, r.KV...)
+	return b.put(keyBucket, position(r), b.values[len(b.values)-len(r.KV):])
 }
 
 func (b *builder) head(h state.Head) error {
@@ -144,7 +148,7 @@ func (b *builder) next() error {
 		err = b.tx.Commit()
 	}
 	if err == nil {
-		b.pending = 0
+		b.pending, b.values = 0, b.values[:0]
 		b.tx, err = b.db.Begin(true)
 	}
 	return err

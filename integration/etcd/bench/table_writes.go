@@ -8,7 +8,9 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
+	"time"
 
+	"flotilla/integration/etcd/rig"
 	"flotilla/internal/admin/workload"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -20,6 +22,10 @@ var (
 	saturateFor  = flag.Duration("saturate", 0, "table: length of the load saturated, which has one round and is left out without this")
 	saturateKeys = flag.Int("saturate-keys", 100_000, "table: keys that the load saturated overwrites")
 )
+
+// sweepDelay is the time after a compaction by which a keyspace has begun to remove the history from its file. Etcd answers only
+// when it has done so.
+const sweepDelay = 2300 * time.Millisecond
 
 func writeLoads() []tableLoad {
 	return []tableLoad{
@@ -164,7 +170,15 @@ func compaction(ctx context.Context, m *meter) error {
 	if err := fillNamed(ctx, m.pool[0], keys+versions, *valueBytes, func(i int) string { return key(i % keys) }); err != nil {
 		return err
 	}
-	if err := errors.Join(m.awaitCPUIdle(), m.once(versions, func() error { return m.compactAll(ctx) })); err != nil {
+	compact := func() (int, error) {
+		began := time.Now()
+		err := m.compactAll(ctx)
+		if m.observe(time.Since(began)); err == nil && m.Server == rig.Flotilla {
+			err = sleepFor(sweepDelay)(ctx)
+		}
+		return versions, err
+	}
+	if err := errors.Join(m.awaitCPUIdle(), m.timed(compact)); err != nil {
 		return err
 	}
 	if _, err := m.root.Get(ctx, key(0), clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {

@@ -108,6 +108,9 @@ func (b *builder) lease(l state.Lease) error {
 
 func (b *builder) record(r state.Record) error {
 	b.revision = r.Revision
+	if cap(b.values)-len(b.values) < len(r.KV) { // bbolt refers to the values so far, so they need not be copied
+		b.values = make([]byte, 0, max(min(2*cap(b.values), stepBytes), len(r.KV)))
+	}
 	b.values = append(b.values, r.KV...)
 	return b.put(keyBucket, position(r), b.values[len(b.values)-len(r.KV):])
 }

@@ -17,6 +17,8 @@ upgradeLevel: 0
 
 # The step to take after the loss of most volumes ("recover") or of all ("restore --from=PLACE"), with its flags. Without --confirm=TIME it
 # only shows a plan. A confirmation counts once, and for an hour. See docs/reference/helm.md#disasters.
+# The value is a command line of `flotilla kubernetes`, split at spaces. With --set, write a comma as \,
+# The job has the nodes' extra volumes, variables and memory limit. A failed one stays for ten minutes, and a restore holds the first claim meanwhile.
 disaster: ""
 
 # The number of nodes. Lowering it removes nodes from the cluster, after their replicas have moved. Do not use `kubectl scale`.
@@ -29,22 +31,33 @@ keyspaces: []
 
 # The controller gives each Keyspace resource a keyspace and Secrets (docs/kubernetes.md), and renews the release's own certificates.
 controller:
+  # If nobody may apply the CustomResourceDefinition, set this to false and use the value keyspaces.
   enabled: true
-  # What the resources of one namespace may take together. storage is the sum of quota times replication, and quota the largest of one
-  # keyspace. Unless you set storage, both are what storage.size can hold: 12Gi and 3Gi for three volumes of 20Gi.
+  # What the resources of one namespace may take together, with shards and retained keyspaces. Changes need no restart.
+  #   keyspaces  how many it may have. With 0 under default, only the listed namespaces get any.
+  #   storage    the sum of quota times replicas, read replicas included. A keyspace that is larger than its quota counts with its size.
+  #   quota      the largest quota of one keyspace. An entry that sets storage without it has no such limit.
+  #   adopt      the names that spec.existingKeyspace may give.
+  #   trust      the SHA-256 fingerprints of the CAs that spec.trust may give. The first keyspace to trust a CA gets its clients.
+  #   reclaim    true lets a resource take its keyspace back although its record or annotation is lost.
+  # By default, storage and quota are what storage.size can hold: 12Gi and 3Gi for three volumes of 20Gi, or 72Gi and 18Gi for three of 100Gi.
+  # One keyspace of 2Gi is always allowed. During a change the old and the new values must both fit, so lower one before you raise another.
   limits:
     default: {keyspaces: 10}
-    # Exceptions, such as {shop: {keyspaces: 500, storage: 4Ti, quota: 8Gi}}. docs/reference/keyspace-resource.md has adopt, reclaim and trust.
+    # Exceptions, such as {shop: {keyspaces: 500, storage: 4Ti, quota: 8Gi, adopt: [legacy]}}.
     namespaces: {}
   # With a list, the controller serves only these namespaces, which must exist, and gets a Role in each instead of a ClusterRole.
+  # The release is then the default in them, so give spec.cluster if another serves them too.
   watchNamespaces: []
   # Adds Keyspace resources to Kubernetes' roles view, edit and admin, so that the users of a namespace can create their own.
   selfService: false
   # Whether this release installs and upgrades the CustomResourceDefinition. auto: unless it exists and is not this release's.
   crd: auto
   # Whether this release takes resources without spec.cluster. auto: unless another release already does.
+  # auto sees no other release under Argo CD, or within one parent chart. There, set this and crd to false in all releases but one.
   defaultCluster: auto
   # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, a number of revisions, or off.
+  # Kamaji needs it, because it switches the API server's own compaction off.
   compaction: 1h
   # How long the resources' certificates are valid, such as 720h. The default is certificates.validityDays.
   validity: ""
@@ -87,19 +100,22 @@ storage:
 certificates:
   # Further names and addresses under which clients reach the nodes, such as that of a load balancer, or *.etcd.example.com.
   hosts: []
+  # Below 21, the controller renews after a third of this time.
   validityDays: 90
   # The controller renews the release's certificates every week. Without it, or with another schedule here, a CronJob does.
   # That must be more often than every validityDays - 30, or the nodes warn.
   renewSchedule: "17 3 * * 0"
-  # With a name, this issuer of cert-manager makes and renews the certificates. It must put ca.crt into their Secrets, as a CA issuer does.
+  # With a name, this issuer of cert-manager makes and renews the certificates. It must sign URIs and put ca.crt into the Secrets,
+  # as a CA issuer does. With the controller it must allow *.NAMESPACE.svc, for shards. Keyspace resources have CAs of their own.
   issuerRef: {name: "", kind: Issuer, group: cert-manager.io}
 
-# The service for etcd's clients.
+# The service for etcd's clients. For those outside Kubernetes, choose LoadBalancer, and add its name or address to certificates.hosts.
 service:
   type: ClusterIP
   annotations: {}
 
 # How long a pod that an update or a drain ends goes on running while the cluster is not whole. 0 stops it at once.
+# `kubectl delete pod --grace-period=30` shortens the wait for one pod.
 waitForWholeSeconds: 600
 
 # Two nodes on one machine fail together. Set this to false only to try the chart on fewer machines than replicas.
@@ -107,6 +123,7 @@ onePodPerMachine: true
 # Replaces the affinity that onePodPerMachine gives.
 affinity: {}
 # ScheduleAnyway prefers an even spread over the zones. DoNotSchedule demands it, and machines with a zone.
+# A node's zone is its machine's label topology.kubernetes.io/zone. Before Kubernetes 1.35 pods are not told it, so the nodes have no zone.
 zoneSpread: ScheduleAnyway
 nodeSelector: {}
 tolerations: []
@@ -124,7 +141,7 @@ extraEnvFrom: []
 
 # The account of the nodes, to which a cloud can give rights to the backup's bucket. They get no token for the API of Kubernetes.
 serviceAccount:
-  # Makes the account, with these annotations.
+  # Makes the account, with these annotations. The account NAME-disaster gets them too, so a cloud's role must trust both.
   create: false
   annotations: {}
   # The default is NAME-node with create, and otherwise the namespace's default account.

@@ -92,7 +92,7 @@ func (s *site) newTenant(i int, allowed map[string]*limits) *tenant {
 	return k
 }
 
-// askForSecrets takes the formats in turn. Their names and keys are those of docs/reference/keyspace-resource.md.
+// askForSecrets takes the formats in turn. Their names and keys are those that keyspace-crd.yaml describes.
 func (k *tenant) askForSecrets(i int) {
 	name, spec, usual := k.resource.Metadata.Name, k.resource.Spec, secretKeys{"tls.crt", "tls.key"}
 	path := string(secretsIn(k.resource.Metadata.Namespace)) + "/" + name

@@ -41,12 +41,12 @@ spec:
                   message: existingKeyspace cannot change, because the data would not move
               properties:
                 cluster:
-                  description: NAMESPACE/NAME of the flotilla release. Without it, the default release takes the resource.
+                  description: NAMESPACE/NAME of the flotilla release. Without it, the default release takes the resource. It cannot change.
                   type: string
                   maxLength: 127
                   pattern: '^[-a-z0-9]+/[-a-z0-9]+$'
                 existingKeyspace:
-                  description: The name of a keyspace to adopt instead of creating one, such as one that follows an etcd. The operator must allow it for this namespace.
+                  description: The name of a keyspace to adopt instead of creating one, such as one that follows an etcd. The operator must allow it for this namespace. It cannot change.
                   type: string
                   maxLength: 63
                   pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'
@@ -56,12 +56,14 @@ spec:
                 settings:
                   description: >-
                     The settings of `flotilla keyspace set`, such as replication and compaction. They apply to the shards too.
+                    One that you remove is reset, and one that was never here stays as the operator has set it.
+                    Only the operator can switch audit-writes off.
                   type: object
                   maxProperties: 16
                   # YAML reads an unquoted `off` as a boolean, so the values have no fixed type.
                   additionalProperties: {x-kubernetes-preserve-unknown-fields: true}
                 trust:
-                  description: Further CAs whose client certificates the keyspace accepts. The operator must allow each for this namespace.
+                  description: Further CAs whose client certificates the keyspace accepts. The operator must allow each for this namespace. One that you remove is distrusted.
                   type: array
                   maxItems: 8
                   items:
@@ -75,7 +77,11 @@ spec:
                   enum: [Retain, Delete]
                   default: Retain
                 shards:
-                  description: Further keyspaces that the same certificates reach at other addresses, for --etcd-servers-overrides.
+                  description: >-
+                    Further keyspaces that the same certificates reach at other addresses, for --etcd-servers-overrides.
+                    The endpoints in status.shards resolve only inside Kubernetes. From outside, dial KEYSPACE.DOMAIN, and put *.DOMAIN
+                    into DNS and the chart's certificates.hosts. A shard that you remove loses its access and keeps its data,
+                    whatever the deletionPolicy. Add it again to get it back.
                   type: array
                   maxItems: 8
                   x-kubernetes-list-type: map
@@ -101,7 +107,10 @@ spec:
                         type: string
                         maxLength: 253
                       format:
-                        description: Chooses the keys. TLS has ca.crt, tls.crt and tls.key, which fit Karmada, kcp and vCluster.
+                        description: >-
+                          Chooses the keys. TLS, the default, has ca.crt, tls.crt, tls.key and endpoint, which fit Karmada, kcp and vCluster.
+                          Kamaji has ca.key too. HyperShift has etcd-client-ca.crt, etcd-client.crt, etcd-client.key and endpoint.
+                          ClusterAPI has tls.crt and tls.key in NAME-apiserver-etcd-client, and the CA as tls.crt in NAME-etcd.
                         type: string
                         enum: [TLS, HyperShift, ClusterAPI, Kamaji]
                       keys:

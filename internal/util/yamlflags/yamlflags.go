@@ -53,8 +53,8 @@ func Parse(name, text string) ([]Entry, error) {
 // Documents returns the body of each document of text, for a reader with a structure of its own. Errors begin with name.
 func Documents(name, text string) ([]*yaml.Node, error) {
 	documents, err := parse(name, text)
-	if err == nil {
-		return documents, nil
+	if err == nil || errors.Is(err, errTooComplex) {
+		return documents, err
 	}
 	if documents, again := parse(name, respell(strings.Map(sanitize, text))); again == nil && !slices.ContainsFunc(documents, changesValues) {
 		return documents, nil
@@ -101,6 +101,9 @@ func respell(text string) string {
 }
 
 func parse(name, text string) ([]*yaml.Node, error) {
+	if err := checkComplexity(text); err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
 	documents, err := decode(text)
 	if err != nil {
 		return nil, explain(name, text, err)
@@ -152,13 +155,16 @@ var commonMistakes = []struct {
 
 // explain adds a likely cause to a syntax error.
 func explain(name, text string, err error) error {
-	for i, line := range strings.Split(text, "\n") {
-		if !utf8.ValidString(line) {
-			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, i+1)
+	number := 0
+	for line := range strings.SplitSeq(text, "\n") {
+		if number++; line == "" {
+			continue
+		} else if !utf8.ValidString(line) {
+			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, number)
 		}
 		for _, mistake := range commonMistakes {
 			if mistake.line.MatchString(line) {
-				return fmt.Errorf("%s: line %d %s (%w)", name, i+1, mistake.cause, err)
+				return fmt.Errorf("%s: line %d %s (%w)", name, number, mistake.cause, err)
 			}
 		}
 	}

@@ -1,0 +1,46 @@
+package yamlflags
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+)
+
+// The parser builds a whole document before it returns any of it, and a node takes about 170 bytes. So 16 MiB of "{a,a,a" would take
+// almost 3 GiB. These limits are checked on the text, before the parser sees it.
+const (
+	// maxIndicators bounds the characters that begin an entry or a comment. None of them makes more than two nodes. The JSON of
+	// the 20,000 keyspaces that a cluster can have, with all their fields, has about half as many.
+	maxIndicators = 1 << 20
+	// maxTagDirectives bounds the lines "%TAG", each of which the parser compares with all others.
+	maxTagDirectives = 16
+)
+
+// longTagDirective matches a prefix that is too long to be copied into each node with its tag.
+var longTagDirective = regexp.MustCompile(`%TAG[^\n]{80}`)
+
+var errTooComplex = errors.New("it is too complex to read")
+
+// checkComplexity refuses a text for which the parser might need more than about 400 MiB. It also counts indicators within quotes and
+// comments, because only the parser knows where these are.
+func checkComplexity(text string) error {
+	indicators := 0
+	for i := range len(text) {
+		switch text[i] {
+		case ',', ':', '?', '[', '{':
+			indicators++
+		case '-', '#': // not those of "team-a", and only the last of "-----"
+			if i+1 == len(text) || text[i+1] <= ' ' || text[i+1] > '~' || text[i] == '#' && text[i+1] != '#' {
+				indicators++
+			}
+		}
+	}
+	if indicators > maxIndicators {
+		return fmt.Errorf("%w: it has more than %d entries and comments", errTooComplex, maxIndicators)
+	}
+	if strings.Count(text, "%TAG") > maxTagDirectives || longTagDirective.MatchString(text) {
+		return fmt.Errorf("%w: remove its %%TAG directives", errTooComplex)
+	}
+	return nil
+}

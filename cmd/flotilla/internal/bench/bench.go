@@ -15,7 +15,7 @@ import (
 func Command(sh *shell.Shell) *cli.Command {
 	kind := func(name, usage string, reads float64) *cli.Command {
 		return &cli.Command{
-			Name: name, Usage: "load the keys of kv below bench/: " + usage,
+			Name: name, Usage: "put load on kv, " + usage + "; its keys below bench/ stay",
 			Flags: connect.Flags(
 				cmdline.Text("clients", "16", "`N` callers at a time"),
 				cmdline.Text("value-size", "128", "`BYTES` of a value"),
@@ -33,7 +33,7 @@ func Command(sh *shell.Shell) *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "bench", Usage: "measure keyspaces, etcds, or the plain key-value store",
+		Name: "bench", Usage: "measure the speed of keyspaces or of etcd",
 		Subcommands: []*cli.Command{
 			kind("put", "writes only", 0), kind("get", "linearizable reads only", 1), kind("mixed", "half writes, half linearizable reads", 0.5),
 			benchKeyspacesCommand(sh), benchEtcdCommand(sh),

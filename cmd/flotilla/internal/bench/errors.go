@@ -37,7 +37,7 @@ func (b *loadRun) classifyError(err error) error {
 	case errors.Is(err, workload.ErrNoQuota):
 		return exit.Named(
 			exit.Precondition, "max_growth", err,
-			"lower --duration, --rate, --keys or --value-size, or raise --max-growth, which by default is half of the free quota",
+			"lower --duration, --rate, --keys or --value-size, or compact the history of earlier runs; --max-growth is by default half of the free quota",
 		)
 	case b.result != nil && b.result.Check.Verdict == checkIncomplete:
 		return exit.Named(exit.Unhealthy, "check_incomplete", fmt.Errorf("the check could not be finished: %w", err), "")

@@ -20,7 +20,7 @@ import (
 func benchEtcdCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "etcd", ArgsUsage: "URLS...",
-		Usage: "load etcds below a prefix that is removed afterwards; each argument is one tenant, with commas between its members",
+		Usage: "put load on etcd clusters; the history of its writes stays until you compact; each argument is one etcd, with commas between its members",
 		Flags: loadFlags(cmdline.Text("credentials", "",
 			"`DIR[,DIR]` with ca.crt and client.crt, client.key or user, password; one for all etcds, or one for each")),
 		Action: sh.Action(benchEtcd),

@@ -23,7 +23,7 @@ import (
 
 func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "keyspaces", ArgsUsage: "[NAME...]", Usage: "load temporary keyspaces, or the named ones below a prefix that is removed afterwards",
+		Name: "keyspaces", ArgsUsage: "[NAME...]", Usage: "put load on temporary or named keyspaces; in named ones, the history of its writes stays until you compact",
 		Flags: loadFlags(slices.Concat([]cli.Flag{
 			cmdline.Text("count", "1", "`N` temporary keyspaces, each a tenant"),
 			cmdline.Text("quota", "", "the most that a temporary keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)"),
@@ -106,7 +106,7 @@ func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
 // findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
 func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
 	if s.Given("etcd-endpoints") && !s.Given("endpoints") { // a dev in this directory may be another cluster
-		b.addNote("for the servers' processor time and memory, give --endpoints or --metrics")
+		b.addNote("for the servers' CPU time and memory, give --endpoints or --metrics")
 		return
 	}
 	err := connect.WithClient(ctx, b.sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -119,13 +119,13 @@ func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme str
 			if n.HTTP != "" {
 				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
 			} else if n.Reached || n.Replicas > 0 {
-				b.meter.servers = append(b.meter.servers, &meteredServer{name: fmt.Sprint("node ", n.ID), err: errors.New("its --http is out of reach")})
+				b.meter.servers = append(b.meter.servers, &meteredServer{name: fmt.Sprint("node ", n.ID), err: errors.New("its --http is unreachable")})
 			}
 		}
 		return err
 	})
 	if err != nil {
-		b.addNote("for the servers' processor time and memory, give --metrics: %v", err)
+		b.addNote("for the servers' CPU time and memory, give --metrics: %v", err)
 	}
 }
 

@@ -32,7 +32,7 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
 		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(loadNames, ", ")),
 		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or that of a Kubernetes load)"),
-		cmdline.Text("clients", "64", "`N` requests under way: in all at full speed, and at most for each tenant at a rate"),
+		cmdline.Text("clients", "64", "`N` concurrent requests: in total at full speed, or at most for each tenant with --rate"),
 		cmdline.Text("duration", "20s", "how long to measure, a `DURATION`"),
 		cmdline.Text("warmup", "2s", "how long to send before measuring, a `DURATION`"),
 		cmdline.Text("keys", "", "`N` keys to store in each tenant first (default: 1000, or those of a Kubernetes load)"),
@@ -42,7 +42,7 @@ func loadFlags(own ...cli.Flag) []cli.Flag {
 		cmdline.Text("key-prefix", "/flotilla-bench/", "`PREFIX` of the keys, which a random name of this run follows"),
 		cmdline.Text("max-growth", "", "stop before a tenant grows by this `SIZE` (default: half of its free quota, unless it is temporary)"),
 		cmdline.Toggle("compact", "let a Kubernetes load compact a tenant that is not temporary, which discards the history of ALL its keys"),
-		cmdline.Text("metrics", "", "where to read the servers' processor time and memory, `URL[,URL]`, or none (default: at each server)"),
+		cmdline.Text("metrics", "", "where to read the servers' CPU time and memory, `URL[,URL]`, or none (default: at each server)"),
 	}, own, []cli.Flag{cmdline.Text("timeout", "10s", "how long to wait for each answer, a `DURATION`"), shell.OutputFlag(), cmdline.ConfigFlag()})
 }
 

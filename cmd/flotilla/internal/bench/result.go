@@ -109,7 +109,7 @@ func (b *loadRun) summarize(measured workload.Result, own time.Duration) *loadRe
 		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
 	}
 	if r.OwnCores > 0.8*float64(runtime.GOMAXPROCS(0)) {
-		b.addNote("this command used nearly all its processors, so the servers may be faster than measured")
+		b.addNote("this command used nearly all its CPUs, so the servers may be faster than measured")
 	}
 	b.addServers(r, seconds)
 	return r
@@ -171,11 +171,11 @@ func (b *loadRun) text(r *loadResult) string {
 	if u := r.Total; u != nil {
 		addLine("servers", "%d, together %.3f cores and %s", len(r.Servers), u.Cores, progress.Size(u.Memory))
 		if u.PerOp > 0 {
-			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of processor time per request", u.PerOp)
+			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of CPU time per request", u.PerOp)
 		}
 	}
 	if addLine("bench", "%.3f cores", r.OwnCores); r.Lateness.Ops > 0 {
-		lines[len(lines)-1] += fmt.Sprintf("; its own lateness is in the latencies: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
+		lines[len(lines)-1] += fmt.Sprintf("; the latencies include its own scheduling delay: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
 	}
 	addLine("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)
 	for _, note := range r.Notes {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
@@ -41,6 +42,8 @@ type loadRun struct {
 	progress  *progress.Progress
 
 	notes []string
+	// leavesHistory says that the run has begun to write to tenants that exist.
+	leavesHistory bool
 	// result is nil until something was measured.
 	result *loadResult
 	// leftovers says what could not be removed.
@@ -77,6 +80,11 @@ func (b *loadRun) execute(ctx context.Context, work func(context.Context) error)
 	} else {
 		err = b.classifyError(err)
 	}
+	if b.leavesHistory && b.result != nil {
+		b.addNote("%s", b.historyNote())
+	} else if b.leavesHistory {
+		b.sh.PrintNotes([]string{escape.Line(b.historyNote())})
+	}
 	if r := b.result; r != nil {
 		r.Notes = b.notes
 		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.failure())
@@ -107,6 +115,9 @@ func (b *loadRun) measure(ctx context.Context) error {
 	defer load.Close()
 	for _, t := range b.tenants {
 		t.needsCleanup = true
+	}
+	if b.leavesHistory = !b.temporary; b.leavesHistory {
+		b.sh.PrintNotes([]string{escape.Line(b.historyNotice())})
 	}
 	b.withProgress(func() string {
 		stored, _, _ := load.Counts()

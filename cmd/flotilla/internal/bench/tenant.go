@@ -34,6 +34,8 @@ type tenant struct {
 	members int
 	// free is what the quota has left.
 	free int64
+	// before and after are its usage around the run, or nil if that is unknown.
+	before, after *usage
 	// needsCleanup says that the run may have made something that it must remove.
 	needsCleanup bool
 }
@@ -84,7 +86,10 @@ func (b *loadRun) connect(ctx context.Context, t *tenant) error {
 			return fmt.Errorf("%s, connection %d, to %s: %w", t.name, i+1, e.Addr, err)
 		}
 	}
-	if b.temporary || b.maxGrowth > 0 {
+	if b.temporary {
+		return nil
+	}
+	if t.before = b.readUsage(ctx, t); b.maxGrowth > 0 {
 		return nil
 	}
 	return b.readFreeQuota(ctx, t)
@@ -122,7 +127,7 @@ func (b *loadRun) readFreeQuota(ctx context.Context, t *tenant) error {
 		case m != nil && m.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
 			free = append(free, int64(m.last.quota-m.last.size))
 		default:
-			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", e.Addr)
+			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not report its quota, which this load could fill", e.Addr)
 		}
 	}
 	t.free = slices.Min(free)
@@ -140,6 +145,7 @@ func (b *loadRun) removeKeys(ctx context.Context, t *tenant) error {
 			return err
 		})
 		if err == nil {
+			t.after = b.readUsage(ctx, t)
 			return nil
 		}
 		failures = append(failures, fmt.Errorf("%s: %s", e.Addr, etcdclient.ErrorMessage(err)))

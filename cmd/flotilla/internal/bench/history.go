@@ -1,0 +1,67 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/progress"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+)
+
+// A run deletes its keys, but their revisions stay until the tenant's owner compacts. This file says so, before and after.
+
+// sizeTimeout bounds the reading of a tenant's size, which only adds figures to a note.
+const sizeTimeout = 2 * time.Second
+
+// usage is the size that a tenant's quota counts. quota is zero if the server does not report it.
+type usage struct{ size, quota, revision int64 }
+
+// readUsage asks the first endpoint of t. It returns nil if that fails, as it may for a user without the role root.
+func (b *loadRun) readUsage(ctx context.Context, t *tenant) (u *usage) {
+	ctx, cancel := context.WithTimeout(ctx, min(b.Timeout, sizeTimeout))
+	defer cancel()
+	_ = t.endpoints[0].WithConn(func(conn *grpc.ClientConn) error {
+		st, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		if err == nil {
+			u = &usage{st.DbSize, st.DbSizeQuota, st.GetHeader().GetRevision()}
+		}
+		return err
+	})
+	return u
+}
+
+// historyNotice says what a run will leave in tenants that exist.
+func (b *loadRun) historyNotice() string {
+	limit := "half of its free quota"
+	if b.maxGrowth > 0 {
+		limit = progress.Size(b.maxGrowth)
+	}
+	return fmt.Sprintf("the keys below %s are deleted afterwards, but their history stays until you compact: each %s may grow by up to %s (--max-growth)",
+		b.Prefix, b.noun, limit)
+}
+
+// historyNote says what a run has left, with the figures of the tenant that has grown most, and how to free it.
+func (b *loadRun) historyNote() string {
+	measured := slices.DeleteFunc(slices.Clone(b.tenants), func(t *tenant) bool { return t.before == nil || t.after == nil })
+	text, name, revision := "the history of this run stays until a compaction", "NAME", "REVISION"
+	if len(measured) > 0 {
+		t := slices.MaxFunc(measured, func(a, b *tenant) int { return cmp.Compare(a.after.size-a.before.size, b.after.size-b.before.size) })
+		text += fmt.Sprintf(": %s went from %s to %s", t.name, progress.Size(t.before.size), progress.Size(t.after.size))
+		if t.after.quota > 0 {
+			text += fmt.Sprintf(", which is %d%% of its quota", 100*t.after.size/t.after.quota)
+		}
+		if len(b.tenants) == 1 {
+			name, revision = t.name, fmt.Sprint(t.after.revision)
+		}
+	}
+	command := "`flotilla keyspace compact " + name + "`"
+	if b.noun == "etcd" {
+		command = "`etcdctl compact " + revision + "` and then `etcdctl defrag --cluster`"
+	}
+	return text + "; to free it, run " + command + ", which discards the history of all other keys too"
+}

@@ -51,10 +51,11 @@ function showSpace(s, k) {
   $("compact").hidden = !s.history_bytes;
   if (s.node === "0") return fill("space", el("p", "soft sentence", s.problem));
   const used = s.live_bytes + s.history_bytes, { value, source, keeps } = s.compaction;
+  const origin = source !== "flags" ? "set for the " + source : value === "off" ? "not set" : "set by the flags of node\u00a0" + s.node;
   const legend = (kind, name, bytes) => el("div", "row", el("span", "legend " + kind, name), el("b", "", size(bytes)));
   fill("space", stack(s, Math.max(k.quota_bytes, used)),
     legend("live", "Live data", s.live_bytes), legend("history", "History", s.history_bytes), legend("", "Free", Math.max(0, k.quota_bytes - used)),
-    el("p", "soft below", `Automatic compaction: ${value} (${source === "flags" ? "the default of node\u00a0" + s.node : "set for the " + source}), which keeps ${keeps}. `,
+    el("p", "soft below", `Automatic compaction: ${/^\d+$/.test(value) ? "by revision" : value} (${origin}), which keeps ${keeps}. `,
       s.compact_revision ? `Last compacted at revision ${count(s.compact_revision)}.` : "Never compacted."),
     el("p", "below", ...k.measured && s.live_bytes >= nearlyFull * k.quota_bytes ?
       prose(`Live data alone takes ${percent(s.live_bytes, k.quota_bytes)} of the quota. Delete keys and then compact, or raise it with \`flotilla keyspace quota\`.`) : []));

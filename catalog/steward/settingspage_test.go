@@ -22,7 +22,7 @@ var settingMeanings = map[string]string{
 	"balance":       "`load` to [even out work and size](placement.md#load-and-size) too, or `count` for the number of replicas alone",
 	"read-replicas": fmt.Sprintf("replicas that [serve reads and watches](placement.md#read-replicas) and never vote, 0 to %d", maxReadReplicas),
 	"audit-writes":  "`on` puts the keyspace's writes into the [audit log](access.md#the-audit-log)",
-	"compaction":    "the [history to keep](keyspaces.md#automatic-compaction): a duration such as `1h`, a number of revisions, or `off` to keep all",
+	"compaction":    "the [history to keep](keyspaces.md#automatic-compaction): a duration such as `1h`, a number such as `10000 revisions`, or `off` to keep all",
 }
 
 func TestReferenceOfSettings(t *testing.T) {

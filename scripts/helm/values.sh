@@ -15,6 +15,7 @@ says 'set serviceAccount.create' render --set serviceAccount.annotations.role=ba
 says 'shop/storage' render --set controller.limits.namespaces.shop.storage=lots
 says "'size' not allowed" render --set controller.limits.default.size=1Gi
 says 'controller/compaction' render --set controller.compaction=hourly
+says "'24h' or '24 revisions'" render --set controller.compaction=24
 says '/disaster' render --set disaster=prepare
 
 step "values choose the objects"
@@ -25,6 +26,7 @@ says '^CronJob Job ' kinds --set controller.enabled=false
 says ' CronJob ' kinds --set certificates.renewSchedule=@daily
 says 'compaction=off$' render --values - <<<'controller: {compaction: off}'
 says 'compaction=1000000$' render --values - <<<'controller: {compaction: 1000000}'
+says 'compaction=24 revisions$' render --values - <<<'controller: {compaction: 24 revisions}'
 says 'https://docs.example/troubleshooting' render --set monitoring.rules=true,monitoring.docsURL=https://docs.example/
 
 step "the default limits follow the volumes, and those that are set stay"

@@ -56,7 +56,7 @@ controller:
   # Whether this release takes resources without spec.cluster. auto: unless another release already does.
   # auto sees no other release under Argo CD, or within one parent chart. There, set this and crd to false in all releases but one.
   defaultCluster: auto
-  # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, a number of revisions, or off.
+  # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, "10000 revisions", or off.
   # Kamaji needs it, because it switches the API server's own compaction off.
   compaction: 1h
   # How long the resources' certificates are valid, such as 720h. The default is certificates.validityDays.

@@ -194,7 +194,7 @@ func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) er
 			err = syncutil.Sleep(ctx, quotaPoll)
 		}
 		if err != nil {
-			return fmt.Errorf("no replica of keyspace %s has told its quota: %w", name, err)
+			return fmt.Errorf("no replica of keyspace %s has reported its quota: %w", name, err)
 		}
 	}
 }

@@ -56,8 +56,8 @@ func (c cluster) apply(text string) {
 
 func (c cluster) wantNoChange(text string) {
 	c.t.Helper()
-	if p := c.plan(text); len(p.Changes)+len(p.Costs)+len(p.Rights) > 0 {
-		c.t.Errorf("still to do: %v %v %v", p.Changes, p.Costs, p.Rights)
+	if p := c.plan(text); len(p.Changes)+len(p.Warnings()) > 0 {
+		c.t.Errorf("still to do: %v %v", p.Changes, p.Warnings())
 	}
 }
 
@@ -136,6 +136,7 @@ func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 			"settings: {replication: 5}":  "needs 5 nodes",
 			"settings: {compaction: 1e3}": `compaction "1e3"`,
 			"settings: {compaction: 0}":   `compaction "0"`,
+			"settings: {compaction: 1}":   "write '1h' or '1 revision'",
 			home:                          "keyspace a is already the home",
 			fmt.Sprintf("trust: [pem: %q]", pemOf(&etcdtest.Authority{Certificate: c.CA.Certificate})): "the cluster's own",
 		} {

@@ -41,7 +41,7 @@ func (n *warningSet) sentences() []string {
 }
 
 var toggleEffects = map[string]string{
-	"open true":       "while Auth is off, callers without a certificate may read and change all keys",
+	"open true":       "while Auth is off, callers without a certificate may read and change all keys, and lock others out by switching Auth on",
 	"open false":      "while Auth is off, callers without a certificate are locked out, even with a password",
 	"suspended true":  "all clients are locked out",
 	"suspended false": "the suspension ends, and clients are let in again",
@@ -55,23 +55,57 @@ func settingCost(c Change, before, after map[string]string) string {
 	if c.To == "default" {
 		c.To = after[c.Field]
 	}
+	if c.Field == "compaction" {
+		return compactionCost(c)
+	}
 	from, _ := strconv.Atoi(c.From)
 	to, _ := strconv.Atoi(c.To)
 	switch {
-	case c.Field == "replication" && to < from && to == 1:
-		return fmt.Sprintf("replication falls from %d to 1, so the loss of one disk loses data", from)
 	case c.Field == "replication" && to < from:
-		return fmt.Sprintf("replication falls from %d to %d, so the quorum is lost once %d of the voters fail", from, to, (to+1)/2)
+		return fmt.Sprintf("replication falls from %d to %d, so %s", from, to, faultTolerance(to))
 	case c.Field == "read-replicas" && to < from:
 		return fmt.Sprintf("read replicas fall from %d to %d", from, to)
 	case c.Field == "replace-after" && c.To == "off":
-		return "the replicas of a dead node are no longer replaced, so its groups stay under-replicated until you remove it"
+		return "the replicas of a dead node are no longer replaced after " + c.From + ", so its groups stay under-replicated until you remove it"
 	case c.Field == "audit-writes" && c.To == "off":
 		return "the audit log no longer records writes"
-	case c.Field == "compaction" && retention.Inherits(c.To) && c.From != c.To:
+	}
+	return ""
+}
+
+func faultTolerance(voters int) string {
+	switch voters {
+	case 1:
+		return "the failure of one node stops the service, and the loss of one disk loses data"
+	case 2:
+		return "the failure of one node loses the quorum"
+	}
+	return fmt.Sprintf("the failure of %d nodes loses the quorum", (voters+1)/2)
+}
+
+// compactionCost is settingCost for a change whose values no longer refer to the cluster's.
+func compactionCost(c Change) string {
+	if retention.Inherits(c.To) && c.From != c.To {
 		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
-	case c.Field == "compaction" && retention.Loss("", c.From, c.To, "") != "":
-		return fmt.Sprintf("compaction changes from %s to %s, so older history is discarded for good", c.From, c.To)
+	}
+	earlier, _ := retention.Parse(c.From) // the nodes' flags are not known here, and may keep everything
+	next, _ := retention.Parse(c.To)
+	if !next.KeepsLess(earlier) {
+		return ""
+	}
+	who := "it"
+	if c.Keyspace == "" {
+		who = "each keyspace without a value of its own"
+	}
+	return fmt.Sprintf("compaction changes from %s to %s, so %s keeps only %s: older history is discarded for good",
+		retention.WithUnit(c.From), retention.WithUnit(c.To), who, next.Kept())
+}
+
+// newSettingRisk warns of a new keyspace that has less redundancy than the cluster gives it, or none. It returns "" for any other setting.
+func newSettingRisk(c Change, cluster map[string]string) string {
+	usual, _ := strconv.Atoi(cluster[c.Field])
+	if voters, err := strconv.Atoi(c.To); c.Field == "replication" && err == nil && (voters < usual || voters == 1) {
+		return fmt.Sprintf("replication is %d, so %s", voters, faultTolerance(voters))
 	}
 	return ""
 }

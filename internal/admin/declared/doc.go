@@ -1,5 +1,6 @@
 // Package declared makes a cluster match a description of its settings and keyspaces. It is the code behind `flotilla apply`,
 // `flotilla cluster dump` and the Kubernetes controller (ADR 0037), and gives the copies of a standby the terms of their originals.
+// The commands that make a single change, such as `flotilla keyspace set`, get their warnings from its plan too.
 //
 //	file, err := declared.Parse("tenants.yaml", text, ".")
 //	plan, err := declared.Prepare(ctx, c, file)
@@ -11,9 +12,10 @@
 // # Files
 //
 //	file.go    the description, and the checks that need no cluster
-//	parse.go   reads it from YAML or JSON; dump.go writes a cluster's state as one
+//	parse.go   reads it from YAML or JSON, and load.go from several files; dump.go writes a cluster's state as one
 //	state.go   asks the cluster for its state, and to check the declared values
 //	plan.go    compares the two, as a pure function; trust.go does that for CAs, and costs.go says what is given up
+//	command.go makes the plan of a single command
 //	standby.go adds the declaration of a standby to a plan
 //	past.go    refuses to create a keyspace that had data; resource.go refuses to change one that a Keyspace resource manages
 //	apply.go   carries a plan out

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
 )
@@ -26,6 +27,8 @@ const (
 	// MaxQuota is the largest quota that an operator can set.
 	MaxQuota = 1 << 40
 
+	// minBareQuota is the smallest quota without a unit that is taken as bytes in silence. A smaller one may be meant as MiB.
+	minBareQuota = 1 << 20
 	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace fits one request.
 	maxSettings, maxSettingBytes = 32, 400
 	// maxMistakes bounds the mistakes that one error lists. A generated file repeats the same one for every keyspace.
@@ -44,10 +47,19 @@ type File struct {
 	// FromResource is set by the controller. No other description may change the keyspace of a Keyspace resource.
 	FromResource bool `json:"-" yaml:"-"`
 
-	// name and lines say where Parse has found each field.
-	name  string
-	lines map[fieldRef]int
+	// places says where Parse has found each field.
+	places map[fieldRef]place
+	// origin says whether it stands for a single command.
+	origin origin
 }
+
+// place is a line of a file. The zero value is none.
+type place struct {
+	file string
+	line int
+}
+
+func (p place) String() string { return fmt.Sprintf("%s:%d", p.file, p.line) }
 
 // fieldRef names a field of a keyspace, or of the cluster if keyspace is empty.
 type fieldRef struct{ keyspace, field string }
@@ -75,6 +87,15 @@ type Keyspace struct {
 
 // CAs is a list that is written even if it is empty, because an empty one takes all trust away.
 type CAs []CA
+
+// CAsOf returns the list that trusts these certificates.
+func CAsOf(certs []*x509.Certificate) CAs {
+	list := CAs{}
+	for _, c := range certs {
+		list = append(list, CA{PEM: encodePEM(c)})
+	}
+	return list
+}
 
 // IsZero tells the encoders to omit a nil list only.
 func (list CAs) IsZero() bool { return list == nil }
@@ -139,8 +160,8 @@ type checker struct {
 
 func (c *checker) refuse(at fieldRef, format string, args ...any) {
 	text := subject(at.keyspace) + ": " + fmt.Sprintf(format, args...)
-	if line := c.file.lines[at]; line > 0 {
-		text = fmt.Sprintf("%s:%d: %s", c.file.name, line, text)
+	if where, found := c.file.places[at]; found {
+		text = fmt.Sprintf("%v: %s", where, text)
 	}
 	c.mistakes = append(c.mistakes, text)
 }
@@ -157,7 +178,7 @@ func unknown(kind, word string, known []string) string {
 	if meant := textutil.Nearest(strings.ToLower(fmt.Sprintf("%.40s", word)), known); meant != "" {
 		return fmt.Sprintf("unknown %s %+.40q: did you mean %s?", kind, word, meant)
 	}
-	return fmt.Sprintf("unknown %s %+.40q: there are %s", kind, word, strings.Join(known, ", "))
+	return fmt.Sprintf("unknown %s %+.40q: the known ones are %s", kind, word, strings.Join(known, ", "))
 }
 
 // declaration checks f, and returns it as the nodes take it, with the keyspaces in the same order.
@@ -184,16 +205,24 @@ func (f *File) declaration() (ops.Declaration, error) {
 
 func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {
 	if len(values) > maxSettings {
-		c.refuse(fieldRef{keyspace, "settings"}, "it has %d settings, which is more than there are", len(values))
+		c.refuse(fieldRef{keyspace, "settings"}, "it has more than %d settings, and there are not so many", maxSettings)
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if len(name)+len(values[name]) > maxSettingBytes {
 			c.refuse(fieldRef{keyspace, name}, "the setting %.40q has more than %d bytes", name, maxSettingBytes)
 		}
-		list = append(list, ops.Setting{Name: name, Value: strings.TrimSpace(values[name])})
+		list = append(list, ops.Setting{Name: name, Value: settingForNodes(name, values[name])})
 	}
 	return list
+}
+
+// settingForNodes returns the value of a setting in a spelling that nodes of every version read.
+func settingForNodes(name, value string) string {
+	if value = strings.TrimSpace(value); name == "compaction" {
+		return retention.WithoutUnit(value)
+	}
+	return value
 }
 
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {

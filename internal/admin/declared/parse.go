@@ -6,21 +6,24 @@ import (
 	"crypto/x509"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/client/protocol"
 	"flotilla/internal/util/textutil"
 	"flotilla/internal/util/yamlflags"
 )
 
 const (
-	// MaxBytes bounds a file. The dump of a cluster with as many keyspaces and CAs as it can have is smaller.
+	// MaxBytes bounds all files of a description together. The dump of a cluster with as many keyspaces and CAs as it can have is smaller.
 	MaxBytes = 16 << 20
 	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts for nodeBytes more than its text.
 	maxExpanded, nodeBytes = 4 * MaxBytes, 32
@@ -30,39 +33,83 @@ const (
 	maxCAFile = 384 << 10
 )
 
+// The settings with their defaults. A file may have a million unknown fields that are looked up in them.
+var (
+	keyspaceSettings = sync.OnceValue(defaultSettings)
+	clusterSettings  = sync.OnceValue(func() map[string]string { return steward.SettingsOf(new(catalog.View), new(catalog.Group)) })
+)
+
 // parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean what they say, whatever type
 // YAML would give them.
 type parser struct {
 	file     File
-	dir      string
 	mistakes mistakes
 	expanded int
+	// name and dir are those of the text that is being read.
+	name, dir string
 }
 
 // Parse reads a description in YAML or JSON, as package textutil returns it. Messages begin with name. The paths of CAs are relative
 // to dir. Every error is ErrInvalid.
 func Parse(name, text, dir string) (File, error) {
+	p := newParser()
+	p.read(name, text, dir)
+	return p.result()
+}
+
+func newParser() *parser { return &parser{file: File{places: map[fieldRef]place{}}} }
+
+// read adds one text to the description.
+func (p *parser) read(name, text, dir string) {
 	documents, err := yamlflags.Documents(name, text)
 	if err != nil {
-		return File{}, mistakes{err.Error()}
+		p.mistakes = append(p.mistakes, err.Error())
+	} else if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
+		p.mistakes = append(p.mistakes, name+" is empty: to declare nothing, write `keyspaces: []`")
 	}
-	if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
-		return File{}, mistakes{name + " is empty: to declare nothing, write `keyspaces: []`"}
-	}
-	p := parser{file: File{name: name, lines: map[fieldRef]int{}}, dir: dir}
+	p.name, p.dir = name, dir
 	for _, d := range documents {
 		p.document(d)
 	}
-	if p.expanded > maxExpanded {
-		return File{}, mistakes{fmt.Sprintf("%s: its aliases and files expand to more than %s", name, textutil.FormatSize(maxExpanded))}
+}
+
+// overLimit reports whether the description has become too large. Nothing more is read or recorded then.
+func (p *parser) overLimit() bool {
+	return p.expanded > maxExpanded || len(p.file.Keyspaces) > protocol.MaxGroups
+}
+
+func (p *parser) result() (File, error) {
+	switch {
+	case len(p.file.Keyspaces) > protocol.MaxGroups && len(p.mistakes) == 0:
+		return File{}, mistakes{fmt.Sprintf("%s: more than %d keyspaces are declared, and no cluster can have so many", p.name, protocol.MaxGroups)}
+	case p.expanded > maxExpanded:
+		tooLarge := fmt.Sprintf("%s: its aliases and files expand to more than %s", p.name, textutil.FormatSize(maxExpanded))
+		return File{}, append(p.mistakes[:min(len(p.mistakes), maxMistakes-1)], tooLarge)
 	}
 	return p.file, p.mistakes.orNil()
 }
 
 func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
+func (p *parser) placeOf(n *yaml.Node) place { return place{p.name, n.Line} }
+
+// earlier returns where a field was found before, as "line 2" or "other.yaml:2", or "" if it is new.
+func (p *parser) earlier(at fieldRef) string {
+	switch where, found := p.file.places[at]; {
+	case !found:
+		return ""
+	case where.file == p.name:
+		return fmt.Sprint("line ", where.line)
+	default:
+		return where.String()
+	}
+}
+
 func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
-	text := fmt.Sprintf("%s:%d: ", p.file.name, n.Line) + fmt.Sprintf(format, args...)
+	if p.overLimit() {
+		return
+	}
+	text := fmt.Sprintf("%v: ", p.placeOf(n)) + fmt.Sprintf(format, args...)
 	if p.expanded += len(text); !slices.Contains(p.mistakes[:min(len(p.mistakes), maxMistakes)], text) { // an alias repeats its anchor's mistake
 		p.mistakes = append(p.mistakes, text)
 	}
@@ -76,7 +123,7 @@ func (p *parser) document(n *yaml.Node) {
 		case name == "standby":
 			p.standby(f)
 		case name == "keyspaces":
-			for _, item := range p.items(f) {
+			for item := range p.items(f) {
 				p.keyspace(item)
 			}
 		case name == "apiVersion":
@@ -93,17 +140,17 @@ func (p *parser) cluster(n *yaml.Node) {
 		if f.key.Value == "settings" {
 			p.settings(f.value, "", &p.file.Cluster.Settings)
 		} else {
-			p.unknown(f, steward.SettingsOf(new(catalog.View), new(catalog.Group)), "settings")
+			p.unknown(f, clusterSettings(), "settings")
 		}
 	}
 }
 
 func (p *parser) standby(entry field) {
-	if first := p.file.lines[standbyField]; first > 0 {
-		p.refuse(entry.key, "standby is already declared in line %d, and a cluster has one source", first)
+	if first := p.earlier(standbyField); first != "" {
+		p.refuse(entry.key, "standby is already declared in %s, and a cluster has one source", first)
 	}
 	s, before := new(Standby), len(p.mistakes)
-	if p.file.Standby, p.file.lines[standbyField] = s, entry.key.Line; entry.value.Kind == yaml.ScalarNode {
+	if p.file.Standby, p.file.places[standbyField] = s, p.placeOf(entry.key); entry.value.Kind == yaml.ScalarNode {
 		if entry.value.Value != "none" {
 			p.refuse(entry.key, "standby has the fields of, credentials, keyspaces and except, or is none to take the declaration away")
 		}
@@ -137,9 +184,10 @@ func (p *parser) texts(f field) (list []string) {
 		items = f.value.Content
 	}
 	for _, item := range items {
-		if p.expanded <= maxExpanded {
-			list = append(list, p.text(field{f.key, p.resolve(item)}))
+		if p.overLimit() {
+			break
 		}
+		list = append(list, p.text(field{f.key, p.resolve(item)}))
 	}
 	return list
 }
@@ -152,13 +200,13 @@ func (p *parser) keyspace(n *yaml.Node) {
 	} else if k.Name = p.text(fields[i]); k.Name != "" {
 		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
 			p.refuse(fields[i].key, "%v", err)
-		} else if first := p.file.lines[fieldRef{k.Name, "name"}]; first > 0 {
-			p.refuse(n, "keyspace %s is already declared in line %d", k.Name, first)
+		} else if first := p.earlier(fieldRef{k.Name, "name"}); first != "" {
+			p.refuse(n, "keyspace %s is already declared in %s", k.Name, first)
 			return
 		}
 	}
 	for _, f := range fields {
-		switch p.file.lines[fieldRef{k.Name, f.key.Value}] = f.key.Line; f.key.Value {
+		switch p.file.places[fieldRef{k.Name, f.key.Value}] = p.placeOf(f.key); f.key.Value {
 		case "name":
 		case "quota":
 			k.Quota = p.text(f)
@@ -171,7 +219,7 @@ func (p *parser) keyspace(n *yaml.Node) {
 		case "suspended":
 			k.Suspended = new(p.boolean(f))
 		default:
-			p.unknown(f, defaultSettings(), "name", "quota", "settings", "trust", "open", "suspended")
+			p.unknown(f, keyspaceSettings(), "name", "quota", "settings", "trust", "open", "suspended")
 		}
 	}
 	p.file.Keyspaces = append(p.file.Keyspaces, k)
@@ -182,12 +230,14 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 	for _, f := range p.fields(n, "settings", 0) {
 		at := fieldRef{keyspace, f.key.Value}
 		if _, twice := (*values)[at.field]; twice {
-			p.refuse(f.key, "%.40q is already set in line %d", at.field, p.file.lines[at])
+			p.refuse(f.key, "%.40q is already set in %s", at.field, p.earlier(at))
 		}
-		if *values == nil {
+		if len(*values) > maxSettings { // File.declaration refuses that
+			return
+		} else if *values == nil {
 			*values = map[string]string{}
 		}
-		(*values)[at.field], p.file.lines[at] = strings.Join(p.texts(f), ","), f.key.Line
+		(*values)[at.field], p.file.places[at] = strings.Join(p.texts(f), ","), p.placeOf(f.key)
 	}
 }
 
@@ -196,7 +246,7 @@ func (p *parser) trust(list field) CAs {
 		p.refuse(list.key, "trust has no value: write [] to trust no CA, or remove the line to change nothing")
 	}
 	all := CAs{}
-	for _, item := range p.items(list) {
+	for item := range p.items(list) {
 		var ca CA
 		before := len(p.mistakes)
 		for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,", 0) {
@@ -257,7 +307,9 @@ type field struct{ key, value *yaml.Node }
 
 // unknown refuses f. settings are those that belong one level deeper.
 func (p *parser) unknown(f field, settings map[string]string, known ...string) {
-	if _, found := settings[f.key.Value]; found {
+	if p.overLimit() { // the search for a similar word is slow
+		return
+	} else if _, found := settings[f.key.Value]; found {
 		p.refuse(f.key, "%s is a setting: put it below `settings:`", f.key.Value)
 	} else if !p.typographic(f.key) {
 		p.refuse(f.key, "%s", unknown("field", f.key.Value, known))
@@ -276,7 +328,7 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 // fields returns the entries of a mapping, followed by the merged ones that it does not override.
 func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	switch n = p.resolve(n); {
-	case isNull(n) || p.expanded > maxExpanded:
+	case isNull(n) || p.overLimit():
 		return nil
 	case strings.Contains(n.Value, ":\u00a0"):
 		p.refuse(n, "a no-break space follows the colon: type a plain one")
@@ -314,12 +366,18 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	return all
 }
 
-func (p *parser) items(f field) []*yaml.Node {
-	if f.value.Kind != yaml.SequenceNode && !isNull(f.value) {
-		p.refuse(f.key, "%s must be a list, whose entries begin with `- `", f.key.Value)
-		return nil
+func (p *parser) items(f field) iter.Seq[*yaml.Node] {
+	return func(yield func(*yaml.Node) bool) {
+		if f.value.Kind != yaml.SequenceNode && !isNull(f.value) {
+			p.refuse(f.key, "%s must be a list, whose entries begin with `- `", f.key.Value)
+			return
+		}
+		for _, item := range f.value.Content {
+			if p.overLimit() || !yield(item) {
+				return
+			}
+		}
 	}
-	return f.value.Content
 }
 
 // text returns a single value. An empty one is refused, because it is usually a variable that a template has not filled in.

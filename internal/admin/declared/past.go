@@ -57,7 +57,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	}
 	var refused []ops.PastKeyspace
 	for _, k := range pasts.Keyspaces {
-		if givenUp := f.FromResource && k.Deleted && !k.InUse; !allowed[k.Name] && !givenUp {
+		if givenUp := f.FromResource && k.Deleted && !k.InUse; !allowed[k.Name] && !givenUp && f.origin == fromFile {
 			refused = append(refused, k)
 		}
 		p.Costs = append(p.Costs, fmt.Sprintf("%s: it starts empty, although %s", subject(k.Name), k.Warning()))
@@ -65,7 +65,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	if len(refused) > 0 {
 		return nil, &HadDataError{refused}
 	}
-	if pasts.Unread != "" {
+	if p.Replaced = pasts.Keyspaces; pasts.Unread != "" && f.origin == fromFile { // a command would not be refused anyway
 		p.Costs = append(p.Costs, "cluster: the backup was not searched for earlier keyspaces with the new names: "+pasts.Unread)
 	}
 	return pasts.Keyspaces, nil

@@ -6,8 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/textutil"
 )
 
@@ -19,12 +21,18 @@ type Plan struct {
 	Changes []Change
 	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each is a sentence.
 	Costs, Rights []string
+	// Notices are warnings about changes that give nothing up, such as a new keyspace with one replica. They are no reason to ask.
+	Notices []string
+	// Replaced has the earlier keyspaces with data whose names the plan gives to empty ones.
+	Replaced []ops.PastKeyspace
 	// Unmet says what PrepareWhatFits has left out.
 	Unmet []string
 	// Standby says what the cluster follows, and what keeps it from that. It is nil unless the file declares a standby.
 	Standby *ops.StandbyPlan
 
 	steps [phases][]step
+	// accepted is set by Review, for Spelling.
+	accepted map[fieldRef]string
 }
 
 // Change is one difference. Keyspace is empty for a setting of the cluster.
@@ -56,6 +64,16 @@ func (c Change) String() string {
 		return fmt.Sprintf("- %s: %s %s", subject(c.Keyspace), c.Field, c.From)
 	}
 	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
+}
+
+// ForPeople is String with a quota in the unit in which it was probably written: 2GB, where programs compare 1953125KiB.
+func (c Change) ForPeople() string {
+	for _, text := range []*string{&c.From, &c.To} {
+		if size, ok := textutil.ParseSize(*text); ok && c.Field == "quota" {
+			*text = textutil.FormatSize(size)
+		}
+	}
+	return c.String()
 }
 
 // Prepare checks all of f, and returns what it would change. Like Read, it proposes nothing. It is as cheap too, except that the backup is
@@ -114,9 +132,9 @@ type planner struct {
 	plan      Plan
 	described *ops.Description
 	// cluster has the settings of the cluster as they will be.
-	cluster              map[string]string
-	costs, rights, unmet warningSet
-	issuers              issuers
+	cluster                       map[string]string
+	costs, rights, notices, unmet warningSet
+	issuers                       issuers
 	// created and trustBytes are what the plan adds to the catalog.
 	created, trustBytes int
 }
@@ -129,8 +147,11 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	}
 	p := &planner{checker: checker{file: f}, plan: Plan{State: state}, described: d, cluster: maps.Clone(state.Settings)}
 	p.findIssuers(q)
-	p.changeSettings("", state.Settings, d.Trials)
+	p.changeSettings("", f.Cluster.Settings, state.Settings, d.Trials)
 	for i := range d.Keyspaces {
+		if !f.concerns(p.exists(f.Keyspaces[i].Name)) {
+			continue
+		}
 		before := len(p.plan.Changes)
 		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
 		p.leaveToResource(f.Keyspaces[i].Name, p.plan.Changes[before:])
@@ -142,6 +163,7 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 		p.refuse(fieldRef{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
 	}
 	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
+	p.plan.Notices = p.notices.sentences()
 	return p, nil
 }
 
@@ -167,7 +189,7 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c Target) error { return create(ctx, c, name) })
 		p.changeQuota(creating, want, DefaultQuota, 0)
 	}
-	p.changeSettings(name, byName(current.Settings), current.Trials)
+	p.changeSettings(name, want.Settings, byName(current.Settings), current.Trials)
 	p.addWarnings(current.Warnings)
 	if want.Trust != nil {
 		p.changeTrust(trust, current)
@@ -183,7 +205,8 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 }
 
-func (p *planner) changeSettings(keyspace string, current map[string]string, trials []ops.Trial) {
+// changeSettings gets the settings as they are written, as they are, and the node's trials of those that differ.
+func (p *planner) changeSettings(keyspace string, written, current map[string]string, trials []ops.Trial) {
 	for _, t := range trials {
 		change, when := Change{keyspace, t.Name, current[t.Name], t.Value}, creating
 		if t.Early {
@@ -193,9 +216,11 @@ func (p *planner) changeSettings(keyspace string, current map[string]string, tri
 		case !known:
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(current))))
 			p.unmet.add(keyspace, fmt.Sprintf("the setting %.40s is not copied, because this version does not know it", t.Name))
+			continue
 		case t.Refusal != "":
 			p.refuse(fieldRef{keyspace, t.Name}, "%s", t.Refusal)
 			p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
+			continue
 		case keyspace == "":
 			p.cluster[t.Name] = t.Value
 			p.add(defaulting, change, func(ctx context.Context, c Target) error { return c.Set(ctx, t.Name, t.Value) })
@@ -206,7 +231,22 @@ func (p *planner) changeSettings(keyspace string, current map[string]string, tri
 		}
 		if p.exists(keyspace) {
 			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.cluster))
+		} else {
+			p.notices.add(keyspace, newSettingRisk(change, p.cluster))
 		}
+		if t.Name == "compaction" {
+			p.demandUnit(keyspace, strings.TrimSpace(written[t.Name]))
+		}
+	}
+}
+
+// demandUnit refuses a new compaction that is probably meant as hours, before it discards the history. A keyspace that has the value
+// already is not asked again, so files of earlier versions still apply.
+func (p *planner) demandUnit(keyspace, written string) {
+	if sentence, likelyHours := retention.Ambiguity(written); likelyHours && p.file.origin == fromFile {
+		p.refuse(fieldRef{keyspace, "compaction"}, "%s", sentence)
+	} else {
+		p.notices.add(keyspace, sentence)
 	}
 }
 
@@ -226,6 +266,9 @@ func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
 	if quota < size {
 		p.costs.add(name, "the quota is below the present size, so puts are refused")
 	}
+	if _, err := strconv.Atoi(want.Quota); err == nil && quota < minBareQuota {
+		p.notices.add(name, fmt.Sprintf("quota %d has no unit, so it counts bytes", quota))
+	}
 	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, quota) })
 }
 
@@ -234,7 +277,8 @@ func (p *planner) toggle(name, field string, to bool, set func(Target, context.C
 	if change.TakesAccessAway() {
 		when = protecting
 	}
-	if p.exists(name) || when == admitting {
+	// The commands suspend and resume do no more than their names say.
+	if (p.exists(name) || when == admitting) && (field != "suspended" || p.file.origin == fromFile) {
 		p.rights.add(name, toggleEffects[field+" "+change.To])
 	}
 	p.add(when, change, func(ctx context.Context, c Target) error { return set(c, ctx, name, to) })

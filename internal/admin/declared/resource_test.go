@@ -35,12 +35,18 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 				t.Errorf("%.40s: got %v, want %s", entry, err, want)
 			}
 		}
+		if got := c.review("keyspaces: [{name: shard, quota: 1Gi}]").Notices; !strings.Contains(fmt.Sprint(got), "its controller undoes") {
+			t.Errorf("a command gets the notices %q", got)
+		}
 		c.apply("keyspaces: [{name: shard, quota: 8G, open: true, suspended: true}]")
 
 		asController(declared.Keyspace{Name: "shard", Trust: declared.CAs{}}) // it is retained
 		change := c.plan("keyspaces: [{name: shard, quota: 2GB}]").Changes[0]
 		if change.String() != "~ keyspace shard: quota 7812500KiB -> 1953125KiB" || change.To != "1953125KiB" {
 			t.Errorf("the change is %q; want sizes as version 0.4 prints them", change)
+		}
+		if got := change.ForPeople(); got != "~ keyspace shard: quota 8GB -> 2GB" {
+			t.Errorf("people read %q", got)
 		}
 	})
 }

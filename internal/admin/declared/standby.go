@@ -117,14 +117,19 @@ func (p *Plan) checkCopies(check *checker, s ops.StandbyPlan) {
 	for _, name := range slices.Concat(s.Copy, s.Update, s.Current) {
 		isCopy[name] = true
 	}
-	var undone []string
+	var undone, inTheWay []string
 	for _, c := range p.Changes {
-		if isCopy[c.Keyspace] && c.Creates() {
+		if isCopy[c.Keyspace] && c.Creates() && check.file.origin != fromFile {
+			inTheWay = append(inTheWay, c.Keyspace)
+		} else if isCopy[c.Keyspace] && c.Creates() {
 			check.refuse(fieldRef{c.Keyspace, "name"}, "the standby is to copy the source's keyspace of this name, and an empty one would be in "+
 				"the way: take it out of the file, or list it under standby.except")
-		} else if isCopy[c.Keyspace] {
+		} else if _, exists := p.State.Keyspaces[c.Keyspace]; exists && isCopy[c.Keyspace] {
 			undone = append(undone, c.Keyspace)
 		}
+	}
+	if len(inTheWay) > 0 {
+		p.Notices = append(p.Notices, survey.Names("keyspace", inTheWay)+": the standby cannot copy the source's keyspace while this one has its name")
 	}
 	if len(undone) > 0 {
 		p.Costs = append(p.Costs, survey.Names("keyspace", slices.Compact(undone))+": the standby sets the source's values again, so change them there")

@@ -98,7 +98,7 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, names []stri
 	if err != nil {
 		return err
 	}
-	for _, warning := range slices.Concat(plan.Costs, plan.Rights) {
+	for _, warning := range plan.Warnings() {
 		r.Log.Warn(warning)
 	}
 	return plan.Apply(ctx, nodes, declared.Options{Done: func(c declared.Change) { r.Log.Info("made a keyspace", "name", c.Keyspace) }})

@@ -4,6 +4,7 @@ package retention
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,9 @@ const (
 	maxAge = 3650 * day
 	// maxRevisions is more than any quota can hold.
 	maxRevisions = 1_000_000_000_000
+	// minBareRevisions is the smallest number without a unit that people mean as revisions. Below it are the usual hours of etcd's
+	// --auto-compaction-retention, from 1 to 720. The chart's controller.yaml has this number too.
+	minBareRevisions = 1000
 )
 
 // Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that embeds a node can set both
@@ -73,21 +77,47 @@ func (p Policy) Store(w *catalog.Wishes) {
 // Inherits reports whether a value of the setting leaves the choice to the next Source.
 func Inherits(value string) bool { return value == "default" || value == "unset" }
 
-// Parse reads off, a duration such as 90m or 7d, or a number of revisions. It refuses 0, which keeps everything in etcd and would
-// keep nothing as a number of revisions.
+// Parse reads off, a duration such as 90m or 7d, or a number of revisions, with or without that word. It refuses 0, which keeps
+// everything in etcd and would keep nothing as a number of revisions.
 func Parse(value string) (Policy, error) {
 	if value == "off" {
 		return Policy{}, nil
 	}
-	if n, err := strconv.ParseInt(value, 10, 64); err == nil && n >= 1 && n <= maxRevisions {
+	if n, err := strconv.ParseInt(WithoutUnit(value), 10, 64); err == nil && n >= 1 && n <= maxRevisions {
 		return Policy{Revisions: n}, nil
 	}
 	age, ok := textutil.ParseDuration(value)
 	if !ok || age < time.Second || age > maxAge || age%time.Second != 0 {
 		return Policy{}, fmt.Errorf("compaction %.40q: a duration in whole seconds up to %dd, such as 1h; "+
-			"a number of revisions, such as 10000; off, to keep all history; or default", value, maxAge/day)
+			"a number of revisions, such as '10000 revisions'; off, to keep all history; or default", value, maxAge/day)
 	}
 	return Policy{Age: age}, nil
+}
+
+var withUnit = regexp.MustCompile(`(?i)^(\d+)\pZ*rev(?:ision)?s?$`)
+
+// WithoutUnit turns "100 revisions" into "100", which is what nodes of every version read and show. Other values stay as they are.
+func WithoutUnit(value string) string { return withUnit.ReplaceAllString(value, "$1") }
+
+// WithUnit turns "100" into "100 revisions". Other values stay as they are.
+func WithUnit(value string) string {
+	if n, err := strconv.ParseInt(value, 10, 64); err != nil {
+		return value
+	} else if n == 1 {
+		return "1 revision"
+	}
+	return value + " revisions"
+}
+
+// Ambiguity returns a sentence with both spellings if value is a number without a unit, and otherwise "". The setting counts revisions,
+// while etcd's flag and the nodes' own count hours. likelyHours says that the number is too small to be taken as revisions.
+func Ambiguity(value string) (sentence string, likelyHours bool) {
+	n, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || n < 1 || n > int64(maxAge/time.Hour) {
+		return "", false
+	}
+	return fmt.Sprintf("compaction %d has no unit, so it counts revisions, where etcd's flag counts hours: write '%[1]dh' or '%s'",
+		n, WithUnit(strconv.FormatInt(n, 10))), n < minBareRevisions
 }
 
 // IsOff reports whether p keeps all history.
@@ -121,26 +151,8 @@ func (p Policy) Kept() string {
 	return fmt.Sprintf("%d earlier revisions", p.Revisions)
 }
 
-// Loss says in a sentence what history is discarded if the setting goes from was to next. It returns "" if none is, or if next is
-// invalid. cluster is the value that the keyspace inherits. If keyspace is empty, the change is to the cluster's own setting.
-func Loss(keyspace, was, next, cluster string) string {
-	who := "every keyspace without a compaction setting of its own"
-	if keyspace != "" {
-		who = "keyspace " + keyspace
-		if Inherits(was) {
-			was = cluster
-		}
-		if Inherits(next) {
-			next = cluster
-		}
-	}
-	if Inherits(next) && !Inherits(was) {
-		return who + " then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
-	}
-	before, _ := Parse(was) // the nodes' flags are not known here, and may keep everything
-	after, err := Parse(next)
-	if err != nil || after.IsOff() || !before.IsOff() && after.Age >= before.Age && after.Revisions >= before.Revisions {
-		return ""
-	}
-	return fmt.Sprintf("%s then keeps only %s: older revisions are discarded, and can no longer be read or watched", who, after.Kept())
+// KeepsLess reports whether p may discard history that earlier keeps. Ages and revisions cannot be compared, so a change from one
+// to the other always may.
+func (p Policy) KeepsLess(earlier Policy) bool {
+	return !p.IsOff() && (earlier.IsOff() || p.Age < earlier.Age || p.Revisions < earlier.Revisions)
 }

@@ -10,6 +10,7 @@ import (
 func TestValuesAreStoredAndShownAsTheyAreRead(t *testing.T) {
 	for value, want := range map[string]string{
 		"off": "off", "1h": "1h", "90m": "1h30m", "10s": "10s", "1d": "24h", "168h": "7d", "3650d": "3650d", "1": "1", "10000": "10000",
+		"1 revision": "1", "24revs": "24", "10000 Revisions": "10000", "0 revisions": "", "1h revisions": "", "revisions": "",
 		"": "", "0": "", "0s": "", "-1": "", "-1h": "", "1500ms": "", "3651d": "", "99999999d": "", "d": "", "none": "", "1000000000001": "",
 	} {
 		got := ""
@@ -26,21 +27,21 @@ func TestValuesAreStoredAndShownAsTheyAreRead(t *testing.T) {
 	}
 }
 
-func TestLossIsNamedWheneverLessMayBeKept(t *testing.T) {
-	for _, c := range []struct{ keyspace, was, next, cluster, want string }{
-		{"a", "default", "1h", "unset", "keyspace a then keeps only the last 1h"},
-		{"a", "default", "2h", "1h", ""},
-		{"a", "off", "default", "1h", "the last 1h"},
-		{"a", "off", "default", "unset", "--etcd-auto-compaction-retention"},
-		{"a", "1h", "5000", "off", "5000 earlier revisions"},
-		{"a", "5000", "7d", "off", "the last 7d"},
-		{"a", "1h", "off", "1h", ""},
-		{"a", "1h", "soon", "1h", ""},
-		{"", "2h", "1h", "", "every keyspace without"},
-		{"", "unset", "default", "", ""},
+func TestANumberWithoutAUnitGetsBothSpellings(t *testing.T) {
+	for _, c := range []struct {
+		value, want string
+		likelyHours bool
+	}{
+		{"1", "'1h' or '1 revision'", true},
+		{"+720", "'720h' or '720 revisions'", true},
+		{"8760", "'8760h' or '8760 revisions'", false},
+		{"100000", "", false}, // no duration is that long
+		{"1 revision", "", false},
+		{"1h", "", false},
+		{"0", "", false},
 	} {
-		if got := Loss(c.keyspace, c.was, c.next, c.cluster); !strings.Contains(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%+v: %q", c, got)
+		if got, likelyHours := Ambiguity(c.value); !strings.HasSuffix(got, c.want) || (got == "") != (c.want == "") || likelyHours != c.likelyHours {
+			t.Errorf("%+v: got %q, %v", c, got, likelyHours)
 		}
 	}
 }

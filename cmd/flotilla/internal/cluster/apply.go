@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
@@ -29,9 +27,9 @@ const maxListedChanges = 100
 // ApplyCommand returns "flotilla apply".
 func ApplyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "apply", Usage: "create and change keyspaces and settings as a file declares them; what it omits stays as it is",
+		Name: "apply", ArgsUsage: "[FILE...]", Usage: "create and change keyspaces and settings from files; what they omit stays as it is",
 		Flags: connect.FlagsWithTimeout("30s", connect.PerRequestTimeoutHelp,
-			cmdline.Text("filename", "", "YAML or JSON `FILE` like the output of 'cluster dump'; - is standard input"),
+			cmdline.Text("filename", "", "YAML or JSON files like the output of 'cluster dump', or directories of them, `FILE[,FILE]`; - is standard input"),
 			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"),
 			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"), shell.YesFlag()),
 		Action: sh.Action(apply),
@@ -59,32 +57,28 @@ func (p perRequest) Command(_ context.Context, name string, request []byte) ([]b
 
 var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
 
-func readDeclared(sh *shell.Shell, path string) (f declared.File, err error) {
-	var text string
-	switch path {
-	case "":
-		return f, cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with")("no file is given")
-	case "-":
-		path = "stdin"
-		text, err = textutil.ReadAll(sh.In, declared.MaxBytes)
-	default:
-		text, err = textutil.ReadFile(path, declared.MaxBytes)
+// readDeclared reads the paths of -f and the arguments, which a shell makes of "-f *.yaml".
+func readDeclared(sh *shell.Shell, s *cmdline.Settings) (declared.File, error) {
+	paths := s.Args
+	if len(paths) == 0 || !s.FromEnvOrFile("filename") {
+		paths = append(s.Paths("filename"), paths...)
 	}
+	if usage := cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with"); len(paths) == 0 {
+		return declared.File{}, usage("no file is given")
+	} else if slices.Contains(paths, "") {
+		return declared.File{}, usage("the name of a file is empty")
+	}
+	f, warnings, err := declared.Load(paths, sh.In)
 	if err != nil {
-		return f, invalidFile("%s: %w", path, err)
-	}
-	if f, err = declared.Parse(path, text, filepath.Dir(path)); err != nil {
 		return f, invalidFile("%w", err)
 	}
+	sh.Warn(warnings)
 	return f, nil
 }
 
 func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	dryRun, yes := s.On("dry-run"), s.On("yes")
-	if s.Repeated("filename") {
-		return cmdline.Usagef("apply them one by one, or join them with a line of --- between them")("-f takes one file")
-	}
-	file, err := readDeclared(sh, s.Text("filename"))
+	file, err := readDeclared(sh, s)
 	if err != nil {
 		return err
 	}
@@ -103,11 +97,12 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return err
 		}
 		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
-		if dryRun {
+		if result.terminal = sh.Terminal; dryRun {
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
 		// Losses are printed before the run, like changes of rights, because a run that fails halfway has caused some of them.
+		yes = yes || len(result.Warnings) == len(plan.Notices)
 		if err := sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes); err != nil {
 			return err
 		}
@@ -150,6 +145,7 @@ type applyResult struct {
 	Standby   *standbyResult    `json:"standby,omitempty"`
 
 	clusterSettings int
+	terminal        bool
 }
 
 // standbyResult names the keyspaces of an ops.StandbyPlan.
@@ -162,7 +158,7 @@ type standbyResult struct {
 }
 
 func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult {
-	r := applyResult{DryRun: dryRun, Changes: append([]declared.Change{}, plan.Changes...), Warnings: slices.Concat(plan.Costs, plan.Rights)}
+	r := applyResult{DryRun: dryRun, Changes: append([]declared.Change{}, plan.Changes...), Warnings: plan.Warnings()}
 	if s := plan.Standby; s != nil {
 		r.Standby = &standbyResult{s.Copy, s.Update, s.Current, s.Primary, s.Problems}
 		if s.Failure != "" {
@@ -207,7 +203,11 @@ func (r applyResult) String() string {
 	}
 	var lines []string
 	for _, c := range r.Changes {
-		lines = append(lines, escape.Line(c.String()))
+		line := c.String()
+		if r.terminal {
+			line = c.ForPeople()
+		}
+		lines = append(lines, escape.Line(line))
 	}
 	if s := r.Standby; s != nil && (r.DryRun || len(s.Copy) <= maxListedChanges) {
 		for _, name := range s.Copy {

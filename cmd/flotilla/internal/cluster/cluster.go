@@ -72,9 +72,8 @@ func settingValue(name, value string) string {
 
 func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, value, yes := s.Args[0], s.Args[1], s.On("yes")
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: fmt.Sprintf("Set %s to %s?", name, value), Costs: c.SettingCosts(ctx, "", name, value), Yes: yes}
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, settingValue(name, value)) }); err != nil {
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if err := c.ChangeSetting(sh, "", name, settingValue(name, value), yes); err != nil {
 			return err
 		}
 		return sh.ShowDone(c.Mode, fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)), map[string]string{name: value})

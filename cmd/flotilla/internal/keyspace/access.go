@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
 	"flotilla/server/survey"
@@ -244,28 +245,13 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		if slices.Contains(s.Args[1:], "all") {
 			fingerprints = nil // also those that the node which was asked has not heard of
 		}
-		if err := c.DistrustAuthorities(ctx, name, fingerprints...); err != nil {
+		kept := slices.DeleteFunc(access.Authorities, func(ca *x509.Certificate) bool { return slices.ContainsFunc(gone, ca.Equal) })
+		l := connect.WarnAfter(review(c, declared.Keyspace{Trust: declared.CAsOf(kept)}, name))
+		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.DistrustAuthorities(ctx, name, fingerprints...) }); err != nil {
 			return err
 		}
 		defer c.WarnUnconfirmed(sh)
 		return doneWithCAs(sh, c.Mode, name, "distrusted", gone)
-	})
-}
-
-func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, open bool) error {
-	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
-	verb, describe := "Close ", effectOfClose
-	if open {
-		verb, describe = "Open ", effectOfOpen
-	}
-	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		if err := sh.ConfirmRights(c.BaseCtx, verb+shell.FormatList(names)+"?", c.Effects(describe, names...), yes); err != nil {
-			return err
-		}
-		return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {
-			r.Open = &open
-			return c.SetKeyspaceOpen(ctx, r.Name, open)
-		})
 	})
 }
 
@@ -314,43 +300,4 @@ func issuingClusters(ctx context.Context, c connect.Connection, name string) (cl
 		clusters = append(clusters, issuer.Cluster)
 	}
 	return slices.Compact(clusters)
-}
-
-// suspendCommands are the subcommands of keyspace that shut its clients out and let them in again.
-func suspendCommands(sh *shell.Shell) []*cli.Command {
-	set := func(suspended bool, state string) cli.ActionFunc {
-		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
-			names := shell.ReadKeyspaceNames(s, len(s.Args))
-			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-				return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
-					r.Suspended = &suspended
-					return c.SetKeyspaceSuspended(ctx, r.Name, suspended)
-				})
-			})
-		})
-	}
-	return []*cli.Command{
-		{
-			Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(),
-			Action: set(true, "suspended"),
-		},
-		{Name: "resume", ArgsUsage: "NAME...", Usage: "undo suspend; leases get their full time", Flags: connect.Flags(), Action: set(false, "resumed")},
-	}
-}
-
-func effectOfOpen(name string, current ops.AccessSummary) string {
-	switch {
-	case !current.Exists || current.Open:
-		return ""
-	case current.AuthOn:
-		return fmt.Sprintf("keyspace %s has Auth on: once 'auth disable' or a restore switches it off, callers without a certificate may do everything", name)
-	}
-	return fmt.Sprintf("while keyspace %s has Auth off, callers without a certificate may read and change all keys, and lock others out by switching Auth on", name)
-}
-
-func effectOfClose(name string, current ops.AccessSummary) string {
-	if !current.Open || current.AuthOn {
-		return ""
-	}
-	return fmt.Sprintf("while keyspace %s has Auth off, this also locks out the clients that have only a password", name)
 }

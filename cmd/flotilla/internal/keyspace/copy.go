@@ -42,7 +42,7 @@ func effectOfCopy(name string, current ops.AccessSummary) string {
 
 func copyCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "copy", ArgsUsage: "NAME NEW", Usage: "make a twin of a keyspace, with its history, leases, users and quota",
+		Name: "copy", ArgsUsage: "NAME NEW", Usage: "copy a keyspace, with its history, leases, users and quota",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "",
 			"with the keys as they were at revision `N`")),
 		Action: sh.Action(keyspaceCopy),

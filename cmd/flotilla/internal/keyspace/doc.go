@@ -2,9 +2,10 @@
 //
 // # Files
 //
-//	keyspace.go      create, list, delete and quota
+//	keyspace.go      create, list and delete
+//	change.go        quota, open, close, suspend and resume, with the warnings of apply's plan
 //	settings.go      get and set
-//	access.go        trust, distrust, open, close, access, forget, suspend and resume
+//	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy
 //	usage.go         show and top; callers.go has the clients, slow requests and expiring certificates of show

@@ -32,7 +32,7 @@ const linkPollInterval = time.Second
 func linkCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "follow", ArgsUsage: "NAME", Usage: "make a keyspace that follows a running etcd, or change how it follows",
+			Name: "follow", ArgsUsage: "NAME", Usage: "replicate a running etcd into a keyspace; run it again to change how it follows",
 			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
 				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
 				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
@@ -89,7 +89,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		case err != nil && !errors.Is(err, client.ErrNotFound):
 			return err
 		case err == nil && !s.Given("from") && (was.State == "" || switched && !s.Given("credentials")):
-			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
+			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
 				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
 		case len(q.Source.Endpoints) == 0:
 			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]",

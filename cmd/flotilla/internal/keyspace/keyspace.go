@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,7 +18,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
-	"flotilla/internal/util/textutil"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -34,7 +33,7 @@ func Command(sh *shell.Shell) *cli.Command {
 		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
 		Subcommands: append([]*cli.Command{
 			{
-				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
+				Name: "create", ArgsUsage: "NAME...", Usage: "create empty keyspaces; a NAME is a DNS label, like team-a",
 				Flags: connect.FlagsWithTimeoutHelp(each, quota, shell.YesFlag()), Action: sh.Action(keyspaceCreate),
 			},
 			{
@@ -42,27 +41,27 @@ func Command(sh *shell.Shell) *cli.Command {
 				Flags: connect.Flags(), Action: sh.Action(keyspaceList),
 			},
 			{
-				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
+				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data permanently",
 				Flags: connect.FlagsWithTimeoutHelp(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
 					cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
 					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
 				Action: sh.Action(keyspaceDelete),
 			},
 			{
-				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
+				Name: "import", ArgsUsage: "NAME FILE", Usage: "create a keyspace from an etcd snapshot; FILE is from 'etcdctl snapshot save', and - is standard input",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, quota, shell.YesFlag(),
 					cmdline.Text("prefix", "", "take only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
 					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: sh.Action(keyspaceImport),
 			},
 			{
-				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
-				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("force", "replace FILE if it is there"),
-					cmdline.Toggle("stale", "without a quorum, take the most advanced replica in reach; it may lack acknowledged writes. To bring the keyspace back, use 'cluster recover'")),
+				Name: "export", ArgsUsage: "NAME FILE", Usage: "save a keyspace as an etcd snapshot; FILE is for 'etcdutl snapshot restore', and - is standard output",
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("force", "replace FILE if it exists"),
+					cmdline.Toggle("stale", "without a quorum, use the most recent replica that is reachable; it may lack acknowledged writes. To bring the keyspace back, use 'cluster recover'")),
 				Action: shell.FileAction(sh.Bind(keyspaceExport)),
 			},
 			{
-				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
+				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the quota of a keyspace; SIZE is like 8GiB",
 				Flags: connect.Flags(), Action: sh.Action(keyspaceQuota),
 			},
 			backup.RestoreCommand(sh), copyCommand(sh),
@@ -143,51 +142,45 @@ func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		earlier, warnings := earlierKeyspaces(c, names), c.ReusedNames(sh, yes, names...)
-		if sh.Interactive && !yes { // otherwise each result has its warning
-			warnings = append(warnings, slices.Sorted(maps.Values(earlier))...)
+		plan := c.Review(declared.ReviewCreation, describe(declared.Keyspace{Quota: s.Text("quota")}, names...))
+		l := connect.LossOf(plan, "Create "+shell.FormatList(names)+"?", yes)
+		if l.Yes || !sh.Interactive { // the other warnings are about earlier keyspaces of these names, and each result has its own
+			l = shell.Loss{Costs: plan.Notices, Yes: true}
 		}
-		if err := sh.ConfirmRights(c.BaseCtx, "Create "+shell.FormatList(names)+"?", warnings, yes); err != nil {
-			return err
-		}
-		return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
-			if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil {
-				return err
-			}
-			if past := earlier[r.Name]; past != "" {
-				r.Warning = strings.TrimSuffix(past+"; "+r.Warning, "; ")
-			}
-			if quota == 0 {
-				return nil
-			}
-			ctx, cancel := c.OperationContext()
-			defer cancel()
-			r.Quota = quota
-			if err := c.SetKeyspaceQuota(ctx, r.Name, quota); err != nil {
-				return quotaUnset(r.Name, err)
-			}
-			return nil
-		})
+		return sh.ConfirmAndRun(c.BaseCtx, l, func() error { return createAll(c, sh, names, quota, plan.Replaced) })
 	})
 }
 
-// earlierKeyspaces returns a warning for each of the names that had data. This command is the explicit way to start without it, so a
-// failure to find out stops nothing.
-func earlierKeyspaces(c connect.Connection, names []string) map[string]string {
-	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
-	defer cancel()
-	pasts, _ := declared.Past(ctx, c, names...)
-	warnings := map[string]string{}
-	for _, k := range pasts.Keyspaces {
-		warnings[k.Name] = k.Warning()
+// createAll leaves the default quota if quota is 0. replaced are the earlier keyspaces of these names that had data.
+func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int64, replaced []ops.PastKeyspace) error {
+	earlier := map[string]string{}
+	for _, k := range replaced {
+		earlier[k.Name] = k.Warning()
 	}
-	return warnings
+	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
+		if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil {
+			return err
+		}
+		if past := earlier[r.Name]; past != "" {
+			r.Warning = strings.TrimSuffix(past+"; "+r.Warning, "; ")
+		}
+		if quota == 0 {
+			return nil
+		}
+		ctx, cancel := c.OperationContext()
+		defer cancel()
+		r.Quota = quota
+		if err := c.SetKeyspaceQuota(ctx, r.Name, quota); err != nil {
+			return quotaUnset(r.Name, err)
+		}
+		return nil
+	})
 }
 
 // quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would say that nothing was changed.
 func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
-	p.Message, p.Hint = "it is made, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
+	p.Message, p.Hint = "it was created, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
 }
 
@@ -228,20 +221,6 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return remove(c.Client, ctx, r.Name)
 			})
 		})
-	})
-}
-
-func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	name := shell.ReadKeyspaceNames(s, 1)[0]
-	quota, err := declared.ParseQuota(s.Args[1])
-	if err != nil {
-		s.Refuse("%w", err)
-	}
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
-			return err
-		}
-		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatBinarySize(quota), result{Name: name, Quota: quota})
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 
 	"github.com/urfave/cli/v2"
@@ -20,7 +21,7 @@ func settingCommands(sh *shell.Shell) []*cli.Command {
 		},
 		{
 			Name: "set", ArgsUsage: "NAME SETTING VALUE",
-			Usage: "change compaction, replication, leader-zones, read-replicas or audit-writes of a keyspace",
+			Usage: "change a setting of a keyspace; SETTING is quota, compaction, replication, leader-zones, read-replicas or audit-writes",
 			Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(keyspaceSet),
 		},
 	}
@@ -29,6 +30,9 @@ func settingCommands(sh *shell.Shell) []*cli.Command {
 func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	keyspace := shell.ReadKeyspaceNames(s, 1)[0]
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if len(s.Args) > 1 && s.Args[1] == "quota" {
+			return showQuota(ctx, sh, c, keyspace)
+		}
 		settings, err := c.KeyspaceSettings(ctx, keyspace)
 		if err != nil {
 			return err
@@ -37,11 +41,24 @@ func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	})
 }
 
+// showQuota shows the quota like a setting, which it is to a user. It is not in the list of all, which programs read.
+func showQuota(ctx context.Context, sh *shell.Shell, c connect.Connection, keyspace string) error {
+	k, _, err := c.ShowKeyspace(ctx, keyspace)
+	if err != nil {
+		return err
+	} else if !k.Measured {
+		return exit.New(exit.Unavailable, fmt.Errorf("no replica of keyspace %s has reported its quota", keyspace), "see: flotilla status")
+	}
+	return connect.ShowSettings(sh, c.Mode, map[string]string{"quota": quotaText(sh, k.QuotaBytes)}, []string{"quota"})
+}
+
 func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	if s.Args[1] == "quota" {
+		return keyspaceQuota(ctx, sh, s)
+	}
 	keyspace, name, value, yes := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2], s.On("yes")
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		l := shell.Loss{Question: fmt.Sprintf("Set %s to %s?", name, value), Costs: c.SettingCosts(ctx, keyspace, name, value), Yes: yes}
-		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, value) }); err != nil {
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if err := c.ChangeSetting(sh, keyspace, name, value, yes); err != nil {
 			return err
 		}
 		message := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, connect.SettingHint(name))

@@ -22,7 +22,7 @@ import (
 
 func compactCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "compact", ArgsUsage: "NAME", Usage: "discard a keyspace's history to free space, also when it is at its quota",
+		Name: "compact", ArgsUsage: "NAME", Usage: "discard old revisions to free space; works also at the quota",
 		Flags:  connect.Flags(cmdline.Text("revision", "", "discard the history before revision `N` (default: the current revision)"), shell.YesFlag()),
 		Action: sh.Action(keyspaceCompact),
 	}
@@ -109,14 +109,16 @@ func (s shownSpace) addFacts(t *shell.Table) {
 	t.Row("live data", progress.Size(s.LiveBytes))
 	t.Row("history", progress.Size(s.HistoryBytes)+", "+since)
 	source := "set for the " + s.Retention.Source
-	if s.Retention.Source == string(retention.FromFlags) {
-		source = fmt.Sprint("the default of node ", s.Node)
+	if fromFlags := s.Retention.Source == string(retention.FromFlags); fromFlags && s.Retention.Value == "off" {
+		source = "not set"
+	} else if fromFlags {
+		source = fmt.Sprint("set by --etcd-auto-compaction-retention at node ", s.Node)
 	}
 	keeps := s.Retention.Keeps
 	if p, err := retention.Parse(s.Retention.Value); err == nil && p.Revisions > 0 {
 		keeps = "at least " + keeps + "; compacts every 5m, sooner near the quota"
 	}
-	t.Row("compaction", fmt.Sprintf("%s (%s): keeps %s", s.Retention.Value, source, keeps))
+	t.Row("compaction", fmt.Sprintf("%s (%s): keeps %s", retention.WithUnit(s.Retention.Value), source, keeps))
 }
 
 // advice says how to free space.
@@ -167,7 +169,7 @@ func (s shownSpace) prefixSection() string {
 		lines = append(lines, fmt.Sprintf("Counted at revision %d.", l.Revision))
 	}
 	if l.Provisional {
-		lines = append(lines, "The estimate is rough until the last compaction has been cleared from the disk: ask again in a minute.")
+		lines = append(lines, "The estimate is rough until the last compaction has finished on disk: ask again in a minute.")
 	}
 	if s.Pending {
 		lines = append(lines, "The prefixes are still being counted: run this again, or give a longer --timeout.")

@@ -23,7 +23,7 @@ const (
 
 func switchCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "switch", ArgsUsage: "[NAME]", Usage: "fence the source of a keyspace, and let the keyspace take the writes",
+		Name: "switch", ArgsUsage: "[NAME]", Usage: "make the source read-only, and let the keyspace take the writes",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
 			cmdline.Toggle("all", "fail over: switch all keyspaces of the site whose standby this cluster is"), followingFlag(),
 			cmdline.Toggle("partial", "with --all, switch the keyspaces that pass their checks although others do not"),
@@ -40,7 +40,7 @@ func switchCommand(sh *shell.Shell) *cli.Command {
 
 func finishCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "finish", ArgsUsage: "[NAME]", Usage: "end the link of a keyspace after its switch; the source stays fenced",
+		Name: "finish", ArgsUsage: "[NAME]", Usage: "end the link to the source after a switch; the source stays fenced",
 		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("yes", strictYesHelp),
 			cmdline.Toggle("all", "end the links of all keyspaces that have switched from the site"), followingFlag(),
 			cmdline.Toggle("force", "finish although the source is not known to be fenced, or has writes that the keyspace lacks")),

@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,7 +30,7 @@ import (
 func usageCommands(sh *shell.Shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "show", ArgsUsage: "NAME", Usage: "show why a keyspace is full or slow: prefixes, history, clients, slow requests, replicas and events",
+			Name: "show", ArgsUsage: "NAME", Usage: "show how to connect to a keyspace, and why it is full or slow; lists prefixes, history, clients, slow requests, replicas and events",
 			Flags: connect.Flags(), Action: sh.Action(keyspaceShow),
 		},
 		compactCommand(sh),
@@ -94,12 +95,18 @@ func backupState(k protocol.KeyspaceStatus) string {
 	return state
 }
 
-// refusalsByLimit returns text like "streams 37, space 2", or "-".
+// refusalReasons explains the names of protocol.Refusals that are not a count of too many things.
+var refusalReasons = map[string]string{
+	"bytes": "too many bytes in flight", "size": "request or response too large", "memory": "out of memory", "space": "quota or disk full",
+	"queue": "queue full or timed out",
+}
+
+// refusalsByLimit returns text like "37 (too many streams), 2 (quota or disk full)", or "-".
 func refusalsByLimit(r protocol.Refusals) string {
 	var parts []string
 	for limit, count := range r.ByLimit() {
 		if *count > 0 {
-			parts = append(parts, fmt.Sprint(limit, " ", *count))
+			parts = append(parts, fmt.Sprintf("%d (%s)", *count, cmp.Or(refusalReasons[limit], "too many "+limit)))
 		}
 	}
 	return shell.OrDash(strings.Join(parts, ", "))
@@ -226,6 +233,9 @@ func stateText(k protocol.KeyspaceStatus) string {
 	if k.State == protocol.GroupOK && k.Alarm == "NOSPACE" {
 		return "full (alarm NOSPACE): puts fail, reads and deletes work"
 	}
+	if k.State == protocol.GroupShort {
+		k.State = "under-replicated"
+	}
 	return strings.TrimSpace(k.State + " " + k.Alarm)
 }
 
@@ -250,12 +260,12 @@ func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace, backupUnknown bo
 	}
 	t.Row("watches", k.Watches)
 	t.Row("connections", k.Usage.Connections)
-	t.Row("refused", refusalsByLimit(k.Usage.Refused))
+	t.Row("refused requests", refusalsByLimit(k.Usage.Refused))
 	switch b := k.Backup; {
 	case b != nil:
 		text := fmt.Sprintf("%s, has revision %d", backupState(k), b.Revision)
 		if !b.Shipped.IsZero() {
-			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
+			text += ", last upload " + b.Shipped.Local().Format(time.DateTime)
 		}
 		if !b.Whole.IsZero() {
 			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)

@@ -14,11 +14,14 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 	facts := keyspaceFacts(full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}}, false).String()
 	for want, got := range map[string]string{
 		"full (alarm NOSPACE)": facts,
-		"compacts every 5m":    facts,
-		"012345..cdef":         clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
-		"cluster recover":      leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
-		"keyspace resume a":    obstacleAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended}),
-		"delete a-replaced-7":  leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
+		"5 revisions (set":     facts,
+		"off (not set)":        keyspaceFacts(full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}}, false).String(),
+		"7 (too many streams), 85 (quota or disk full)": refusalsByLimit(protocol.Refusals{Streams: 7, Space: 85}),
+		"compacts every 5m":                             facts,
+		"012345..cdef":                                  clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
+		"cluster recover":                               leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
+		"keyspace resume a":                             obstacleAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupSuspended}),
+		"delete a-replaced-7":                           leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("want %q in:\n%s", want, got)

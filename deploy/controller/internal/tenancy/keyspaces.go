@@ -278,8 +278,8 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	if len(plan.Changes) == 0 {
 		return nil
 	}
-	if len(plan.Costs) > 0 && slices.ContainsFunc(plan.Changes, declared.Change.Creates) {
-		log.FromContext(ctx).Info("creating keyspaces", "warnings", plan.Costs)
+	if warnings := plan.Warnings(); len(warnings) > 0 {
+		log.FromContext(ctx).Info("changing keyspaces", "warnings", warnings)
 	}
 	// Half of the time is left for the Secrets, which need no quorum of the keyspace.
 	err := plan.Apply(ctx, p.observed.client, declared.Options{Timeout: workTimeout / 2, Done: func(c declared.Change) {

@@ -1,0 +1,62 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+)
+
+// Reviewer is declared.Review or declared.ReviewCreation.
+type Reviewer func(context.Context, ops.Sender, declared.File) (*declared.Plan, error)
+
+// Review returns the plan of a command, which has the warnings that apply gives for the same change. If the cluster does not answer in
+// time, the plan only says so: the command may be what repairs it.
+func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
+	defer cancel()
+	plan, err := review(ctx, c, f)
+	setsSomething := len(f.Cluster.Settings) > 0 || slices.ContainsFunc(f.Keyspaces, func(k declared.Keyspace) bool { return len(k.Settings) > 0 })
+	switch {
+	case err == nil:
+		return plan
+	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !setsSomething: // the request will fail, or the nodes are older than 0.4
+		return new(declared.Plan)
+	case setsSomething: // a setting may discard data, so a person is asked
+		return &declared.Plan{Costs: UnknownCost(err)}
+	}
+	return &declared.Plan{Notices: UnknownCost(err)}
+}
+
+// LossOf returns what a plan gives up. Notices alone are no reason to ask.
+func LossOf(plan *declared.Plan, question string, yes bool) shell.Loss {
+	return shell.Loss{
+		Question: question, Costs: slices.Concat(plan.Costs, plan.Notices), Rights: plan.Rights, Yes: yes || len(plan.Costs)+len(plan.Rights) == 0,
+	}
+}
+
+// WarnAfter returns the loss of a command that has no --yes. It never asks, and warns once the change is made.
+func WarnAfter(plan *declared.Plan) shell.Loss { return shell.Loss{Costs: plan.Warnings(), Yes: true} }
+
+// ChangeSetting reviews, confirms and sets a setting of a keyspace, or of the cluster if keyspace is empty.
+func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string, yes bool) error {
+	settings := map[string]string{name: value}
+	f := declared.File{Cluster: declared.Cluster{Settings: settings}}
+	if keyspace != "" {
+		f = declared.File{Keyspaces: []declared.Keyspace{{Name: keyspace, Settings: settings}}}
+	}
+	plan := c.Review(declared.Review, f)
+	l := LossOf(plan, fmt.Sprintf("Set %s to %s?", name, value), yes)
+	value = plan.Spelling(keyspace, name, value)
+	return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+		if keyspace == "" {
+			return c.Set(ctx, name, value)
+		}
+		return c.SetKeyspace(ctx, keyspace, name, value)
+	})
+}

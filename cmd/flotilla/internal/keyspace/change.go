@@ -1,0 +1,104 @@
+package keyspace
+
+import (
+	"context"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/textutil"
+
+	"github.com/urfave/cli/v2"
+)
+
+// describe returns the file for apply that gives each of the named keyspaces the fields of change.
+func describe(change declared.Keyspace, names ...string) (f declared.File) {
+	for _, change.Name = range names {
+		f.Keyspaces = append(f.Keyspaces, change)
+	}
+	return f
+}
+
+// review returns the plan of a change of keyspaces that exist.
+func review(c connect.Connection, change declared.Keyspace, names ...string) *declared.Plan {
+	return c.Review(declared.Review, describe(change, names...))
+}
+
+// keyspaceQuota is also "keyspace set NAME quota SIZE". So the size is the last argument.
+func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, size := shell.ReadKeyspaceNames(s, 1)[0], s.Args[len(s.Args)-1]
+	quota, err := declared.ParseQuota(size)
+	if err != nil {
+		s.Refuse("%w", err)
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		l := connect.WarnAfter(review(c, declared.Keyspace{Quota: size}, name))
+		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.SetKeyspaceQuota(ctx, name, quota) }); err != nil {
+			return err
+		}
+		return sh.ShowDone(c.Mode, "keyspace "+name+" has a quota of "+quotaText(sh, quota), result{Name: name, Quota: quota})
+	})
+}
+
+// quotaText has decimal units only on a terminal, because programs compare the rest.
+func quotaText(sh *shell.Shell, quota int64) string {
+	if sh.Terminal {
+		return textutil.FormatSize(quota)
+	}
+	return textutil.FormatBinarySize(quota)
+}
+
+func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, open bool) error {
+	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		l := connect.LossOf(review(c, declared.Keyspace{Open: &open}, names...), "Open "+shell.FormatList(names)+"?", yes)
+		if !open {
+			l.Question = "Close " + shell.FormatList(names) + "?"
+			l.Yes = l.Yes || sh.Interactive && !locksOutNow(c, names)
+		}
+		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+			return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {
+				r.Open = &open
+				return c.SetKeyspaceOpen(ctx, r.Name, open)
+			})
+		})
+	})
+}
+
+// locksOutNow reports whether closing the keyspaces may lock a client out at once, which it does only while Auth is off. A plan does
+// not know that, because the question wakes a keyspace.
+func locksOutNow(c connect.Connection, names []string) bool {
+	return len(c.Effects(func(name string, current ops.AccessSummary) string {
+		if current.AuthOn {
+			return ""
+		}
+		return name
+	}, names...)) > 0
+}
+
+// suspendCommands are the subcommands of keyspace that shut its clients out and let them in again.
+func suspendCommands(sh *shell.Shell) []*cli.Command {
+	set := func(suspended bool, state string) cli.ActionFunc {
+		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+			names := shell.ReadKeyspaceNames(s, len(s.Args))
+			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+				l := connect.WarnAfter(review(c, declared.Keyspace{Suspended: &suspended}, names...))
+				return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
+						r.Suspended = &suspended
+						return c.SetKeyspaceSuspended(ctx, r.Name, suspended)
+					})
+				})
+			})
+		})
+	}
+	return []*cli.Command{
+		{
+			Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(),
+			Action: set(true, "suspended"),
+		},
+		{Name: "resume", ArgsUsage: "NAME...", Usage: "undo suspend; leases get their full TTL", Flags: connect.Flags(), Action: set(false, "resumed")},
+	}
+}

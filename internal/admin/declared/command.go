@@ -1,0 +1,91 @@
+package declared
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/internal/admin/ops"
+)
+
+// origin says what a description stands for.
+type origin int
+
+const (
+	fromFile origin = iota
+	// fromChange is a command that changes keyspaces which exist, and fromCreation one that creates those which do not.
+	fromChange
+	fromCreation
+)
+
+// standbyTimeout bounds a command's question about the standby. Its source may be down, which must not hold up a suspension.
+const standbyTimeout = time.Second
+
+// Review returns the plan of a command that makes the changes of f in keyspaces that exist. It has the warnings that the same changes get
+// in a file. Where a file would be refused to protect its author, a command only gets a notice, because it names its change explicitly.
+//
+// The command then sends its own request, and does not call Apply. So the cluster refuses a wrong name or value with the class that scripts
+// expect. And a request that changes nothing is still audited, and still tells a restored cluster that the value is as intended.
+func Review(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	f.origin = fromChange
+	return review(ctx, c, &f)
+}
+
+// ReviewCreation is Review for a command that creates the keyspaces of f.
+func ReviewCreation(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	f.origin = fromCreation
+	return review(ctx, c, &f)
+}
+
+func review(ctx context.Context, c ops.Sender, f *File) (*Plan, error) {
+	p, err := prepare(ctx, c, f)
+	if err != nil {
+		return nil, err
+	}
+	p.plan.accepted = p.acceptedSettings()
+	// These two only add warnings. If they fail, the others are still of use.
+	timed, cancel := context.WithTimeout(ctx, standbyTimeout)
+	defer cancel()
+	if _ = p.plan.addStandby(timed, c, f, p.described); f.origin == fromCreation {
+		_, _ = p.plan.CheckPast(ctx, c, *f)
+	}
+	return &p.plan, nil
+}
+
+// concerns reports whether f can change a keyspace. The cluster refuses a command for any other, so there is nothing to warn of.
+func (f *File) concerns(exists bool) bool {
+	return f.origin == fromFile || exists == (f.origin == fromChange)
+}
+
+// Warnings returns all sentences of p for the operator.
+func (p *Plan) Warnings() []string { return slices.Concat(p.Costs, p.Rights, p.Notices) }
+
+// Spelling returns the value to send for the reviewed setting. A file may say `true` for `on`, or `2d` for `48h`, and so may a command.
+func (p *Plan) Spelling(keyspace, name, written string) string {
+	if value, accepted := p.accepted[fieldRef{keyspace, name}]; accepted {
+		return value
+	}
+	return settingForNodes(name, written)
+}
+
+// acceptedSettings returns the settings of f as the cluster would show them, if it has refused none.
+func (p *planner) acceptedSettings() map[fieldRef]string {
+	if len(p.mistakes) > 0 {
+		return nil
+	}
+	values := map[fieldRef]string{}
+	for name := range p.file.Cluster.Settings {
+		values[fieldRef{"", name}] = p.cluster[name]
+	}
+	for _, k := range p.file.Keyspaces {
+		for name := range k.Settings {
+			if actual, exists := p.plan.State.Keyspaces[k.Name]; exists {
+				values[fieldRef{k.Name, name}] = actual.Settings[name]
+			}
+		}
+	}
+	for _, c := range p.plan.Changes {
+		values[fieldRef{c.Keyspace, c.Field}] = c.To
+	}
+	return values
+}

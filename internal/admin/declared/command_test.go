@@ -1,0 +1,77 @@
+package declared_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/internal/admin/declared"
+)
+
+func (c cluster) review(text string) *declared.Plan {
+	c.t.Helper()
+	f, err := declared.Parse("f", text, "")
+	check(c.t, err)
+	p, err := declared.Review(c.t.Context(), c.client, f)
+	check(c.t, err)
+	return p
+}
+
+func wantWarning(t *testing.T, what string, got []string, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) || want == "" && len(got) > 0 {
+		t.Errorf("%s: the warnings are %q, want %q", what, got, want)
+	}
+}
+
+func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c cluster) {
+		c.apply(`{cluster: {settings: {compaction: 1h}}, keyspaces: [name: a, {name: own, settings: {compaction: 5000, audit-writes: on}}]}`)
+		for entry, want := range map[string]string{
+			"name: a, settings: {replication: 1}":           "falls from 3 to 1",
+			"name: a, settings: {replication: 2}":           "one node loses the quorum",
+			"name: a, settings: {compaction: 30m}":          "only the last 30m",
+			"name: a, settings: {compaction: 2h}":           "",
+			"name: a, settings: {compaction: off}":          "",
+			"name: a, settings: {compaction: 24 revisions}": "only 24 earlier revisions",
+			"name: own, settings: {compaction: 7d}":         "from 5000 revisions to 7d",
+			"name: own, settings: {compaction: default}":    "only the last 1h",
+			"name: own, settings: {compaction: 8760}":       "'8760h' or '8760 revisions'",
+			"name: own, settings: {compaction: 8760revs}":   "",
+			"name: own, settings: {audit-writes: false}":    "no longer records",
+			"name: a, quota: 8192":                          "counts bytes",
+			"name: a, quota: 500M":                          "",
+			"name: a, open: true":                           "may read and change all keys",
+		} {
+			text := "keyspaces: [{" + entry + "}]"
+			got := c.review(text).Warnings()
+			if wantWarning(t, entry, got, want); !slices.Equal(got, c.plan(text).Warnings()) {
+				t.Errorf("%s: a file gets %q, and a command %q", entry, c.plan(text).Warnings(), got)
+			}
+		}
+		wantWarning(t, "no retention", c.review("cluster: {settings: {compaction: unset}}").Costs, "--etcd-auto-compaction-retention")
+		wantWarning(t, "a missing keyspace", c.review("keyspaces: [{name: b, open: true}]").Warnings(), "")
+		wantWarning(t, "a wrong value", c.review("keyspaces: [{name: a, settings: {replication: 0}}]").Warnings(), "")
+
+		p := c.plan("keyspaces: [{name: new, settings: {replication: 1, compaction: 1m}}]")
+		wantWarning(t, "a new keyspace", p.Notices, "keyspace new: replication is 1, so")
+		wantWarning(t, "a new keyspace gives nothing up", p.Costs, "")
+	})
+}
+
+func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c cluster) {
+		const bare = "keyspaces: [{name: default, settings: {compaction: 24}}]"
+		wantWarning(t, "a command", c.review(bare).Notices, "'24h' or '24 revisions'")
+		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
+		c.wantNoChange(bare) // as version 0.4 dumps it
+		dump := c.dump()
+		c.apply("{cluster: {settings: {compaction: off}}, keyspaces: [{name: default, settings: {compaction: off}}]}")
+		c.apply(dump)
+		c.wantNoChange(bare)
+		if got := new(declared.Plan).Spelling("a", "compaction", " 24 revisions"); got != "24" {
+			t.Errorf("%q is sent, which version 0.4 cannot read", got)
+		}
+	})
+}

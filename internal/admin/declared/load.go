@@ -1,0 +1,132 @@
+package declared
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"flotilla/internal/util/textutil"
+)
+
+// extensions mark the files of a directory that Load reads. Others, such as the CAs beside them, are left alone.
+var extensions = []string{".yaml", ".yml", ".json"}
+
+// loader reads files into one description.
+type loader struct {
+	*parser
+	stdin io.Reader
+	// bytes counts the text of all files.
+	bytes int
+	// seen has the files and directories that were read, without symbolic links.
+	seen map[string]bool
+	// subdirectories are those within the directories that were read.
+	subdirectories []string
+}
+
+// Load reads files and directories as one description, as if they were the documents of one file. The path "-" is stdin. A file that
+// several paths lead to is read once. Subdirectories are not read, and a warning names those that seem to have descriptions.
+// Every error is ErrInvalid.
+func Load(paths []string, stdin io.Reader) (_ File, warnings []string, _ error) {
+	l := loader{parser: newParser(), stdin: stdin, seen: map[string]bool{}}
+	for _, path := range paths {
+		if info, err := os.Stat(path); path != "-" && err == nil && info.IsDir() {
+			l.readDirectory(path)
+		} else {
+			l.readFile(path)
+		}
+	}
+	for _, dir := range l.subdirectories {
+		if files, _, _ := list(dir); slices.ContainsFunc(files, func(path string) bool { return !l.seen[realPath(path)] }) {
+			warnings = append(warnings, "the subdirectory "+dir+" was not read: to apply its files, give it an -f of its own")
+		}
+	}
+	f, err := l.result()
+	return f, warnings, err
+}
+
+// realPath returns path itself if it cannot be resolved, like that of a pipe.
+func realPath(path string) string {
+	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
+		if resolved, err := filepath.EvalSymlinks(absolute); err == nil {
+			return resolved
+		}
+	}
+	return path
+}
+
+// isNew reports whether path is met for the first time.
+func (l *loader) isNew(path string) bool {
+	path = realPath(path)
+	seen := l.seen[path]
+	l.seen[path] = true
+	return !seen
+}
+
+func (l *loader) refusePath(path string, err error) {
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		path, err = e.Path, e.Err
+	}
+	l.mistakes = append(l.mistakes, fmt.Sprintf("%s: %v", path, err))
+}
+
+// list returns the descriptions and the subdirectories in dir, by name. It follows symbolic links and skips hidden names, because a
+// mounted ConfigMap has a link for each file, and the files themselves again below "..data".
+func list(dir string) (files, subdirectories []string, _ error) {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		switch info, statErr := os.Stat(path); {
+		case strings.HasPrefix(entry.Name(), "."):
+		case statErr == nil && info.IsDir():
+			subdirectories = append(subdirectories, path)
+		case !slices.Contains(extensions, strings.ToLower(filepath.Ext(path))):
+		case statErr == nil && !info.Mode().IsRegular(): // a pipe would wait for a writer
+			return nil, nil, fmt.Errorf("%s is not a regular file", entry.Name())
+		default:
+			files = append(files, path)
+		}
+	}
+	return files, subdirectories, err
+}
+
+func (l *loader) readDirectory(dir string) {
+	if !l.isNew(dir) {
+		return
+	}
+	files, subdirectories, err := list(dir)
+	if err != nil {
+		l.refusePath(dir, err)
+	} else if len(files) == 0 { // as with an empty file, a volume or a checkout is usually missing
+		l.refusePath(dir, fmt.Errorf("the directory has no file that ends in %s, and subdirectories are not read", strings.Join(extensions, ", ")))
+	}
+	for _, path := range files {
+		l.readFile(path)
+	}
+	l.subdirectories = append(l.subdirectories, subdirectories...)
+}
+
+func (l *loader) readFile(path string) {
+	if l.bytes > MaxBytes || l.overLimit() || !l.isNew(path) {
+		return
+	}
+	var text string
+	var err error
+	if path == "-" {
+		path = "stdin"
+		text, err = textutil.ReadAll(l.stdin, MaxBytes)
+	} else {
+		text, err = textutil.ReadFile(path, MaxBytes)
+	}
+	if l.bytes += len(text); err != nil {
+		l.refusePath(path, err)
+	} else if l.bytes > MaxBytes {
+		l.refusePath(path, fmt.Errorf("with this one, the files have more than %s together: apply them in parts", textutil.FormatSize(MaxBytes)))
+	} else {
+		l.read(path, text, filepath.Dir(path))
+	}
+}

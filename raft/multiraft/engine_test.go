@@ -84,6 +84,7 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		}
 		c.net.dropIf(nil)
 		<-c.nodes[3].engine.Ready()
+		synctest.Wait() // the event follows the signal
 		if got := len(eventsOf[NodeReady](c.nodes[3].events)); got != 1 {
 			t.Errorf("reported %d times", got)
 		}

@@ -50,7 +50,7 @@ func TestCloseMissesNobody(t *testing.T) {
 				}()
 				time.Sleep(20 * time.Millisecond)
 				stop(t, leader.engine, how)
-				time.Sleep(20 * time.Millisecond)
+				time.Sleep(time.Millisecond) // a thousand more calls by each caller
 				over.Store(true)
 				callers.Wait()
 				wantCode(t, <-forever, wire.CodeStopped)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -20,6 +21,7 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 			must(t, w.Wait(timeoutCtx(time.Minute), last.Index))
 			waitFor(t, "five snapshots at each node", func() bool { return len(n.snaps.saved()) >= 5 })
 			waitFor(t, "a log that was compacted", func() bool { return n.firstIndex(1) > 100 })
+			synctest.Wait() // no further snapshot and compaction between the two readings
 			if s, _, _ := n.snaps.Newest(1); n.firstIndex(1) > s.Index+1 {
 				t.Errorf("node %d: the log begins at %d, after its newest snapshot at %d", n.id, n.firstIndex(1), s.Index)
 			}

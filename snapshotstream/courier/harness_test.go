@@ -234,8 +234,14 @@ func (n *node) send(to wire.NodeID, i, minIndex wire.Index) *sendResult {
 	return t
 }
 
-// deliver carries a snapshot and returns how that ended.
+// deliver is carry on simulated time. The sender is answered first, so deliver also lets the receiver finish and begin the install.
 func (n *node) deliver(to wire.NodeID, i, minIndex wire.Index) error {
+	defer synctest.Wait()
+	return n.carry(to, i, minIndex)
+}
+
+// carry sends a snapshot and returns how that ended.
+func (n *node) carry(to wire.NodeID, i, minIndex wire.Index) error {
 	t := n.send(to, i, minIndex)
 	defer t.end()
 	return <-t.ended

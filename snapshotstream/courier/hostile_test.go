@@ -74,7 +74,6 @@ func TestInstalls(t *testing.T) {
 			}
 		}
 		must(t, a.deliver(2, 30, 25))
-		synctest.Wait() // the sender is answered before the install
 		if err := a.deliver(2, 30, 25); wire.CodeOf(err) != wire.CodeOverloaded {
 			t.Errorf("amid an install: %v", err)
 		}

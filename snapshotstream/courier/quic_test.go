@@ -228,7 +228,7 @@ func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(time.Minute); ; <-tick.C {
-		err := m.deliver(to, i, 5)
+		err := m.carry(to, i, 5)
 		if reset, ok := errors.AsType[*quictransport.ResetError](err); !ok || reset.Reason != quictransport.ReasonOverload || time.Now().After(deadline) {
 			return err
 		}
@@ -354,12 +354,12 @@ func TestRefusedMidTransferOverQUIC(t *testing.T) {
 		return &countingStream{Stream: s, left: 1 << 19, then: func() { receiver.fence.Apply(6) }}
 	}
 	var refused *snapshotstream.RefusedError
-	if err := sender.deliver(2, 10, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
+	if err := sender.carry(2, 10, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
 		t.Error(err)
 	}
 	sender.wrap = nil
 	sender.fence.Apply(6)
-	if err := sender.deliver(2, 10, 1); err != nil || sender.Stats().Resumed != 1 {
+	if err := sender.carry(2, 10, 1); err != nil || sender.Stats().Resumed != 1 {
 		t.Errorf("%v, %+v", err, sender.Stats())
 	}
 	receiver.waitInstalled(10)

@@ -23,7 +23,7 @@ const Domain = ".etcd.test"
 type Config struct {
 	// Dir takes all files, unless LogDir or CertDir is set. Clusters with the same CertDir share their CA and certificates.
 	Dir, LogDir, CertDir string
-	// Bin is the flotilla that issues certificates and runs commands. A cluster of etcd without certificates needs none.
+	// Bin is the flotilla that runs commands. A cluster of etcd needs none, and then has no certificates.
 	Bin string
 	// EtcdBin, if set, makes the nodes etcd's. Otherwise they run Bin.
 	EtcdBin string
@@ -63,10 +63,10 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 			return nil, err
 		}
 	}
-	if err := c.issueOnce(ctx, c.caDir(), "init"); err != nil {
+	if err := c.createCA(); err != nil {
 		return nil, err
 	}
-	return c, c.issueOnce(ctx, c.AdminCertificate(), "client", "--ca", c.caDir())
+	return c, c.issueAdmin(ctx)
 }
 
 // IsEtcd reports whether the nodes are etcd's.
@@ -85,15 +85,6 @@ func (c *Cluster) AdminCertificate() string { return c.tlsDir("admin") }
 func (c *Cluster) Certificate(ctx context.Context, name string, flags ...string) (string, error) {
 	_, err := c.Run(ctx, append([]string{"cert", "client", "--ca", c.caDir(), "--out", c.tlsDir(name)}, flags...)...)
 	return c.tlsDir(name), err
-}
-
-// issueOnce runs `flotilla cert` with args, unless another cluster has made dir or this one has no certificates.
-func (c *Cluster) issueOnce(ctx context.Context, dir string, args ...string) error {
-	if _, err := os.Stat(dir); err == nil || c.Bin == "" {
-		return nil
-	}
-	_, err := c.Run(ctx, slices.Concat([]string{"cert"}, args, []string{"--out", dir})...)
-	return err
 }
 
 // NextID returns the id that Add will give. Ids begin at 1, and none is used twice.
@@ -115,8 +106,7 @@ func (c *Cluster) Add(ctx context.Context, cfg NodeConfig) (*Node, error) {
 	if err := n.reserveAddresses(); err != nil {
 		return nil, err
 	}
-	hosts := cfg.Place.Addr().String() + ",*" + Domain
-	if err := c.issueOnce(ctx, n.TLSDir, "node", "--ca", c.caDir(), "--node-id", id, "--host", hosts); err != nil {
+	if err := c.issueNode(ctx, n); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()

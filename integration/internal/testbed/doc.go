@@ -6,7 +6,8 @@
 //
 // # Files
 //
-//	cluster.go      the members, their certificates, and client commands
+//	cluster.go      the members, and client commands
+//	certificates.go the CA, and the certificates of the nodes and the administrator
 //	node.go         one member, and how it starts and ends
 //	args.go         the command lines of flotilla and etcd
 //	http.go         requests to a node's HTTP port

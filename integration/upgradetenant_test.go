@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // The lease of a loggedInTenant. It outlasts any failover, but not a test in which its renewals are lost.
@@ -101,7 +103,9 @@ func (n *loggedInTenant) keepAlive(ctx context.Context) {
 
 // Put implements Store, at a pace that leaves the CPU to the nodes.
 func (n *loggedInTenant) Put(ctx context.Context, key string, value []byte, _ *uint64) (uint64, error) {
-	time.Sleep(50 * time.Millisecond)
+	if time.Sleep(50 * time.Millisecond); testenv.Quick() { // each key is read back five times
+		time.Sleep(75 * time.Millisecond)
+	}
 	answer, err := n.call(ctx, "app", "kv/put", fields{"key": []byte(key), "value": value, "lease": tenantLease})
 	if err != nil {
 		return 0, err

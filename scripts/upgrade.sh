@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tries the working tree beside released versions. It runs the examples of every release against it. Then real nodes of the last
-# release are upgraded, taken back and upgraded again under load, and a backup of that release is restored. Nothing may be lost.
+# Tries the working tree beside released versions. It compiles the examples of every release against it, and runs those of the last.
+# Nodes of that release are upgraded, taken back and upgraded again under load, and a backup of that release is restored. Nothing may be lost.
 #   scripts/upgrade.sh [--all | REF]
 #     --all  every test for every release, also the long runs: each node is killed at each step, and catches up by a snapshot
 #     REF    every test for that commit only
@@ -12,9 +12,9 @@ v01=9afe1c3 v02=36900b6 v03=2f946b7 v04=d2de8835
 usage() { sed -n '2,8p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 [ $# -le 1 ] || { usage >&2; exit 2; }
 releases=("$v04" "$v03" "$v02" "$v01") # the last one first
-refs=("${releases[@]}") all=true
+refs=("${releases[@]}") all=true tags=e2e,upgrade,long
 case "${1:-}" in
-"") all=false ;;
+"") all=false tags=e2e,upgrade ;;
 --all) ;;
 --help | -h) usage; exit ;;
 -*) usage >&2; exit 2 ;;
@@ -50,7 +50,11 @@ run_examples() {
 		rm "$program/go.mod" "$program/go.sum"
 		(root=$PWD && cd "$program" && go mod init program 2>/dev/null && go work init . "$root")
 	fi
-	(cd "$program" && go_test -run '^Example' ./...)
+	if $all || [ "$ref" = "${releases[0]}" ]; then
+		(cd "$program" && go_test -run '^Example' ./...)
+	else # linking is what takes the time
+		go list -C "$program" -export -test ./... >/dev/null
+	fi
 }
 
 # Sets old to the program of $ref. Only those of releases are kept, because another name may stand for another commit next time.
@@ -84,6 +88,6 @@ for ref in "${refs[@]}"; do
 	run_examples
 	if $all || [ "$ref" = "${releases[0]}" ]; then
 		build_old
-		go_test -tags e2e,upgrade -timeout 30m ./integration -run "^Test(OlderBackupRestores|$(tests))\$" -old "$old"
+		go_test -tags "$tags" -timeout 1h ./integration -run "^Test(OlderBackupRestores|$(tests))\$" -old "$old"
 	fi
 done

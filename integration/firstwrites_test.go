@@ -22,7 +22,7 @@ func TestFirstWrites(t *testing.T) {
 		must(t, c.Start(id+1))
 	}
 	web := c.nodes[1].HTTP
-	c.eventually(t, "node 2 is ready", func() error {
+	c.poll(t, "node 2 is ready", 20*time.Millisecond, func() error {
 		resp, err := http.Get("http://" + web + "/readyz")
 		if err != nil {
 			return err

@@ -104,9 +104,16 @@ func (c *testCluster) waitReady(t *testing.T, id int) {
 }
 
 // eventually polls check until it returns nil, at most for as long as a cluster may take to recover.
+// Most checks fetch a status, and on a busy machine 50 of those a second would slow down what they wait for.
 func (c *testCluster) eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
-	if err := testbed.Retry(t.Context(), waitTimeout, 20*time.Millisecond, func(context.Context) error { return check() }); err != nil {
+	c.poll(t, what, max(20*time.Millisecond, 2*pace()), check)
+}
+
+// poll is eventually with a given interval.
+func (c *testCluster) poll(t *testing.T, what string, interval time.Duration, check func() error) {
+	t.Helper()
+	if err := testbed.Retry(t.Context(), waitTimeout, interval, func(context.Context) error { return check() }); err != nil {
 		t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
 	}
 }

@@ -140,7 +140,7 @@ func (r *pageRunner) shell(ctx context.Context, script string) *exec.Cmd {
 	port := strconv.Itoa(r.port)
 	// The developer's own variables could name a real cluster. A reader has a terminal, and so gets tables.
 	cmd.Env = []string{
-		"HOME=" + r.dir, "TMPDIR=" + r.dir, "PATH=" + r.path("bin"),
+		"HOME=" + r.dir, "TMPDIR=" + r.dir, "PATH=" + r.path("bin"), "GOGC=" + os.Getenv("GOGC"),
 		"FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT=" + port, "FLOTILLA_ETCD_PORT=" + port,
 		"FLOTILLA_TIMEOUT=30s", // for a busy machine
 	}

@@ -144,7 +144,7 @@ func TestMembersUnderKills(t *testing.T) {
 // killAt kills p's victim when p is reached, and starts it again.
 func (c *testCluster) killAt(t *testing.T, p killPoint, id int) {
 	t.Helper()
-	c.eventually(t, p.name, func() error { return p.reached(c, id) })
+	c.poll(t, p.name, 20*time.Millisecond, func() error { return p.reached(c, id) })
 	victim := p.victim(t, c, id)
 	c.Kill(victim)
 	must(t, c.Start(victim))

@@ -23,7 +23,7 @@ func pace() time.Duration {
 	if *timing {
 		return 0
 	}
-	return 25 * time.Millisecond
+	return 40 * time.Millisecond
 }
 
 // pacedStore pauses before each write.

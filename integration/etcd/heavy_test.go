@@ -36,6 +36,7 @@ const (
 // But no node may exceed its memory or turn unready, and no quiet tenant may get an error.
 func TestHeavyTenant(t *testing.T) {
 	onlyFlotilla(t)
+	t.Setenv("GOGC", "100") // the nodes' memory is judged, so they get the default whatever the gate has set
 	c := start(t, rig.Options{Server: rig.Flotilla, Nodes: 3, Flags: []string{"--memory", fmt.Sprint(nodeMiB, "MiB")}})
 	names := make([]string, quietTenants)
 	for i := range names {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/hostsim/replay"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -38,7 +39,13 @@ const replayedSeeds = 1
 
 // The same seed gives the same run, event by event, in this process and in another one.
 func TestReplay(t *testing.T) {
-	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 { return Simulate(seed + 1).Hash }) // the first seed is a long one
+	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 {
+		p := Draw(seed + 1)  // the first seed is a long one
+		if testenv.Quick() { // the gate also replays a whole seed, with cmd/sim
+			p.Length /= 4
+		}
+		return Run(p, nil).Hash
+	})
 }
 
 // isFound looks for a sabotage in 20 seeds.

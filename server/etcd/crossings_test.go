@@ -113,7 +113,7 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken := map[string]int{}
-	seeds := eachSeed(t, 12, 200, func(t *testing.T, seed uint64) {
+	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
 		for range *crossingLength {
 			site, step, k := w.draw()

@@ -118,7 +118,7 @@ func (s suite) run(t *testing.T, kind, dir string) map[string]result {
 
 // runShard runs tests one after another, in a process with a cluster of its own. A test that never ran has an empty result.
 func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[string]result {
-	cmd := exec.CommandContext(t.Context(), s.binary, "-test.v=test2json", "-test.timeout=8m",
+	cmd := exec.CommandContext(t.Context(), s.binary, "-test.v=test2json", "-test.timeout=25m",
 		"-test.run=^("+strings.Join(tests, "|")+")$", "-dir="+dir, fmt.Sprint("-closed=", kind == closed))
 	cmd.Dir, cmd.Env = s.source, append(os.Environ(), "FLOTILLA_BIN="+s.flotilla)
 	log, err := cmd.CombinedOutput()

@@ -4,6 +4,7 @@ package scripttest
 
 import (
 	"errors"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -53,6 +54,7 @@ func TestClusterScriptUp(t *testing.T) {
 	run := func(name string, args ...string) string {
 		cmd := exec.Command(name, args...)
 		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=3", "FLOTILLA_TIMEOUT=1m", "FLOTILLA_BASE_PORT="+strconv.Itoa(base))
+		cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -ldflags=-s") // debug information would double the cost of linking
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s %v: %v:\n%s", name, args, err, out)

@@ -31,6 +31,7 @@ func TestScripts(t *testing.T) {
 		Setup: func(e *testscript.Env) error {
 			base := testenv.PortBlock(e.T().(testing.TB))
 			e.Setenv("HOME", e.WorkDir)
+			e.Setenv("GOGC", os.Getenv("GOGC")) // see .ci/run
 			e.Setenv("BASE", strconv.Itoa(base))
 			e.Setenv("BASE2", strconv.Itoa(base+10)) // a second cluster, of at most nine nodes, fits between the ports of the first
 			for i := range 3 {                       // UDP1.. and HTTP1.. for scripts that start nodes one by one

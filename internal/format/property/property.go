@@ -49,7 +49,7 @@ const (
 	Newest
 	// Dropped leaves it unset.
 	Dropped
-	// Adjusted has the path's own code derive it, as Property.Remark says.
+	// Adjusted has the path's own code derive it, as its row in the table says.
 	Adjusted
 	// Own has the path make it anew.
 	Own
@@ -65,7 +65,7 @@ type Property struct {
 	// Fields hold it. Each is the name of a type, and the path of a field in it.
 	Fields []string
 	Rules  Rules
-	// Bookkeeping marks what no operator has chosen. A change of it is not announced.
+	// Bookkeeping marks what no operator has chosen. A change of it is not announced, and the reference leaves it out.
 	Bookkeeping bool
 	// Back is the command that brings the property back, and Dismiss the one that says it is not wanted. NAME stands for the
 	// keyspace. A property that has them is a finding while it is missing.

@@ -43,22 +43,22 @@ func setting(name, unset string, fields ...string) *Property {
 var Tenant = Table{
 	{
 		Name: Keys, Rules: withTheData, Back: "flotilla keyspace restore NAME", Dismiss: "flotilla keyspace forget NAME",
-		Remark: "with their leases",
+		Remark: "They come with their leases",
 	},
 	{
 		Name: "revision", Fields: []string{"Head.Revision", "Head.Compacted"}, Bookkeeping: true,
-		Rules:  Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
-		Remark: "It [rises](backup.md#revisions-after-a-restore), and the history is compacted there. A copy and a keyspace that follows a source keep theirs",
+		// The revision rises, and the history is compacted there. A copy and a keyspace that follows a source keep theirs.
+		Rules: Rules{Adjusted, Adjusted, Adjusted, Adjusted, Adjusted, Adjusted},
 	},
 	{Name: "sequence of leases", Fields: []string{"Head.Stamp"}, Rules: withTheData, Bookkeeping: true},
 	{
 		Name: Quota, Fields: []string{"Head.Quota"}, Rules: withTheData,
 		Remark: "`--quota` overrides it. A snapshot of etcd has none, and gets that of the keyspace which it replaces",
 	},
-	{Name: "Auth", Fields: []string{"Head.Auth.Enabled"}, Rules: withTheData, Remark: "with the users and roles"},
+	{Name: "Auth", Fields: []string{"Head.Auth.Enabled"}, Rules: withTheData, Remark: "It includes the users and roles"},
 	{
 		Name: "logins", Fields: []string{"Head.Auth.Revision", "Head.Auth.EnabledAt"}, Bookkeeping: true,
-		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved}, Remark: "A recovery in place raises the Auth revision, so clients log in again",
+		Rules: Rules{Adjusted, Saved, Saved, Saved, Saved, Saved}, // a recovery in place raises the Auth revision, so clients log in again
 	},
 	{
 		Name: Alarms, Fields: []string{"Head.Alarms"}, Rules: Rules{Live, Saved, Adjusted, Saved, Saved, Saved},
@@ -73,7 +73,7 @@ var Tenant = Table{
 	{Name: "retirement", Fields: []string{"Head.Retired"}, Rules: Rules{Live, Dropped, Dropped, Dropped, Dropped, Saved}, Bookkeeping: true},
 	{
 		Name: Terms, Rules: withTheName, Back: "set them by hand, then flotilla keyspace resume NAME", Dismiss: "flotilla keyspace resume NAME",
-		Remark: "stands for the rows below if the saved catalog cannot be read. `--data-only` drops them",
+		Remark: "Status uses this name for the whole row if the saved catalog cannot be read. `--data-only` drops all of it",
 	},
 	{
 		Name: Suspension, Fields: []string{"Group.Access.Suspended"}, Rules: withTheName,
@@ -87,20 +87,18 @@ var Tenant = Table{
 	{
 		Name: Trust, Fields: []string{"Group.Access.Authorities", "Group.Access.Issuers"}, Rules: withTheName,
 		Back: "flotilla keyspace trust NAME FILE", Dismiss: "flotilla keyspace distrust NAME all",
-		Remark: "A free name gets them [only if you confirm](backup.md#trust-and-settings)",
+		Remark: "A free name gets them [only if you confirm](recovery.md#trust-and-settings)",
 	},
 	{
 		Name: Open, Fields: []string{"Group.Access.Open"}, Rules: withTheName,
-		Back: "flotilla keyspace open NAME", Dismiss: "flotilla keyspace close NAME", Remark: "likewise",
+		Back: "flotilla keyspace open NAME", Dismiss: "flotilla keyspace close NAME", Remark: "A free name gets it only if you confirm",
 	},
 	{
 		Name: "identity", Fields: []string{"Group.ID", "Group.Kind", "Group.Name", "Group.Deleted", "Group.Until", "Group.FormerName"},
-		Rules: Rules{Live, Own, Own, Own, Own, Saved}, Bookkeeping: true, Remark: "the group's number, from which etcd's cluster id derives",
+		Rules: Rules{Live, Own, Own, Own, Own, Saved}, Bookkeeping: true, // etcd's cluster id derives from the group's number
 	},
-	{
-		Name: TenantID, Fields: []string{"Group.Tenant"}, Rules: Rules{Live, Newest, Live, Saved, Own, Saved}, Bookkeeping: true,
-		Remark: "By this a [link](follow.md#a-source-that-was-restored) knows its source again",
-	},
+	// By the tenant id, a link recognizes a source that was restored.
+	{Name: TenantID, Fields: []string{"Group.Tenant"}, Rules: Rules{Live, Newest, Live, Saved, Own, Saved}, Bookkeeping: true},
 	{
 		Name: "placement", Rules: madeAnew, Bookkeeping: true, Fields: []string{
 			"Group.Voters", "Group.Learners", "Group.Leader", "Group.Origin", "Group.Members", "Group.Since", "Group.Lost", "Group.Left", "Group.Spreading",
@@ -126,7 +124,7 @@ var Cluster = Table{
 	{Name: "history of the backup", Fields: []string{"Group.Backup.Series", "Group.Backup.Life"}, Rules: Rules{Own, Own, Live, Live, Live, Dropped}, Bookkeeping: true},
 	{
 		Name: Revocations, Fields: []string{"Group.Access.Revoked", "Group.Access.RevokedNames"}, Rules: Rules{Live, Adjusted, Live, Adjusted, Live, Saved},
-		Remark: "A free name brings back those that could concern it, before its data. If that fails, nothing is restored",
+		Remark: "A keyspace that is restored under a free name first gets back those that could concern it. If that fails, nothing is restored",
 	},
 	{Name: "names of deleted keyspaces", Fields: []string{"Group.Access.Former"}, Rules: withTheCluster, Bookkeeping: true},
 	{Name: "replication", Fields: []string{"Group.Wishes.Replication", "View.Settings.Replication"}, Rules: withTheCluster},
@@ -136,7 +134,7 @@ var Cluster = Table{
 	{Name: "balance", Fields: []string{"Group.Wishes.CountOnly"}, Rules: withTheCluster},
 	{Name: "maintenance", Fields: []string{"Group.Wishes.Maintenance"}, Rules: notInANewCluster, Remark: "It names nodes of the old cluster"},
 	{
-		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true, Remark: "A recovery removes those that are gone",
+		Name: "nodes", Rules: Rules{Adjusted, Live, Live, Live, Live, Own}, Bookkeeping: true, // a recovery removes those that are gone
 		Fields: []string{
 			"View.Topology.Nodes", "Node.ID", "Node.Addr", "Node.HTTP", "Node.Generation", "Node.State", "Node.Version", "Node.Upgraded",
 			"Node.BornUpgraded", "Node.TopLevel",
@@ -150,15 +148,15 @@ var Cluster = Table{
 	},
 	{Name: "shards of kv", Fields: []string{"View.Settings.Groups", "View.Routing.Shards"}, Rules: withTheCluster, Bookkeeping: true},
 	{
+		// A restore keeps them, and adds what it could not carry over.
 		Name: "missing protections", Fields: []string{"Group.Missing"}, Rules: Rules{Live, Adjusted, Adjusted, Adjusted, Live, Adjusted}, Bookkeeping: true,
-		Remark: "A restore keeps them, and adds [what it could not carry over](#what-is-missing)",
 	},
 	{
-		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true, Remark: "No group's number is given out twice",
+		Name: "used numbers", Rules: Rules{Own, Own, Own, Own, Own, Saved}, Bookkeeping: true, // no group's number is given out twice
 		Fields: []string{"View.Spent", "View.UsesKeyspaces", "View.EpochTerm", "View.Applied", "Group.Recovery.FirstFree"},
 	},
 	{
-		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true, Remark: "A restored cluster has another id. Epochs and versions only rise",
+		Name: "identity and counters", Rules: madeAnew, Bookkeeping: true, // a restored cluster has another id; epochs and versions only rise
 		Fields: []string{
 			"View.Format", "View.Born", "View.Identity.ClusterID", "View.Identity.ClusterName", "View.Identity.NodeID", "View.Identity.Generation",
 			"View.Incarnation", "View.Topology.Version", "View.Routing.Version", "View.Epoch", "View.Groups", "View.Names", "View.Imports",

@@ -2,6 +2,7 @@ package carry_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,7 +12,7 @@ import (
 
 const pageIntro = `# What a recovery keeps
 
-A tenant and a cluster are more than their keys. This table says what each way back does to each of their properties. A command names in its
+A tenant and a cluster are more than their keys. These tables say what each [way back](recovery.md) does to the rest. A command names in its
 output what it drops.
 
 | column | command |
@@ -24,57 +25,83 @@ output what it drops.
 | cluster | 'cluster restore' and 'snapshot restore' |
 
 *Kept* is as in the running cluster, and *saved* as in the state that is restored or copied. *Newest* is kept if the keyspace exists, and
-otherwise saved. *Own* is made anew, and *adjusted* is as the remark says.
+otherwise saved. *Adjusted* is explained below the table.
 
-| property | of | in place | from backup | over live | free name | copy | cluster | remark |
-|---|---|---|---|---|---|---|---|---|
+The revision [rises](recovery.md#revisions-after-a-restore), except in a copy and in a keyspace that follows a source. The cluster id that etcd
+clients see changes whenever a keyspace is restored on its own.
 `
 
 const pageStandbys = `
 ## Standbys
 
-A keyspace that [follows a source](follow.md) takes no writes of its own after a recovery either, and keeps the source's revisions.
+A keyspace that [follows a source](follow.md) keeps the source's revisions, and takes no writes of its own while it keeps its link.
 
-| way | what becomes of the link |
-|---|---|
-| in place, from backup | It stays. A keyspace that was switching has diverged, and its source stays fenced, because the lost replicas may have taken writes. |
-| over live | The restore is refused while the keyspace follows, with or without a quorum. After a switch, the link and the watch of its fence stay. If no replica answers, the link is dropped as for a free name. |
-| free name | It is dropped, and missing. The keyspace takes writes. |
-| copy | It is dropped. The copy takes writes. |
-| cluster | The keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost' does not fence the source. A keyspace that was switching has diverged. One that had switched loses its link, which is then missing. |
+- After 'cluster recover', the link stays. A keyspace that was switching counts as diverged, and its source stays fenced, because the lost
+  replicas may have taken writes.
+- A restore over a keyspace that follows is refused. After its switch, the link stays, unless no replica answers.
+- Under a free name and in a copy, the link is dropped, and **the keyspace takes writes**.
+- After 'cluster restore', the keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost'
+  **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or none of its
 replicas answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.
 
 ## What is missing
 
-What a restore should bring back and cannot is the finding ['protection_missing'](../troubleshooting.md#protection_missing). It is stored in
-the cluster, and ends when you set the property to any value, or delete the keyspace. That needs [upgrade level](../upgrading.md#upgrade-levels) 5.
-Below it, only the command's output says so. Access that you decline to give back is no finding.
+What a restore should bring back and cannot is the finding ['protection_missing'](../troubleshooting.md#protection_missing). Until an
+[upgrade](../upgrading.md#upgrade-levels) is finalized, only the command's output may say so. For a setting, the finding ends when you give it any
+value with 'keyspace set'. For the rest:
 
 | property | to get it back | to do without |
 |---|---|---|
 `
 
 func TestReferenceOfProperties(t *testing.T) {
+	code := strings.NewReplacer("'s ", "'s ", "'s\n", "'s\n", "'", "`")
+	testenv.GeneratedPage(t, "docs/reference/properties.md",
+		code.Replace(pageIntro)+section("A tenant", property.Tenant)+section("The cluster", property.Cluster)+code.Replace(pageStandbys)+remedies())
+}
+
+// section lists the properties that an operator has chosen, with one row for all that have the same rules, and then their remarks.
+func section(title string, table property.Table) string {
 	words := map[property.Rule]string{
-		property.Live: "kept", property.Saved: "saved", property.Newest: "newest", property.Dropped: "**dropped**", property.Adjusted: "adjusted", property.Own: "own",
+		property.Live: "kept", property.Saved: "saved", property.Newest: "newest", property.Dropped: "**dropped**", property.Adjusted: "adjusted", property.Own: "new",
 	}
-	var rules, missing strings.Builder
-	for i, table := range []property.Table{property.Tenant, property.Cluster} {
-		for _, p := range table {
-			fmt.Fprintf(&rules, "| %s | %s |", p.Name, []string{"tenant", "cluster"}[i])
-			for _, rule := range p.Rules {
-				fmt.Fprintf(&rules, " %s |", words[rule])
-			}
-			fmt.Fprintf(&rules, " %s |\n", p.Remark)
-			if p.Back != "" {
-				fmt.Fprintf(&missing, "| %s | %s | %s |\n", p.Name, quoteCommand(p.Back), quoteCommand(p.Dismiss))
-			}
+	var rows []property.Table
+	var text, remarks strings.Builder
+	for _, p := range table {
+		if p.Bookkeeping {
+			continue
+		}
+		if i := slices.IndexFunc(rows, func(row property.Table) bool { return row[0].Rules == p.Rules }); i >= 0 {
+			rows[i] = append(rows[i], p)
+		} else {
+			rows = append(rows, property.Table{p})
+		}
+		if p.Remark != "" {
+			fmt.Fprintf(&remarks, "- *%s:* %s.\n", p.Name, p.Remark)
 		}
 	}
-	code := strings.NewReplacer("'s ", "'s ", "'", "`")
-	testenv.GeneratedPage(t, "docs/reference/properties.md", code.Replace(pageIntro)+rules.String()+code.Replace(pageStandbys)+missing.String())
+	fmt.Fprintf(&text, "\n## %s\n\n| property | in place | from backup | over live | free name | copy | cluster |\n|---|---|---|---|---|---|---|\n", title)
+	for _, row := range rows {
+		fmt.Fprintf(&text, "| %s |", row.Names())
+		for _, rule := range row[0].Rules {
+			fmt.Fprintf(&text, " %s |", words[rule])
+		}
+		text.WriteString("\n")
+	}
+	return text.String() + "\n" + remarks.String()
+}
+
+// remedies lists the commands that end the finding of each property other than a setting.
+func remedies() string {
+	var text strings.Builder
+	for _, p := range slices.Concat(property.Tenant, property.Cluster) {
+		if p.Back != "" && !strings.HasPrefix(p.Back, "flotilla keyspace set ") {
+			fmt.Fprintf(&text, "| %s | %s | %s |\n", p.Name, quoteCommand(p.Back), quoteCommand(p.Dismiss))
+		}
+	}
+	return text.String()
 }
 
 // quoteCommand marks the command in some advice as code. The command ends with the advice, or before " with `", which quotes a line of a file.

@@ -8,7 +8,7 @@ import (
 
 // Warning is for an operator whose keyspace has got a long revision.
 const Warning = "revisions have more than 14 digits, so clients in Lua, such as APISIX, round them and miss changes: " +
-	"`flotilla keyspace restore --renumber` shortens them, see docs/reference/backup.md"
+	"`flotilla keyspace restore --renumber` shortens them, see docs/reference/recovery.md#revisions-after-a-restore"
 
 const (
 	// tick is the time that one revision stands for. Counted from origin, revisions stay short until 2056.

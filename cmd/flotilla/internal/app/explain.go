@@ -2,6 +2,7 @@ package app
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -12,28 +13,45 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
+// maxFurther is how many further sections explain lists for people. JSON has all.
+const maxFurther = 5
+
 func explainCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "explain", ArgsUsage: "[TEXT...]", Usage: "look up a finding, an alert, an error text or a link in the manual; needs no cluster",
+		Name: "explain", ArgsUsage: "[TEXT...]",
+		Usage:  "search the manual for a topic, an error, a finding or an alert; also follows links, and needs no cluster",
 		Flags:  []cli.Flag{cmdline.Text("output", "table", "`FORMAT` of results: table (plain text, also into a pipe) or json")},
 		Action: cmdline.Action(sh.Printing(explain)),
 	}
 }
 
 func explain(sh *shell.Shell, s *cmdline.Settings, mode string) error {
+	pages := manual.Embedded()
 	if len(s.Args) == 0 {
-		titles := manual.Titles()
+		titles := pages.Titles()
+		if sh.Terminal && mode != "json" {
+			defer fmt.Fprintln(sh.Err, "\nThese are the entries on troubleshooting. To search the whole manual: flotilla explain WORDS")
+		}
 		return sh.Show(mode, strings.Join(titles, "\n"), map[string]any{"titles": titles})
 	}
 	query := strings.Join(s.Args, " ")
-	found := manual.Find(query)
-	if len(found) == 0 {
-		return exit.New(exit.Precondition, fmt.Errorf("the manual has no entry for %.80q", query), "try fewer words, or list all entries: flotilla explain")
+	answer := pages.Find(query)
+	if len(answer.Best) == 0 {
+		return exit.New(exit.Precondition, fmt.Errorf("the manual has no entry for %.80q", query),
+			"try fewer or other words, or read the contents: flotilla explain docs/README.md")
 	}
 	var texts []string
-	for _, section := range found {
-		texts = append(texts, strings.TrimSpace(section.Text))
+	for _, section := range answer.Best {
+		if len(answer.Further) > 0 { // it is a guess, so it must not fill several screens
+			texts = append(texts, section.Brief())
+		} else {
+			texts = append(texts, strings.TrimSpace(section.Text))
+		}
 	}
-	texts = append(texts, "This is from "+found[0].Link+". To follow such a link: flotilla explain LINK")
-	return sh.Show(mode, strings.Join(texts, "\n\n"), map[string]any{"entries": found})
+	foot := "This is from " + answer.Best[0].Link + "."
+	if further := answer.Further; len(further) > 0 {
+		foot += " See also:\n" + manual.Links(further[:min(len(further), maxFurther)])
+	}
+	texts = append(texts, foot+"\nTo follow such a link: flotilla explain LINK")
+	return sh.Show(mode, strings.Join(texts, "\n\n"), map[string]any{"entries": slices.Concat(answer.Best, answer.Further)})
 }

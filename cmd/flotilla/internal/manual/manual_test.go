@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,23 +14,27 @@ import (
 )
 
 func TestFind(t *testing.T) {
+	m := Embedded()
 	for query, want := range map[string]string{
-		"disk":                      "disk",
-		"flotillanoleader":          "group_leaderless",
-		"FlotillaScrubFails":        "FlotillaScrubFails",
-		" Lost\n quorum ":           "Lost quorum",
-		"space exceeded":            "database space exceeded",
-		"docs/reference/metrics.md": "Metrics",
+		"disk":                           "disk",
+		"flotillanoleader":               "group_leaderless",
+		"FlotillaScrubFails":             "FlotillaScrubFails",
+		" Lost\n quorum ":                "Lost quorum",
+		"space exceeded":                 "database space exceeded",
+		"docs/reference/metrics.md":      "Metrics",
+		"docs/reference/metrics.md#gone": "Metrics",
 
 		"http://localhost:7480/docs/troubleshooting.md#node_down":                                 "node_down",
 		`{"error":"rpc error: code = PermissionDenied desc = flotilla: keyspace a is suspended"}`: "keyspace_suspended",
 
 		"":                "",
-		"no such trouble": "",
-		"docs/../go.mod":  "",
+		"xyzzy trouble":   "",
+		"???":             "",
+		"docs/nowhere.md": "",
+		"docs/troubleshooting.md#a_later_finding": "",
 	} {
 		var titles []string
-		for _, s := range Find(query) {
+		for _, s := range m.Find(query).Best {
 			titles = append(titles, s.Title)
 		}
 		if got := strings.Join(titles, ", "); got != want {
@@ -39,6 +44,7 @@ func TestFind(t *testing.T) {
 }
 
 func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
+	m := Embedded()
 	for title, queries := range map[string][]string{
 		"database space exceeded": {"NOSPACE"},
 		"A tenant is full":        {"defrag", "db size"},
@@ -49,7 +55,7 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 		"no node in reach":        {"no node in reach can serve this keyspace: start its nodes"},
 	} {
 		for _, query := range queries {
-			if !slices.ContainsFunc(Find(query), func(s *Section) bool { return s.Title == title }) {
+			if a := m.Find(query); !slices.ContainsFunc(slices.Concat(a.Best, a.Further), func(s *Section) bool { return s.Title == title }) {
 				t.Errorf("%q does not find %q", query, title)
 			}
 		}
@@ -57,7 +63,7 @@ func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
 }
 
 func TestSectionIsReadableInATerminal(t *testing.T) {
-	text := Find("lost quorum")[0].Text
+	text := Embedded().Find("lost quorum").Best[0].Text
 	for part, want := range map[string]bool{"cluster recover --gone": true, "(docs/disasters.md#": true, "](": false, "<!--": false, "```": false, "debug bundle": false} {
 		if strings.Contains(text, part) != want {
 			t.Errorf("want %q to be there: %t\n%s", part, want, text)
@@ -65,7 +71,7 @@ func TestSectionIsReadableInATerminal(t *testing.T) {
 	}
 }
 
-// The test begins at the link of each finding, and follows all links from there as a browser would.
+// The test begins at the link of each finding and at those that releases print, and follows all links from there as a browser would.
 func TestLinksWorkOnTheSite(t *testing.T) {
 	var site Site
 	queue := []*url.URL{{Path: "/docs/"}}
@@ -81,13 +87,18 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 	for _, k := range findings.Table {
 		follow(&url.URL{Path: "/"}, findings.Runbook(k.Code))
 	}
+	for _, line := range released(t) {
+		if bare := linkInText.FindStringSubmatch(line); bare != nil && bare[0] == line {
+			follow(&url.URL{Path: "/"}, line)
+		}
+	}
 	links, pages := regexp.MustCompile(`<(?:a href|img src)="([^"]*)"`), map[string]string{}
 	for ; len(queue) > 0; queue = queue[1:] {
 		at := queue[0]
 		if _, seen := pages[at.Path]; !seen {
 			w := httptest.NewRecorder()
 			site.ServeHTTP(w, httptest.NewRequest(http.MethodGet, at.Path, nil))
-			if pages[at.Path] = w.Body.String(); w.Code == http.StatusMovedPermanently {
+			if pages[at.Path] = w.Body.String(); w.Code == http.StatusMovedPermanently || w.Code == http.StatusFound {
 				follow(at, w.Header().Get("Location"))
 			} else if w.Code != http.StatusOK {
 				t.Errorf("%s: status %d", at, w.Code)
@@ -102,5 +113,52 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 	}
 	if !strings.Contains(pages["/docs/reference/recovery.md"], "<table>") {
 		t.Error("the walk has not met the tables of reference/recovery.md")
+	}
+}
+
+func released(t *testing.T) (lines []string) {
+	text, err := os.ReadFile("testdata/released.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+}
+
+// Nodes, alert rules and charts of older releases stay in use. What they print must lead to its own entry, and not to a guess.
+func TestWhatReleasesPrintLeadsSomewhere(t *testing.T) {
+	m := Embedded()
+	for _, line := range released(t) {
+		query, want, _ := strings.Cut(line, " => ")
+		a := m.Find(query)
+		if len(a.Best) != 1 || len(a.Further) > 0 {
+			t.Errorf("%s has no entry of its own: if that has moved, add it to moves.go", query)
+			continue
+		}
+		if got := a.Best[0]; !strings.HasPrefix(got.Link, want) || strings.Contains(query, "#") && got.depth == 1 {
+			t.Errorf("%s leads to %s", query, got.Link)
+		}
+		if code, isEntry := strings.CutPrefix(query, findings.Page+"#"); isEntry && !slices.Equal(m.Find(code).Best, a.Best) {
+			t.Errorf("%s alone does not find its entry", code)
+		}
+	}
+}
+
+func TestMovesLeadFromWhatIsGoneToWhatExists(t *testing.T) {
+	m := Embedded()
+	exists := func(link string) bool {
+		page, anchor, _ := strings.Cut(root+link, "#")
+		return slices.ContainsFunc(m.sections(page), func(s *Section) bool { return anchor == "" || s.Link == root+link })
+	}
+	for from, to := range moves {
+		if exists(from) || !exists(to) {
+			t.Errorf("%s exists: %t; %s exists: %t", from, exists(from), to, exists(to))
+		}
+	}
+}
+
+func TestSiteKeepsOldAnchors(t *testing.T) {
+	page := string(render("a/b.md", []byte("# B\n## New\n"), moveTable{"a/b.md#old": "a/b.md#new", "a/b.md#far": "c.md#d", "c.md#other": "c.md#d"}))
+	if !strings.Contains(page, `<h2 id="new"><span id="old">`) || !strings.Contains(page, `id="far">This has moved to <a href="../c.md#d">`) || strings.Contains(page, "other") {
+		t.Error(page)
 	}
 }

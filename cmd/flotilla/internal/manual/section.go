@@ -26,6 +26,11 @@ type Section struct {
 	Text string `json:"text"`
 
 	depth int
+	// outer is the section that contains this one, and inner are those that it contains directly.
+	outer *Section
+	inner []*Section
+	// lead is Text up to the first subsection.
+	lead string
 	// prose is the text without subsections, blocks of code and the targets of links, in one line.
 	prose string
 	// messages are the error texts that the section itself quotes, in blocks marked "text". Three dots stand for a part that varies.
@@ -43,12 +48,32 @@ func anchor(title string) string {
 	return strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(title), ""), " ", "-")
 }
 
-// sections splits a page at its headings. A page that does not exist has none.
-func sections(page string) (list []*Section) {
-	source, _ := fs.ReadFile(docs.Files, strings.TrimPrefix(page, root))
+// Manual looks things up in the pages of a manual. It reads each page once, and is not safe for concurrent use.
+type Manual struct {
+	files fs.FS
+	pages map[string][]*Section
+	index []*indexed // made by the first search
+}
+
+// Embedded returns the manual that is part of this program.
+func Embedded() *Manual { return newManual(docs.Files) }
+
+func newManual(files fs.FS) *Manual { return &Manual{files: files, pages: map[string][]*Section{}} }
+
+// sections returns the sections of a page, in their order. A page that does not exist has none.
+func (m *Manual) sections(page string) []*Section {
+	if _, read := m.pages[page]; !read {
+		source, _ := fs.ReadFile(m.files, strings.TrimPrefix(page, root))
+		m.pages[page] = splitPage(page, string(source))
+	}
+	return m.pages[page]
+}
+
+// splitPage splits a page at its headings.
+func splitPage(page, source string) (list []*Section) {
 	var open []*Section // the current section, after those that contain it
 	var fence string    // the line that has opened the current block of code
-	for line := range strings.Lines(string(source)) {
+	for line := range strings.Lines(source) {
 		trimmed := strings.TrimSpace(line)
 		switch title := heading.FindStringSubmatch(trimmed); {
 		case fence != "" && trimmed == "```":
@@ -67,6 +92,10 @@ func sections(page string) (list []*Section) {
 		case title != nil:
 			s := &Section{Title: title[2], Link: page + "#" + anchor(title[2]), depth: len(title[1])}
 			open = slices.DeleteFunc(open, func(outer *Section) bool { return outer.depth >= s.depth })
+			if len(open) > 0 {
+				s.outer = open[len(open)-1]
+				s.outer.inner = append(s.outer.inner, s)
+			}
 			open, list = append(open, s), append(list, s)
 		default:
 			if len(open) > 0 {
@@ -77,6 +106,9 @@ func sections(page string) (list []*Section) {
 		for _, s := range open {
 			if trimmed != "" || !strings.HasSuffix(s.Text, "\n\n") {
 				s.Text += line
+			}
+			if len(s.inner) == 0 {
+				s.lead = s.Text
 			}
 		}
 	}
@@ -91,52 +123,29 @@ func spellOutLinks(page, line string) string {
 }
 
 // Titles returns the headings of the troubleshooting guide, indented by their depth.
-func Titles() (titles []string) {
-	for _, s := range sections(findings.Page)[1:] {
+func (m *Manual) Titles() (titles []string) {
+	for _, s := range m.sections(findings.Page)[1:] {
 		titles = append(titles, strings.Repeat("  ", s.depth-2)+s.Title)
 	}
 	return titles
 }
 
-// Find returns the sections that answer a query. The first of these readings that finds any counts: a link into the manual; the code
-// of a finding, the name of an alert or a title of the troubleshooting guide; a line with an error that the guide quotes; a part of such
-// a title or error; words in the text of an entry.
-func Find(query string) []*Section {
-	query = strings.Join(strings.Fields(query), " ")
-	if query == "" {
-		return nil
+// maxLines is the length above which Brief leaves subsections out.
+const maxLines = 60
+
+// Brief returns Text. If that is long, a list of links takes the place of the subsections.
+func (s *Section) Brief() string {
+	if strings.Count(s.Text, "\n") <= maxLines || len(s.inner) == 0 {
+		return strings.TrimSpace(s.Text)
 	}
-	if i := strings.LastIndex(query, root); i >= 0 {
-		page, _, _ := strings.Cut(query[i:], "#")
-		for _, s := range sections(page) {
-			if s.Link == query[i:] || page == query[i:] {
-				return []*Section{s}
-			}
-		}
-	}
-	query = strings.ToLower(findings.EntryOf(query))
-	hasQuery := func(text string) bool { return strings.Contains(strings.ToLower(text), query) }
-	inQuery := func(message string) bool { return containsMessage(query, strings.ToLower(message)) }
-	guide := sections(findings.Page)
-	for _, fits := range []func(*Section) bool{
-		func(s *Section) bool { return anchor(s.Title) == anchor(query) },
-		func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) },
-		func(s *Section) bool { return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery) },
-		func(s *Section) bool { return hasQuery(s.prose) },
-	} {
-		if found := slices.DeleteFunc(slices.Clone(guide), func(s *Section) bool { return !fits(s) }); len(found) > 0 {
-			return found
-		}
-	}
-	return nil
+	return strings.TrimSpace(s.lead) + "\n\nIts sections:\n" + Links(s.inner)
 }
 
-// containsMessage reports whether line has the fixed parts of a quoted message, in their order.
-func containsMessage(line, message string) (found bool) {
-	for part := range strings.SplitSeq(message, "...") {
-		if _, line, found = strings.Cut(line, strings.TrimSpace(part)); !found {
-			return false
-		}
+// Links returns an indented line for each section. A link is made from the title, so it also says what the section is about.
+func Links(sections []*Section) string {
+	var lines []string
+	for _, s := range sections {
+		lines = append(lines, "  "+s.Link)
 	}
-	return true
+	return strings.Join(lines, "\n")
 }

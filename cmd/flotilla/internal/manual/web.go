@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"html"
 	"io/fs"
+	"maps"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
@@ -37,6 +39,11 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, docs.Files, name)
 		return
 	}
+	if to, moved := moves[name]; moved {
+		w.Header().Set("Location", linkFrom(name, to)) // http.Redirect would make it absolute, and so drop a proxy's prefix
+		w.WriteHeader(http.StatusFound)
+		return
+	}
 	page, found := s.rendered.Load(name)
 	if !found {
 		source, err := fs.ReadFile(docs.Files, name)
@@ -44,14 +51,14 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.NotFound(w, r)
 			return
 		}
-		page, _ = s.rendered.LoadOrStore(name, render(name, source))
+		page, _ = s.rendered.LoadOrStore(name, render(name, source, moves))
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	_, _ = w.Write(page.([]byte)) // a client that is gone is the only error
 }
 
 // render turns a page into HTML. All links are relative, so they also work behind a proxy that adds a prefix.
-func render(name string, source []byte) []byte {
+func render(name string, source []byte, moves moveTable) []byte {
 	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
 	tree := markdown.Parser().Parse(text.NewReader(source))
 	var title string
@@ -77,5 +84,27 @@ func render(name string, source []byte) []byte {
 	}
 	var body bytes.Buffer
 	_ = markdown.Renderer().Render(&body, source, tree) // only the writer could fail
-	return fmt.Appendf(nil, frame, html.EscapeString(title), strings.Repeat("../", strings.Count(name, "/")), &body)
+	return fmt.Appendf(nil, frame, html.EscapeString(title), linkFrom(name, ""), withOldAnchors(name, body.String(), moves))
+}
+
+// linkFrom returns the relative link from the page name to target. Both are relative to docs/.
+func linkFrom(name, target string) string {
+	return strings.Repeat("../", strings.Count(name, "/")) + target
+}
+
+// withOldAnchors adds the anchors of the headings that have moved. A browser does not send the anchor, so no redirect can help.
+// One that has moved within the page stands at its new heading. Any other stands at the foot, with a link.
+func withOldAnchors(name, body string, moves moveTable) string {
+	for _, from := range slices.Sorted(maps.Keys(moves)) {
+		old, here := strings.CutPrefix(from, name+"#")
+		if !here {
+			continue
+		}
+		if now, samePage := strings.CutPrefix(moves[from], name+"#"); samePage {
+			body = strings.Replace(body, ` id="`+now+`">`, ` id="`+now+`"><span id="`+old+`"></span>`, 1)
+		} else {
+			body += fmt.Sprintf(`<p class="moved" id="%s">This has moved to <a href="%s">%s</a>.</p>`, old, linkFrom(name, moves[from]), moves[from])
+		}
+	}
+	return body
 }

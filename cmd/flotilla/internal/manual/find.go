@@ -1,0 +1,108 @@
+package manual
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"flotilla/internal/admin/findings"
+)
+
+// Answer is what Find has for a query.
+type Answer struct {
+	// Best are the sections to show. There are several if an error text fits several entries, and none if nothing was found.
+	Best []*Section
+	// Further also have the words of the query, the best first.
+	Further []*Section
+}
+
+// maxRanked is how many sections a search returns by their rank.
+const maxRanked = 6
+
+// linkInText matches a link into the manual. Releases up to 0.3 write a heading after a comma, in place of an anchor.
+var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
+
+// Find answers a query. The first of these readings that finds something counts:
+//
+//  1. a link into the manual, at the end of the query;
+//  2. the code of a finding, the name of an alert, or a title of the troubleshooting guide;
+//  3. a line with an error that this guide quotes;
+//  4. several words that are part of such a title or error;
+//  5. a line that has a link into the manual;
+//  6. words anywhere in the manual.
+func (m *Manual) Find(query string) Answer {
+	query = strings.Join(strings.Fields(query), " ")
+	if query == "" {
+		return Answer{}
+	}
+	linked, atEnd := m.linkedBy(query)
+	if linked != nil && atEnd {
+		return Answer{Best: []*Section{linked}}
+	}
+	text := strings.ToLower(findings.EntryOf(query))
+	if s := m.follow(findings.Page + "#" + anchor(text)); s != nil && anchor(text) != "" {
+		return Answer{Best: []*Section{s}}
+	}
+	inQuery := func(message string) bool { return containsMessage(text, strings.ToLower(message)) }
+	if found := m.entries(func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) }); len(found) > 0 {
+		return Answer{Best: found}
+	}
+	hasQuery := func(in string) bool { return strings.Contains(strings.ToLower(in), text) }
+	literal := m.entries(func(s *Section) bool { return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery) })
+	switch {
+	case len(literal) > 0 && strings.ContainsAny(text, " _"):
+		return Answer{Best: literal}
+	case linked != nil:
+		return Answer{Best: []*Section{linked}}
+	case atEnd: // the words of a dead link would find some other page
+		return Answer{}
+	case len(literal) == 0:
+		literal = m.entries(func(s *Section) bool { return hasQuery(s.prose) })
+	}
+	return bestFirst(m.search(query), literal)
+}
+
+// bestFirst returns the best of ranked, and then the entries that have the query literally. Scripts rely on getting all of those.
+func bestFirst(ranked, literal []*Section) Answer {
+	found := ranked[:min(len(ranked), maxRanked)]
+	for _, s := range literal {
+		if !slices.Contains(found, s) {
+			found = append(found, s)
+		}
+	}
+	first := min(len(found), 1)
+	return Answer{Best: found[:first], Further: found[first:]}
+}
+
+// linkedBy returns the section that the last link in text leads to, and whether text ends with a link. If the heading is gone, it
+// returns the page, as a browser would. In the troubleshooting guide it does not: there the heading is all that matters.
+func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
+	links := linkInText.FindAllStringSubmatch(text, -1)
+	if len(links) == 0 {
+		return nil, false
+	}
+	last := links[len(links)-1]
+	page, link := last[1], last[1]
+	if heading := last[2] + strings.TrimSpace(last[3]); heading != "" {
+		link += "#" + anchor(heading)
+	}
+	if s = m.follow(link); s == nil && page != findings.Page {
+		s = m.follow(page)
+	}
+	return s, strings.HasSuffix(text, last[0])
+}
+
+// entries returns the sections of the troubleshooting guide that fit.
+func (m *Manual) entries(fits func(*Section) bool) []*Section {
+	return slices.DeleteFunc(slices.Clone(m.sections(findings.Page)), func(s *Section) bool { return !fits(s) })
+}
+
+// containsMessage reports whether line has the fixed parts of a quoted message, in their order.
+func containsMessage(line, message string) (found bool) {
+	for part := range strings.SplitSeq(message, "...") {
+		if _, line, found = strings.Cut(line, strings.TrimSpace(part)); !found {
+			return false
+		}
+	}
+	return true
+}

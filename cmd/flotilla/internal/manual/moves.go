@@ -1,0 +1,52 @@
+package manual
+
+import "strings"
+
+// moveTable maps a page or a heading that is gone to the one that has its subject now. Both are relative to docs/.
+type moveTable map[string]string
+
+// moves keeps the links working that released programs, alerts and charts print. testdata/released.txt lists those links.
+var moves = moveTable{
+	"ARCHITECTURE.md": "internals/architecture.md",
+	"INTERFACES.md":   "reference/interfaces.md",
+	"access.md":       "reference/access.md",
+	"divergence.md":   "reference/recovery.md#replicas-that-differ",
+	"format.md":       "internals/format.md",
+	"keyspaces.md":    "reference/keyspaces.md",
+	"limits.md":       "reference/limits.md",
+	"operations.md":   "README.md",
+	"performance.md":  "reference/performance.md",
+	"placement.md":    "reference/placement.md",
+	"promises.md":     "internals/promises.md",
+	"recovery.md":     "reference/recovery.md",
+	"status.md":       "reference/status.md",
+	"track-record.md": "internals/verification.md",
+	"verification.md": "internals/verification.md",
+
+	"upstream/quic-go-credit.md": "internals/upstream/quic-go-credit.md",
+	"reference/confirmations.md": "reference/interfaces.md#confirmations",
+	"reference/debug-bundle.md":  "reference/diagnostics.md#the-debug-bundle",
+	"reference/disk-space.md":    "reference/failures.md#full-disks",
+	"reference/http.md":          "reference/node.md#http",
+	"reference/network.md":       "reference/node.md#network",
+
+	"reference/recovery.md#a-majority-is-gone": "disasters.md",
+}
+
+// follow returns the section that a link like Section.Link leads to, or nil. Without an anchor, that is the page.
+func (m *Manual) follow(link string) *Section {
+	if to, moved := moves[strings.TrimPrefix(link, root)]; moved {
+		return m.follow(root + to)
+	}
+	page, anchor, _ := strings.Cut(link, "#")
+	if to, moved := moves[strings.TrimPrefix(page, root)]; moved { // the heading may have moved with its page
+		newPage, _, _ := strings.Cut(to, "#")
+		return m.follow(root + newPage + "#" + anchor)
+	}
+	for _, s := range m.sections(page) {
+		if s.Link == link || anchor == "" {
+			return s
+		}
+	}
+	return nil
+}

@@ -7,7 +7,7 @@
 //
 // All are in the folder internal. The commands:
 //
-//	app         the list of commands, their examples, explain and version
+//	app         the list of commands, their examples and groups, explain and version
 //	serve       serve, dev, config, health
 //	data        etcd, kv
 //	keyspace    keyspace
@@ -34,8 +34,8 @@
 //  2. To talk to a cluster, take connect.Flags and do the work inside connect.WithClient, which first reports wrong settings.
 //  3. Print what was read with Shell.Show, and what was changed with Shell.ShowDone. Return errors as they are: exit.Classify gives them
 //     their exit codes.
-//  4. Add an example to internal/app/examples.go, a test to internal/scripttest/testdata/script, and the command to
-//     docs/reference/interfaces.md.
+//  4. Add an example to internal/app/examples.go, its group to internal/app/layout.go, a test to internal/scripttest/testdata/script,
+//     and its JSON to docs/reference/interfaces.md.
 //
 // If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row in flotilla/internal/admin/ops and a
 // handler in server/handlers.go. Package server has an example. Inside connect.WithClient, pass the connection to the row's Call. For a

@@ -55,14 +55,8 @@ var manFrame string
 
 func newApp(sh *shell.Shell) *cli.App {
 	app := &cli.App{
-		Name:  "flotilla",
-		Usage: "many etcd-compatible keyspaces on one cluster, each a Raft group of its own",
-		UsageText: `flotilla COMMAND [flags] [arguments]
-
-Start here:  flotilla dev    a whole cluster in this terminal
-Then:        flotilla etcd put greeting hello, in another terminal
-Examples:    flotilla COMMAND --help
-Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
+		Name:   "flotilla",
+		Usage:  "A consensus service: many Raft groups over QUIC, each an etcd if you like.",
 		Writer: sh.Out, ErrWriter: sh.Err,
 		HideVersion: true, HideHelpCommand: true,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
@@ -76,5 +70,6 @@ Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
 		},
 	}
 	cmdline.SetExamples(app, examples)
+	cmdline.SetLayout(app, layout)
 	return app
 }

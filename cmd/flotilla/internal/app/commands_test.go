@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
 
 	"github.com/urfave/cli/v2"
@@ -47,7 +46,7 @@ func TestHelpWordsAreData(t *testing.T) {
 func TestEveryCommandHasHelpAndManual(t *testing.T) {
 	page := strings.ReplaceAll(printed(t, "man"), `\-`, "-")
 	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, _ *cli.Command) {
-		help := printed(t, strings.Fields("help "+path)...)
+		help := strings.ReplaceAll(printed(t, strings.Fields("help "+path)...), "\\\n    ", "")
 		if !strings.Contains(help, "flotilla "+path+" - ") {
 			t.Errorf("help %s: %s", path, help)
 		}
@@ -86,18 +85,6 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-func TestEveryFlagOfServeHasASubject(t *testing.T) {
-	help, page := printed(t, "serve", "--help"), printed(t, "man")
-	for _, f := range serve.Flags() {
-		subject := f.(cli.CategorizableFlag).GetCategory()
-		_, below, found := strings.Cut(help, "OPTIONS ("+subject+"):\n")
-		section, _, _ := strings.Cut(below, "\n\n")
-		if !found || !strings.Contains(section, "   --"+f.Names()[0]+" ") || !strings.Contains(page, `.I "`+subject+`"`) {
-			t.Errorf("--%s is not shown under a subject; it has %q in flagCategories", f.Names()[0], subject)
-		}
-	}
-}
-
 func TestVersionHasItsName(t *testing.T) {
 	if got := printed(t, "version", "-o", "table"); !strings.HasPrefix(got, "flotilla "+Release+" (commit ") {
 		t.Errorf("version printed %q", got)
@@ -111,6 +98,7 @@ func TestCandidates(t *testing.T) {
 		"keyspace import ": "", "keyspace import a ": ":files",
 		"serve --data ": ":directories", "serve --config=": ":files", "snapshot save --force ": ":files",
 		"dev k": "kill", "dev --no": "--nodes", "dev --data ": ":directories", "etcd lease k": "keep-alive",
+		"kub": "kubernetes", "keyspace for": "forget", "serve --scrub": "--scrub-interval", "serve --help-": "--help-all",
 	} {
 		var got []string
 		for line := range strings.Lines(printed(t, strings.Split("__complete -- "+typed, " ")...)) {

@@ -27,7 +27,7 @@ func printError(e *exit.Error, w io.Writer, asJSON bool) {
 	}
 	fmt.Fprintf(w, "flotilla: %s\n", strings.ReplaceAll(e.Error(), "\n", "\n  "))
 	if e.Hint != "" {
-		fmt.Fprintf(w, "  -> %s\n", e.Hint)
+		fmt.Fprintf(w, "  -> %s\n", strings.ReplaceAll(e.Hint, "\n", "\n     "))
 	}
 }
 

@@ -1,6 +1,6 @@
 package app
 
-// examples are shown by --help and in the manual. Each command has at least one, and TestExamples checks them against its flags.
+// examples are shown by --help and in the manual page. Each command has at least one, and TestExamples checks them against its flags.
 var examples = map[string][]string{
 	"serve": {
 		"flotilla serve --node-id 1 --bootstrap --tls-dir tls-1 --etcd-listen 127.0.0.1:2379",
@@ -12,6 +12,7 @@ var examples = map[string][]string{
 	"dev restart": {"flotilla dev restart 2"},
 
 	"explain": {
+		"flotilla explain add a node",
 		"flotilla explain group_leaderless",
 		"flotilla explain FlotillaKeyspaceFull",
 		"flotilla explain database space exceeded",

@@ -19,7 +19,7 @@ const Release = "0.5"
 
 func versionCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
-		Name: "version", Usage: "say which build this is and which wire versions it speaks",
+		Name: "version", Usage: "print the version, the commit and the protocol versions",
 		Flags: []cli.Flag{shell.OutputFlag()},
 		Action: cmdline.Action(sh.Printing(func(sh *shell.Shell, _ *cmdline.Settings, mode string) error {
 			v := sh.Version

@@ -2,7 +2,6 @@ package cmdline
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"slices"
@@ -16,6 +15,7 @@ import (
 
 // Invocation is a command line whose flags are set apart from its arguments; people write them in any order.
 type Invocation struct {
+	app  *cli.App
 	args []string
 	cmd  *cli.Command
 	// given is the original command line.
@@ -36,14 +36,12 @@ type typedFlagsKey struct{}
 // in which form the user wants to see it.
 func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
 	v, err := arrange(app, args)
-	switch {
-	case err != nil:
+	if err != nil {
 		return v, err
-	case v.help && v.cmd != nil && v.cmd.Action != nil:
-		_, err = io.WriteString(app.Writer, helpText(v.path(), v.cmd))
+	}
+	if v.help {
+		_, err = io.WriteString(app.Writer, helpText(app, v.path(), v.cmd, slices.Contains(args, helpAllFlag)))
 		return v, err
-	case v.help: // urfave/cli lists the subcommands
-		return v, app.RunContext(ctx, append(v.args, "--help"))
 	}
 	return v, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, v.flags), v.args)
 }
@@ -60,7 +58,7 @@ func (v Invocation) RawValue(name string) string {
 		if arg == "--" {
 			break
 		}
-		flag, inline, ok := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		flag, inline, ok := cutFlag(arg)
 		if len(arg) < 2 || arg[0] != '-' || flag != name && (name != "output" || flag != "o") {
 			continue
 		}
@@ -80,11 +78,11 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 		words = append([]string{"version"}, words[1:]...)
 	}
 	r := findCommand(app, words)
-	v := Invocation{args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
+	v := Invocation{app: app, args: append(args[:1:1], r.path...), cmd: r.cmd, given: args}
 	switch {
 	case r.cmd != nil && r.cmd.Action != nil && !r.help: // it runs by itself, whether or not it has subcommands
 	case len(r.below) > 0 && len(r.rest) > 0 && !(r.help && strings.HasPrefix(r.rest[0], "-")):
-		return v, unknownCommand(v, r.below, r.rest[0])
+		return v, v.unknownCommand(r.below, r.rest)
 	case r.help || r.cmd == nil:
 		v.help = true
 		return v, nil
@@ -158,10 +156,10 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			positional = append(positional, arg)
 			continue
 		}
-		name, value, hasValue := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		name, value, hasValue := cutFlag(arg)
 		f := flagNamed(v.cmd.Flags, name)
 		if f == nil {
-			return v, v.unknownFlag(arg, name)
+			return v, v.unknownFlag(rest[i:])
 		}
 		_, boolean := f.(*cli.BoolFlag)
 		switch on, valid := textutil.ParseBool(value); {
@@ -184,46 +182,14 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 // path is the command without the program's name.
 func (v Invocation) path() string { return strings.Join(v.args[1:], " ") }
 
-func (v Invocation) unknownFlag(arg, name string) error {
-	if v.cmd.ArgsUsage != "" && len(name) > 0 && name[0] >= '0' && name[0] <= '9' {
-		return Usagef("put -- before an argument that begins with a dash")("unknown flag %s", arg)
-	}
-	hint := "see: flotilla " + v.path() + " --help"
-	if s := nearest(name, flagNames(v.cmd.Flags)); s != "" {
-		hint = "did you mean --" + s + "?"
-	}
-	return Usagef("%s", hint)("unknown flag %s of flotilla %s", arg, v.path())
+// cutFlag takes an argument like --name=value apart.
+func cutFlag(arg string) (name, value string, hasValue bool) {
+	return strings.Cut(strings.TrimLeft(arg, "-"), "=")
 }
 
-func unknownCommand(v Invocation, commands []*cli.Command, name string) error {
-	hint := "commands: " + names(commands)
-	switch {
-	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
-		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
-			"the keys of a keyspace can be watched, those of flotilla kv cannot")
-	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
-		return Usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
-			"the keys of a keyspace can have leases, those of flotilla kv cannot")
-	case strings.HasPrefix(name, "-") && v.cmd == nil:
-		return Usagef("flags follow the command: flotilla COMMAND %s ...", name)("flag %s before a command", name)
-	case strings.HasPrefix(name, "-"):
-		call := v.path() + " " + strings.ReplaceAll(names(commands), ", ", "|")
-		return Usagef("flags follow the subcommand: flotilla %s %s ...", call, name)("flag %s before a subcommand", name)
-	}
-	var known []string
-	for _, c := range visible(commands) {
-		known = append(known, c.Names()...)
-		if c.Name == "kv" {
-			known = append(known, strings.Split(names(c.Subcommands), ", ")...)
-		}
-	}
-	if s := nearest(name, known); s != "" {
-		hint = fmt.Sprintf("did you mean %s?", strings.Join(append([]string{"flotilla"}, append(v.args[1:], s)...), " "))
-	}
-	return Usagef("%s", hint)("unknown command %q", strings.Join(append(v.args[1:], name), " "))
+func isHelpFlag(arg string) bool {
+	return arg == "--help" || arg == "-help" || arg == "-h" || arg == helpAllFlag
 }
-
-func isHelpFlag(arg string) bool { return arg == "--help" || arg == "-help" || arg == "-h" }
 
 func isVersionFlag(arg string) bool { return arg == "--version" || arg == "-version" || arg == "-v" }
 

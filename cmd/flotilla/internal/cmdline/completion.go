@@ -4,6 +4,7 @@ import (
 	"context"
 	"embed"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,7 +31,7 @@ func CompletionCommand() *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "completion", Usage: "print a script with which the shell completes commands and flags",
+		Name: "completion", Usage: "print a completion script for bash, zsh or fish",
 		Subcommands: []*cli.Command{
 			script("bash", "source <(flotilla completion bash)"),
 			script("zsh", "source <(flotilla completion zsh)"),
@@ -81,7 +82,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 			r.below = slices.Concat(r.below, app.Command("kv").Subcommands)
 		}
 		for _, c := range visible(r.below) {
-			lines = append(lines, c.Name+"\t"+c.Usage)
+			lines = append(lines, c.Name+"\t"+summary(c))
 		}
 	case f != nil:
 		if kind := pathKind(describeFlag(f).placeholder); kind != nil {
@@ -94,7 +95,7 @@ func candidates(app *cli.App, before []string, current string) (lines []string) 
 		for _, f := range r.cmd.VisibleFlags() {
 			lines = append(lines, "--"+f.Names()[0]+"\t"+describeFlag(f).usage)
 		}
-		lines = append(lines, "--help\tshow help")
+		lines = append(lines, "--help\tshow help", helpAllFlag+"\tshow help, with rare flags and all variables")
 	default:
 		if len(r.rest) > 0 {
 			return pathKind(strings.TrimPrefix(r.cmd.ArgsUsage, "NAME "))
@@ -135,12 +136,29 @@ func pathKind(placeholder string) []string {
 }
 
 // flagText is the help of a flag, taken apart.
-type flagText struct{ placeholder, usage, defaultValue string }
+type flagText struct {
+	// syntax is like "--output, -o FORMAT".
+	syntax                           string
+	placeholder, usage, defaultValue string
+	hasVariable                      bool
+}
 
-func describeFlag(f cli.Flag) flagText {
+// onlyPlaceholder matches a clause that says no more than the placeholder beside the flag's name does.
+var onlyPlaceholder = regexp.MustCompile(", (?:a )?`[^`]+`(;| \\(|$)")
+
+func describeFlag(f cli.Flag) (t flagText) {
 	doc := f.(cli.DocGenerationFlag)
-	usage, _, _ := strings.Cut(doc.GetUsage(), " [$")
-	_, placeholder, _ := strings.Cut(usage, "`")
-	placeholder, _, _ = strings.Cut(placeholder, "`")
-	return flagText{placeholder, strings.ReplaceAll(usage, "`", ""), doc.GetValue()}
+	t.usage, _, t.hasVariable = strings.Cut(doc.GetUsage(), " [$")
+	_, t.placeholder, _ = strings.Cut(t.usage, "`")
+	t.placeholder, _, _ = strings.Cut(t.placeholder, "`")
+	t.usage, t.defaultValue = strings.ReplaceAll(onlyPlaceholder.ReplaceAllString(t.usage, "$1"), "`", ""), doc.GetValue()
+	t.syntax = strings.TrimSpace("--" + strings.Join(f.Names(), ", -") + " " + t.placeholder)
+	return t
+}
+
+func (t flagText) withDefault() string {
+	if t.defaultValue == "" {
+		return t.usage
+	}
+	return t.usage + " (default: " + t.defaultValue + ")"
 }

@@ -37,11 +37,7 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	for i, e := range entries {
 		at := fmt.Sprintf("%s:%d", path, e.Line)
 		if !slices.Contains(known, e.Key) {
-			hint := "keys are the flags of the command, without dashes before them"
-			if s := nearest(strings.ToLower(e.Key), known); s != "" {
-				hint = "did you mean " + s + "?"
-			}
-			return nil, Usagef("%s", hint)("configuration file %s: unknown key %q", at, e.Key)
+			return nil, Usagef("%s", unknownKeyHint(entries[i:], known))("configuration file %s: unknown key %q", at, e.Key)
 		}
 		f := flagNamed(flags, e.Key)
 		if overridden(f) || slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
@@ -59,12 +55,29 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 			}
 		}
 		if dir := misreadDataDir(e); dir != "" {
-			return nil, Usagef("move it to %s if it is this node's data, else out of the way", e.Value)(
+			return nil, Usagef("if it holds this node's data, move it to %s; otherwise move it elsewhere", e.Value)(
 				"configuration file %s: an earlier version misread this line and kept its data in the directory %q", at, "./"+dir)
 		}
 		file[e.Key] = Setting{Name: e.Key, Value: e.Value, Origin: FromFile, Where: e.Key + " in " + at, parts: parts}
 	}
 	return file, nil
+}
+
+// unknownKeyHint says what to write in place of the first entry. If that key is etcd's, the hint covers the later keys of etcd too.
+func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
+	var keys []string
+	for _, e := range entries {
+		keys = append(keys, e.Key)
+	}
+	if slices.Contains(known, nodeFlag) {
+		if hint := etcdServerFlags.answerAll(keys, known, func(flag string) string { return flag }); hint != "" {
+			return hint
+		}
+	}
+	if s := nearest(strings.ToLower(keys[0]), known); s != "" {
+		return "did you mean " + s + "?"
+	}
+	return "keys are the flags of the command, without dashes before them"
 }
 
 // checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a valid path, so nothing else would.
@@ -79,7 +92,7 @@ func checkPath(path string, compound bool) error {
 	case strings.IndexAny(path, "“”„‘’") == 0:
 		return errors.New("is in typographic quotes: use straight ones")
 	case strings.ContainsFunc(path, invisible) || strings.TrimSpace(path) != path:
-		return errors.New("has a line break, an invisible character or a space at its edge")
+		return errors.New("has a line break, an invisible character or a leading or trailing space")
 	}
 	return nil
 }

@@ -28,12 +28,15 @@
 //
 // A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with Items, or with Paths if it names files.
 //
-// Then list the command in the cli.App that Run gets, and give it an example with SetExamples.
+// Then list the command in the cli.App that Run gets, and give it an example with SetExamples and a group with SetLayout.
+// Lists of commands show a Usage up to its first semicolon, so begin it with a summary of one short line.
 //
 // # Files
 //
 //	arrange.go      Run: finds the command, checks its flags, and sets them apart from the arguments
-//	nearest.go      suggestions for a mistyped command, flag or key
+//	unknown.go      the errors for an unknown command or flag, with a suggestion
+//	etcdwords.go    what takes the place of etcd's flags, and of etcdctl's flags and commands
+//	layout.go       the groups in which commands and flags are shown
 //	settings.go     declares flags, resolves them, and reads plain values
 //	values.go       reads sizes and addresses
 //	lists.go        repeated flags, lists, and lists of paths

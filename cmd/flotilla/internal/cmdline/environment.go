@@ -33,6 +33,21 @@ func (s *Settings) Inherited(x Setting) bool {
 // foreignVariable matches the variable of scripts/cluster.sh, and those that Kubernetes sets for services named flotilla.
 var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
+// etcdVariables returns a warning for each variable that would configure etcd, as in a container whose image was swapped.
+func etcdVariables(environ []string) (warnings []string) {
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		rest, theirs := strings.CutPrefix(name, "ETCD_")
+		if !theirs || value == "" || foreignVariable.MatchString(entry) {
+			continue
+		}
+		if e, found := etcdServerFlags.find(strings.ToLower(strings.ReplaceAll(rest, "_", "-"))); found {
+			warnings = append(warnings, name+" is etcd's variable and is ignored: "+e.advice(EnvName))
+		}
+	}
+	return warnings
+}
+
 // strayVariables returns a warning for each FLOTILLA_ variable that no command reads. Unless all is set, it leaves out those that
 // resemble no flag: scripts have variables of their own.
 func strayVariables(app *cli.App, environ []string, all bool) (warnings []string) {

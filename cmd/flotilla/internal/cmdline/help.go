@@ -1,16 +1,23 @@
 package cmdline
 
 import (
-	"cmp"
-	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 )
 
-// SetExamples gives commands the lines that their help and the manual show. The key is a command's path, like "kv put".
+const (
+	// helpAllFlag asks for the help with everything that --help abridges or leaves out.
+	helpAllFlag = "--help-all"
+	// helpWidth is the width of a common terminal.
+	helpWidth = 80
+	// maxTermWidth bounds the left column of a list. A longer term gets a line of its own.
+	maxTermWidth = 24
+)
+
+// SetExamples gives commands the lines that their help and the manual page show. The key is a command's path, like "kv put".
 // The lines are kept in the command's Description.
 func SetExamples(app *cli.App, examples map[string][]string) {
 	EachCommand(app.Commands, func(path string, c *cli.Command) { c.Description = strings.Join(examples[path], "\n") })
@@ -34,60 +41,135 @@ func GroupFlags(subjects map[string][]string, flags []cli.Flag) []cli.Flag {
 	return flags
 }
 
-// flagGroup is the flags of one subject.
-type flagGroup struct {
-	subject string
-	flags   []cli.Flag
+// helpPage is the text of --help while it is written.
+type helpPage struct {
+	strings.Builder
+	// all is set for --help-all. abridged is set once the page has left out something that --help-all shows.
+	all, abridged bool
 }
 
-// groupsOf returns the flags of c by subject. The last group is that of the flags without one, and may be empty.
-func groupsOf(c *cli.Command) []flagGroup {
-	groups := []flagGroup{{}}
-	for _, f := range c.VisibleFlags() {
-		subject := f.(cli.CategorizableFlag).GetCategory()
-		i := slices.IndexFunc(groups, func(g flagGroup) bool { return g.subject == subject })
-		if i < 0 {
-			i = len(groups) - 1
-			groups = slices.Insert(groups, i, flagGroup{subject: subject})
-		}
-		groups[i].flags = append(groups[i].flags, f)
+// helpText returns the help of the command c at path, or that of the program if c is nil.
+func helpText(app *cli.App, path string, c *cli.Command, all bool) string {
+	p, call := helpPage{all: all}, strings.TrimSpace("flotilla "+path)
+	if c == nil {
+		c = &cli.Command{Subcommands: app.Commands}
+		p.wrap("", "", app.Usage)
+	} else {
+		p.wrap("", "  ", call+" - "+c.Usage)
 	}
-	return groups
+	if c.Action == nil {
+		p.wrap("\nUsage: ", "  ", call+" COMMAND [arguments] [flags]")
+	} else {
+		p.wrap("\nUsage: ", "  ", call+" "+c.ArgsUsage+" [flags]")
+	}
+	p.writeExamples(c.Description)
+	writeGroups(&p, commandGroups(app, path, c.Subcommands), func(sub *cli.Command) helpRow {
+		return helpRow{name: sub.Name, term: sub.Name, text: summary(sub)}
+	})
+	writeGroups(&p, flagGroups(app, path, c), p.flagRow)
+	p.writeFoot(call, c)
+	return p.String()
 }
 
-// helpText is what --help prints for a command that has an action. urfave/cli would sort subjects and their flags by the alphabet,
-// and has no place for examples.
-func helpText(path string, c *cli.Command) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 1, 8, 2, ' ', 0)
-	section := func(title string, lines ...string) {
-		if len(lines) > 0 && lines[0] != "" {
-			fmt.Fprintf(w, "%s:\n   %s\n\n", title, strings.Join(lines, "\n   "))
-		}
+// helpRow is a command or a flag in a list. term is its name with any placeholder. The first row of a group has a heading.
+type helpRow struct{ heading, name, term, text string }
+
+func (p *helpPage) flagRow(f cli.Flag) helpRow {
+	t := describeFlag(f)
+	row := helpRow{name: "--" + f.Names()[0], term: t.syntax, text: t.withDefault()}
+	if p.all && t.hasVariable {
+		row.text += " [$" + EnvName(f.Names()[0]) + "]"
 	}
-	section("NAME", "flotilla "+path+" - "+c.Usage)
-	section("USAGE", strings.TrimSpace("flotilla "+path+" [command options] "+c.ArgsUsage))
-	section("EXAMPLES", strings.Split(c.Description, "\n")...)
-	var commands []string
-	for _, sub := range visible(c.Subcommands) {
-		commands = append(commands, sub.Name+"\t"+sub.Usage)
-	}
-	section("COMMANDS", commands...)
-	groups := groupsOf(c)
+	return row
+}
+
+// writeGroups writes each group in the detail that it has. Those with only their names come last, in one block.
+func writeGroups[T any](p *helpPage, groups []filledGroup[T], rowOf func(T) helpRow) {
+	var described, named []helpRow
 	for _, group := range groups {
-		var lines []string
-		for _, f := range group.flags {
-			lines = append(lines, f.String())
+		var rows []helpRow
+		var names []string
+		for _, item := range group.items {
+			row := rowOf(item)
+			rows, names = append(rows, row), append(names, row.name)
 		}
-		title := "OPTIONS"
-		if group.subject == "" {
-			lines = append(lines, cli.HelpFlag.String())
+		if p.all || group.Detail == Described {
+			rows[0].heading = group.Title
+			described = append(described, rows...)
+		} else if p.abridged = true; group.Detail == Named {
+			named = append(named, helpRow{term: group.Title + ":", text: strings.Join(names, ", ")})
 		}
-		if len(groups) > 1 {
-			title += " (" + cmp.Or(group.subject, "others") + ")"
-		}
-		section(title, lines...)
 	}
-	_ = w.Flush() // a Builder never fails
-	return strings.TrimSuffix(b.String(), "\n")
+	p.writeRows("  ", described)
+	p.writeRows("", named)
+}
+
+// writeRows writes two columns. A blank line precedes the first row and each heading.
+func (p *helpPage) writeRows(indent string, rows []helpRow) {
+	width := 0
+	for _, row := range rows {
+		width = max(width, min(len(row.term), maxTermWidth))
+	}
+	margin := indent + strings.Repeat(" ", width+2)
+	for i, row := range rows {
+		if row.heading != "" {
+			p.WriteString("\n" + row.heading + ":\n")
+		} else if i == 0 {
+			p.WriteString("\n")
+		}
+		if term := indent + row.term; len(row.term) > width {
+			p.wrap(term+"\n"+margin, margin, row.text)
+		} else {
+			p.wrap(term+margin[len(term):], margin, row.text)
+		}
+	}
+}
+
+// writeExamples breaks a long example before a flag, with a backslash, so that it can still be pasted.
+func (p *helpPage) writeExamples(examples string) {
+	if examples == "" {
+		return
+	}
+	p.WriteString("\nExamples:\n")
+	for example := range strings.SplitSeq(examples, "\n") {
+		parts := strings.Split(strings.ReplaceAll(example, " --", "\n--"), "\n")
+		p.WriteString("  " + strings.Join(breakLines(parts, helpWidth-len(`  `+` \`), helpWidth-len(`    `+` \`)), " \\\n    ") + "\n")
+	}
+}
+
+func (p *helpPage) writeFoot(call string, c *cli.Command) {
+	var rows []helpRow
+	if len(c.Subcommands) > 0 {
+		rows = append(rows, helpRow{term: "Flags and examples:", text: call + " COMMAND --help"})
+	}
+	if i := slices.IndexFunc(c.VisibleFlags(), func(f cli.Flag) bool { return describeFlag(f).hasVariable }); i >= 0 && !p.all {
+		name := c.VisibleFlags()[i].Names()[0]
+		rows = append(rows, helpRow{term: "In the environment:", text: "--" + name + " is " + EnvName(name) + ", and likewise most others"})
+	}
+	if p.abridged {
+		rows = append(rows, helpRow{term: "The full list:", text: call + " " + helpAllFlag})
+	}
+	p.writeRows("", rows)
+}
+
+// wrap writes first and then text, in lines of helpWidth. Further lines begin with indent.
+func (p *helpPage) wrap(first, indent, text string) {
+	used := len(first[strings.LastIndex(first, "\n")+1:])
+	p.WriteString(first + strings.Join(breakLines(strings.Fields(text), helpWidth-used, helpWidth-len(indent)), "\n"+indent) + "\n")
+}
+
+// breakLines joins words into lines. The first line has at most firstWidth characters and the others width, unless one word is longer.
+func breakLines(words []string, firstWidth, width int) (lines []string) {
+	limit := firstWidth
+	for _, word := range words {
+		switch last := len(lines) - 1; {
+		case last < 0:
+			lines = []string{word}
+		case utf8.RuneCountInString(lines[last]+" "+word) <= limit:
+			lines[last] += " " + word
+		default:
+			lines, limit = append(lines, word), width
+		}
+	}
+	return lines
 }

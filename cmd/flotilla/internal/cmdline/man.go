@@ -24,23 +24,27 @@ func ManCommand(frame string) *cli.Command {
 
 func manPage(app *cli.App, frame string) string {
 	var b strings.Builder
-	roff := roffEscaper.Replace
-	EachCommand(app.Commands, func(path string, c *cli.Command) {
-		fmt.Fprintf(&b, ".SS \"flotilla %s\"\n\\&%s\n", roff(strings.TrimSpace(path+" "+c.ArgsUsage)), roff(c.Usage))
-		fmt.Fprintf(&b, ".PP\n.RS\n.nf\n\\&%s\n.fi\n.RE\n", strings.ReplaceAll(roff(c.Description), "\n", "\n\\&"))
-		for _, group := range groupsOf(c) {
-			if group.subject != "" {
-				fmt.Fprintf(&b, ".PP\n.I \"%s\"\n", roff(group.subject))
-			}
-			for _, f := range group.flags {
-				t := describeFlag(f)
-				if t.defaultValue != "" {
-					t.usage += " (default: " + t.defaultValue + ")"
-				}
-				names := "--" + strings.Join(f.Names(), ", -")
-				fmt.Fprintf(&b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n", roff(names), roff(t.placeholder), roff(t.usage))
-			}
+	for _, group := range commandGroups(app, "", app.Commands) {
+		fmt.Fprintf(&b, ".SH \"COMMANDS: %s\"\n", roffEscaper.Replace(strings.ToUpper(group.Title)))
+		for _, top := range group.items {
+			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) { writeManEntry(&b, app, path, c) })
 		}
-	})
+	}
 	return strings.Replace(frame, "@COMMANDS@\n", b.String(), 1)
+}
+
+func writeManEntry(b *strings.Builder, app *cli.App, path string, c *cli.Command) {
+	roff := roffEscaper.Replace
+	fmt.Fprintf(b, ".SS \"flotilla %s\"\n\\&%s\n", roff(strings.TrimSpace(path+" "+c.ArgsUsage)), roff(c.Usage))
+	fmt.Fprintf(b, ".PP\n.RS\n.nf\n\\&%s\n.fi\n.RE\n", strings.ReplaceAll(roff(c.Description), "\n", "\n\\&"))
+	groups := flagGroups(app, path, c)
+	for _, group := range groups {
+		if len(groups) > 1 {
+			fmt.Fprintf(b, ".PP\n.I \"%s\"\n", roff(group.Title))
+		}
+		for _, f := range group.items {
+			t, names := describeFlag(f), "--"+strings.Join(f.Names(), ", -")
+			fmt.Fprintf(b, ".TP\n\\fB%s\\fR \\fI%s\\fR\n\\&%s\n", roff(names), roff(t.placeholder), roff(t.withDefault()))
+		}
+	}
 }

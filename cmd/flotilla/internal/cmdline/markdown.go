@@ -8,116 +8,171 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-const markdownTableHead = "\n| flag | default | meaning |\n|---|---|---|\n"
+var markdownEscaper = strings.NewReplacer("*", `\*`, "<", `\<`)
 
-var markdownEscaper = strings.NewReplacer("|", `\|`, "*", `\*`, "<", `\<`)
+// flagItem is a flag's name and its item in a Markdown list.
+type flagItem struct{ name, text string }
 
-// flagRow is a flag's name and its row in a Markdown table.
-type flagRow struct{ name, text string }
-
-func flagRows(flags []cli.Flag) (rows []flagRow) {
+func flagItems(flags []cli.Flag) (items []flagItem) {
 	for _, f := range flags {
 		t := describeFlag(f)
-		syntax := strings.ReplaceAll(strings.TrimSpace("--"+strings.Join(f.Names(), ", -")+" "+t.placeholder), "|", `\|`)
-		text := fmt.Sprintf("| `%s` | %s | %s |\n", syntax, t.defaultValue, markdownEscaper.Replace(t.usage))
-		rows = append(rows, flagRow{"`--" + f.Names()[0] + "`", text})
+		items = append(items, flagItem{"`--" + f.Names()[0] + "`", "- `" + t.syntax + "`: " + markdownEscaper.Replace(t.withDefault()) + "\n"})
 	}
-	return rows
+	return items
 }
 
 // commandsPage writes the reference of commands. It describes a flag once, and later sections link to that description.
 type commandsPage struct {
 	strings.Builder
-	describedAt map[flagRow]string // a link to the section that has the row
+	app         *cli.App
+	common      []flagItem
+	flagNotes   map[string]string
+	describedAt map[flagItem]string // a link to the section that has the item
+	// rare has a line for each command that the help shows only on request.
+	rare strings.Builder
 }
 
-// MarkdownCommands returns an index of all commands, a section for each, and a last section with the flags common.
+// MarkdownCommands returns the groups of commands, the flags common, a section for each command, and a list of the rare commands.
 // For the commands in flagNotes, by path, that text stands in place of their flags.
 func MarkdownCommands(app *cli.App, common []cli.Flag, flagNotes map[string]string) string {
-	p := commandsPage{describedAt: map[flagRow]string{}}
-	for _, row := range flagRows(common) {
-		p.describedAt[row] = "[common flags](#common-flags)"
+	p := commandsPage{app: app, common: flagItems(common), flagNotes: flagNotes, describedAt: map[flagItem]string{}}
+	groups := commandGroups(app, "", app.Commands)
+	p.writeIndex("", groups)
+	p.WriteString("\n## Common flags\n\nMost commands take these. The default of `--timeout` depends on the command.\n\n")
+	for _, item := range p.common {
+		p.WriteString(item.text)
 	}
-	p.WriteString("| command | purpose |\n|---|---|\n")
-	for _, top := range visible(app.Commands) {
-		fmt.Fprintf(&p, "| [%s](#flotilla-%[1]s) | %s |\n", top.Name, markdownEscaper.Replace(top.Usage))
-	}
-	for _, top := range visible(app.Commands) {
-		fmt.Fprintf(&p, "\n## flotilla %s\n", top.Name)
-		shared := sharedRows(top)
-		p.writeFlags(top.Name, "Each of these commands takes", shared)
-		EachCommand([]*cli.Command{top}, func(path string, c *cli.Command) {
-			if c != top {
-				fmt.Fprintf(&p, "\n### flotilla %s\n", path)
+	for _, group := range groups {
+		for _, top := range group.items {
+			if group.Detail != OnRequest {
+				p.writeFamily(top)
+				continue
 			}
-			fmt.Fprintf(&p, "\n`flotilla %s`: %s.\n", strings.TrimSpace(path+" "+c.ArgsUsage), markdownEscaper.Replace(c.Usage))
-			fmt.Fprintf(&p, "\n```\n%s\n```\n", c.Description)
-			if note, found := flagNotes[path]; found {
-				p.WriteString(note)
-				return
+			shared := p.sharedItems(top)
+			eachInLayout(app, top.Name, top, func(path string, c *cli.Command, _ bool) { p.noteRare(path, c, shared) })
+			if len(shared) > 0 {
+				fmt.Fprintf(&p.rare, "- each command of `%s` also takes %s\n", top.Name, flagList(shared))
 			}
-			own := slices.DeleteFunc(flagRows(c.VisibleFlags()), func(row flagRow) bool { return slices.Contains(shared, row) })
-			p.writeFlags(path, "It takes", own)
-		})
+		}
 	}
-	return p.String() + "\n## Common flags\n" + MarkdownFlags(&cli.Command{Flags: common})
+	return p.String() + "\n## Rare and older commands\n\nThe `--help` of each describes its flags.\n\n" + p.rare.String()
 }
 
-// sharedRows returns the flags that all subcommands of top have, and that most of them describe alike.
-func sharedRows(top *cli.Command) (shared []flagRow) {
-	var all []flagRow
-	commands, byName, byRow := 0, map[string]int{}, map[flagRow]int{}
-	EachCommand([]*cli.Command{top}, func(_ string, c *cli.Command) {
-		commands++
-		for _, row := range flagRows(c.VisibleFlags()) {
-			byName[row.name]++
-			byRow[row]++
-			all = append(all, row)
+// writeIndex writes a line of links for each group.
+func (p *commandsPage) writeIndex(path string, groups []filledGroup[*cli.Command]) {
+	p.WriteString("\n")
+	for _, group := range groups {
+		var links []string
+		for _, c := range group.items {
+			target := markdownAnchor(strings.TrimSpace(path + " " + c.Name))
+			if group.Detail == OnRequest {
+				target = "#rare-and-older-commands"
+			}
+			links = append(links, "["+c.Name+"]("+target+")")
 		}
+		fmt.Fprintf(p, "- %s: %s\n", group.Title, strings.Join(links, ", "))
+	}
+}
+
+func markdownAnchor(path string) string { return "#flotilla-" + strings.ReplaceAll(path, " ", "-") }
+
+// writeFamily writes a command of the top level, and those below it.
+func (p *commandsPage) writeFamily(top *cli.Command) {
+	fmt.Fprintf(p, "\n## flotilla %s\n", top.Name)
+	if groups := commandGroups(p.app, top.Name, top.Subcommands); len(groups) > 2 {
+		p.writeIndex(top.Name, groups)
+	}
+	shared := p.sharedItems(top)
+	if len(shared) > 0 {
+		p.WriteString("\nEach of these commands takes:\n")
+		p.writeFlags(top.Name, shared)
+	}
+	eachInLayout(p.app, top.Name, top, func(path string, c *cli.Command, rare bool) {
+		if rare {
+			p.noteRare(path, c, shared)
+			return
+		}
+		if c != top {
+			fmt.Fprintf(p, "\n### flotilla %s\n", path)
+		}
+		usage := markdownEscaper.Replace(c.Usage)
+		if c.ArgsUsage == "" {
+			fmt.Fprintf(p, "\n%s%s.\n", strings.ToUpper(usage[:1]), usage[1:])
+		} else {
+			fmt.Fprintf(p, "\n`%s %s`: %s.\n", c.Name, c.ArgsUsage, usage)
+		}
+		if note, found := p.flagNotes[path]; found {
+			p.WriteString(note)
+			return
+		}
+		p.writeFlags(path, p.ownItems(c, shared))
 	})
-	for _, row := range all {
-		if top.Action == nil && commands > 1 && byName[row.name] == commands && 2*byRow[row] > commands && !slices.Contains(shared, row) {
-			shared = append(shared, row)
-		}
-	}
-	return shared
 }
 
-// writeFlags writes a table of the rows that are new, and a sentence that links to the others.
-func (p *commandsPage) writeFlags(path, subject string, rows []flagRow) {
-	var links, clauses []string
-	head, names := markdownTableHead, map[string][]string{}
-	for _, row := range rows {
-		link, found := p.describedAt[row]
+// ownItems returns the flags of c without the common and the shared ones.
+// Many commands word --timeout and --yes their own way, to the same effect.
+func (p *commandsPage) ownItems(c *cli.Command, shared []flagItem) []flagItem {
+	return slices.DeleteFunc(flagItems(c.VisibleFlags()), func(item flagItem) bool {
+		return slices.Contains(p.common, item) || slices.Contains(shared, item) || item.name == "`--timeout`" || item.name == "`--yes`"
+	})
+}
+
+// sharedItems returns the flags that all commands below top have, if there are several and top does nothing itself.
+func (p *commandsPage) sharedItems(top *cli.Command) (shared []flagItem) {
+	var lists [][]flagItem
+	eachInLayout(p.app, top.Name, top, func(_ string, c *cli.Command, _ bool) { lists = append(lists, p.ownItems(c, nil)) })
+	if top.Action != nil || len(lists) < 2 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(lists[0]), func(item flagItem) bool {
+		return slices.ContainsFunc(lists, func(list []flagItem) bool { return !slices.Contains(list, item) })
+	})
+}
+
+// writeFlags describes the items that are new, and links to the descriptions of the others.
+func (p *commandsPage) writeFlags(path string, items []flagItem) {
+	if len(items) > 0 {
+		p.WriteString("\n")
+	}
+	var links []string
+	names := map[string][]string{}
+	for _, item := range items {
+		link, found := p.describedAt[item]
 		if !found {
-			p.describedAt[row] = fmt.Sprintf("[%s](#flotilla-%s)", path, strings.ReplaceAll(path, " ", "-"))
-			p.WriteString(head + row.text)
-			head = ""
-			continue
-		}
-		if names[link] = append(names[link], row.name); len(names[link]) == 1 {
+			p.describedAt[item] = "[" + path + "](" + markdownAnchor(path) + ")"
+			p.WriteString(item.text)
+		} else if names[link] = append(names[link], item.name); len(names[link]) == 1 {
 			links = append(links, link)
 		}
 	}
 	for _, link := range links {
-		clauses = append(clauses, strings.Join(names[link], ", ")+" as in "+link)
-	}
-	if len(clauses) > 0 {
-		fmt.Fprintf(p, "\n%s %s.\n", subject, strings.Join(clauses, "; "))
+		fmt.Fprintf(p, "- %s: see %s\n", strings.Join(names[link], ", "), link)
 	}
 }
 
-// MarkdownFlags returns a table of the flags of c, or one for each subject.
-func MarkdownFlags(c *cli.Command) string {
+func (p *commandsPage) noteRare(path string, c *cli.Command, shared []flagItem) {
+	fmt.Fprintf(&p.rare, "- `%s`: %s", strings.TrimSpace(path+" "+c.ArgsUsage), markdownEscaper.Replace(summary(c)))
+	if own := p.ownItems(c, shared); len(own) > 0 {
+		p.rare.WriteString(" (" + flagList(own) + ")")
+	}
+	p.rare.WriteString("\n")
+}
+
+func flagList(items []flagItem) string {
+	var names []string
+	for _, item := range items {
+		names = append(names, item.name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// MarkdownFlags returns a section for each group of the flags of a command of the top level.
+func MarkdownFlags(app *cli.App, name string) string {
 	var b strings.Builder
-	for _, group := range groupsOf(c) {
-		head := markdownTableHead
-		if group.subject != "" {
-			head = "\n## " + strings.ToUpper(group.subject[:1]) + group.subject[1:] + "\n" + head
-		}
-		for _, row := range flagRows(group.flags) {
-			b.WriteString(head + row.text)
-			head = ""
+	for _, group := range flagGroups(app, name, app.Command(name)) {
+		b.WriteString("\n## " + group.Title + "\n\n")
+		for _, item := range flagItems(group.items) {
+			b.WriteString(item.text)
 		}
 	}
 	return b.String()

@@ -177,7 +177,11 @@ func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "fl
 
 // Warnings names what the user gave and the command ignores: overridden values of flags, and variables that no command reads.
 func (s *Settings) Warnings() []string {
-	warnings := strayVariables(s.context.App, os.Environ(), s.Command == "serve" || s.Command == "config print")
+	ofNode := s.Command == "serve" || s.Command == "config print"
+	warnings := strayVariables(s.context.App, os.Environ(), ofNode)
+	if ofNode {
+		warnings = append(warnings, etcdVariables(os.Environ())...)
+	}
 	for _, x := range s.All {
 		for _, value := range x.overridden {
 			warnings = append(warnings, fmt.Sprintf("%s is given more than once: %q is ignored, and %q is used", x.Where, value, x.Value))

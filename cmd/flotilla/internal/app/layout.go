@@ -1,0 +1,92 @@
+package app
+
+import "flotilla/cmd/flotilla/internal/cmdline"
+
+// layout groups the long lists of the help by task, with the everyday ones first. TestEverythingHasAGroup names what is missing.
+var layout = cmdline.Layout{
+	Commands: map[string][]cmdline.Group{
+		"": {
+			{Title: "Get started", Names: "dev keyspace etcd status explain"},
+			{Title: "Run a cluster", Names: "serve cert apply member cluster backup"},
+			{Title: "Diagnose", Detail: cmdline.Named, Names: "health bench debug config offline"},
+			{Title: "More", Detail: cmdline.Named, Names: "snapshot version completion"},
+			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "group kv kubernetes"},
+		},
+		"keyspace": {
+			{Title: "Manage", Names: "create list show top get set quota compact delete"},
+			{Title: "Restore and copy", Detail: cmdline.Named, Names: "restore copy import export"},
+			{Title: "Control access", Detail: cmdline.Named, Names: "access trust distrust open close suspend resume"},
+			{Title: "Migrate or fail over", Detail: cmdline.Named, Names: "follow compare switch finish"},
+			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "forget"},
+		},
+		"cluster": {
+			{Title: "Settings and versions", Names: "get set dump upgrade confirm"},
+			{Title: "After a disaster", Names: "recover restore"},
+		},
+		"member": {
+			{Title: "Maintain", Names: "list can-stop drain replace-address"},
+			{Title: "Add and remove", Names: "token add remove"},
+		},
+		"cert": {
+			{Title: "Issue", Names: "init node client token inspect"},
+			{Title: "Revoke", Names: "revoke revoked unrevoke"},
+		},
+		"backup": {
+			{Title: "Set up", Names: "configure show stop"},
+			{Title: "Check and clean up", Names: "list verify lives purge"},
+			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "assemble"},
+		},
+		"bench": {
+			{Title: "Commands", Names: "keyspaces etcd"},
+			{Title: "For the plain store of kv", Detail: cmdline.OnRequest, Names: "put get mixed"},
+		},
+		"snapshot": {
+			{Title: "Commands", Names: "save inspect"},
+			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "restore"},
+		},
+		"offline": {
+			{Title: "Commands", Names: "verify dump"},
+			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "save"},
+		},
+		"group": {
+			{Title: "Commands", Names: "list transfer snapshot create delete"},
+			{Title: "Superseded by cluster recover", Detail: cmdline.OnRequest, Names: "recover"},
+		},
+	},
+	Flags: map[string][]cmdline.Group{"serve": nodeFlags, "config print": append([]cmdline.Group{{Title: "Output", Names: "output"}}, nodeFlags...)},
+}
+
+var nodeFlags = []cmdline.Group{
+	{Title: "The node", Names: "node-id data listen advertise tls-dir zone config"},
+	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster"},
+	{Title: "etcd clients", Names: "etcd-listen etcd-advertise etcd-passwords etcd-unsafe-plaintext"},
+	{Title: "TLS for etcd clients", Detail: cmdline.Named, Names: "etcd-tls etcd-cert etcd-key etcd-cert-dir"},
+	{Title: "Metrics and dashboard", Detail: cmdline.Named, Names: "http http-tls http-token-file"},
+	{Title: "Logs", Detail: cmdline.Named, Names: "log-level log-format audit-log"},
+	{
+		Title: "Memory and timing", Detail: cmdline.OnRequest,
+		Names: "memory heartbeat election-timeout drain-timeout cut-off-after etcd-watch-progress-interval",
+	},
+	{
+		Title: "Limits of the etcd port", Detail: cmdline.OnRequest,
+		Names: "etcd-max-request-bytes etcd-max-txn-ops etcd-max-connections etcd-max-calls etcd-max-bytes",
+	},
+	{
+		Title: "Limits of each keyspace", Detail: cmdline.OnRequest,
+		Names: "etcd-keyspace-connections etcd-keyspace-writes etcd-keyspace-requests etcd-keyspace-streams etcd-keyspace-watches etcd-keyspace-bytes",
+	},
+	{
+		Title: "Snapshots and checks", Detail: cmdline.OnRequest,
+		Names: "snapshot-threshold snapshot-chunk snapshot-rate scrub-interval check-interval",
+	},
+	{
+		Title: "Details of the logs", Detail: cmdline.OnRequest,
+		Names: "etcd-slow-request-threshold etcd-log-no-keys audit-log-size audit-log-files",
+	},
+	{Title: "Debugging", Detail: cmdline.OnRequest, Names: "debug leave-closed"},
+	{
+		Title: "Superseded by cluster set", Detail: cmdline.OnRequest,
+		Names: "replication etcd-auto-compaction-mode etcd-auto-compaction-retention",
+	},
+	{Title: "The plain store of kv", Detail: cmdline.OnRequest, Names: "groups"},
+}

@@ -1,0 +1,134 @@
+package cmdline
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/internal/util/textutil"
+)
+
+// synonyms are what other stores and tools call our commands.
+var synonyms = map[string]string{
+	"list": "scan", "ls": "scan", "keys": "scan", "rm": "del", "remove": "del", "set": "put", "read": "get", "write": "put",
+	"start": "serve", "run": "serve", "server": "serve", "init": "cert", "verify": "offline",
+	"tenant": "keyspace", "tenants": "keyspace", "namespace": "keyspace", "node": "member", "nodes": "member",
+}
+
+// nearest returns the known word that given is a synonym or a typo for, or "".
+func nearest(given string, known []string) string {
+	if s := synonyms[given]; slices.Contains(known, s) {
+		return s
+	}
+	return textutil.Nearest(given, known)
+}
+
+// unknownFlag returns the error for args[0], a flag that the command lacks.
+func (v Invocation) unknownFlag(args []string) error {
+	name, _, _ := cutFlag(args[0])
+	if v.cmd.ArgsUsage != "" && len(name) > 0 && name[0] >= '0' && name[0] <= '9' {
+		return Usagef("put -- before an argument that begins with a dash")("unknown flag %s", args[0])
+	}
+	return Usagef("%s", v.flagHint(name, args))("unknown flag %s of flotilla %s", args[0], v.path())
+}
+
+// flagHint asks the tables of etcd's flags before it looks for a typo, because etcd's names resemble flags with another meaning:
+// --listen-client-urls is nearest to --listen, which is the port for peers.
+func (v Invocation) flagHint(name string, args []string) string {
+	known := flagNames(v.cmd.Flags)
+	if verb, isKV := strings.CutPrefix(v.path(), "kv "); isKV {
+		if twin := findCommand(v.app, []string{"etcd", verb}); len(twin.rest) == 0 && flagNamed(twin.cmd.Flags, name) != nil {
+			return fmt.Sprintf("this command uses the plain store; for the keys of a keyspace: flotilla etcd %s --%s", verb, name)
+		}
+	}
+	var table equivalents
+	switch {
+	case slices.Contains(known, nodeFlag) || v.path() == "dev":
+		table = etcdServerFlags
+	case slices.Contains(known, "endpoints"):
+		table = slices.Concat(etcdctlCommandFlags[v.args[1]], etcdctlFlags)
+	}
+	if hint := table.answerAll(flagsIn(args), known, withDashes); hint != "" {
+		if e, _ := table.find(name); v.path() == "dev" && !slices.Contains(known, e.ours) {
+			return hint + "\ndev has few settings; these flags are for flotilla serve"
+		}
+		return hint
+	}
+	if s := nearest(name, known); s != "" {
+		return "did you mean --" + s + "?"
+	}
+	return "see: flotilla " + v.path() + " --help"
+}
+
+// flagsIn returns the names of the flags among args.
+func flagsIn(args []string) (names []string) {
+	for _, arg := range args {
+		if arg == "--" {
+			break
+		}
+		if name, _, _ := cutFlag(arg); strings.HasPrefix(arg, "-") {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func withDashes(flag string) string {
+	if len(flag) == 1 {
+		return "-" + flag
+	}
+	return "--" + flag
+}
+
+// unknownCommand returns the error for words[0], which is none of commands.
+func (v Invocation) unknownCommand(commands []*cli.Command, words []string) error {
+	name, path := words[0], slices.Clip(v.args[1:])
+	switch {
+	case name == "watch" && (v.cmd == nil || v.cmd.Name == "kv"):
+		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
+			"the keys of a keyspace can be watched, those of flotilla kv cannot")
+	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
+		return Usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
+			"the keys of a keyspace can have leases, those of flotilla kv cannot")
+	case strings.HasPrefix(name, "-"):
+		return v.flagBeforeCommand(commands, words)
+	}
+	fail := func(hint string) error {
+		return Usagef("%s", hint)("unknown command %q", strings.Join(append(path, name), " "))
+	}
+	if hint := etcdctlCommand(path, words); hint != "" {
+		return fail(hint)
+	}
+	var known, shown []string
+	for _, group := range commandGroups(v.app, v.path(), commands) {
+		for _, c := range group.items {
+			if known = append(known, c.Names()...); c.Name == "kv" {
+				known = append(known, strings.Split(names(c.Subcommands), ", ")...)
+			}
+			if group.Detail != OnRequest {
+				shown = append(shown, c.Name)
+			}
+		}
+	}
+	if s := nearest(name, known); s != "" {
+		return fail("did you mean flotilla " + strings.Join(append(path, s), " ") + "?")
+	}
+	return fail("commands: " + strings.Join(shown, ", "))
+}
+
+// flagBeforeCommand returns the error for words[0], a flag in the place of one of commands.
+func (v Invocation) flagBeforeCommand(commands []*cli.Command, words []string) error {
+	hint, place := "flags follow the command: flotilla COMMAND "+words[0]+" ...", "command"
+	if v.cmd != nil {
+		call := v.path() + " " + strings.ReplaceAll(names(commands), ", ", "|")
+		hint, place = "flags follow the subcommand: flotilla "+call+" "+words[0]+" ...", "subcommand"
+	}
+	if serve := v.app.Command("serve"); serve != nil && (v.cmd == nil || v.path() == "etcd") { // flotilla was put in etcd's place
+		if answers := etcdServerFlags.answerAll(flagsIn(words), flagNames(serve.Flags), withDashes); answers != "" {
+			hint = "start a node with: flotilla serve\n" + answers
+		}
+	}
+	return Usagef("%s", hint)("flag %s before a %s", words[0], place)
+}

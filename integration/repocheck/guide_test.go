@@ -10,8 +10,10 @@ import (
 	"testing"
 )
 
-// guideWords is an hour of reading, at 220 words a minute. No page may take more than pageWords of it.
 const (
+	// manualWords bounds all pages but the ADRs, as wc -w counts them.
+	manualWords = 78000
+	// guideWords is an hour of reading, at 220 words a minute. No page may take more than pageWords of it.
 	guideWords = 13200
 	pageWords  = 1600
 )
@@ -24,28 +26,35 @@ var (
 	word    = regexp.MustCompile(`\S*[\pL\d]\S*`)
 )
 
-func TestGuideIsReadInAnHour(t *testing.T) {
-	total := 0
-	for _, page := range glob(t, "docs/*.md") {
+func TestManualIsShort(t *testing.T) {
+	const advice = "cut what changes no reader's action, and what another page says; do not move it to the reference, or compress sentences"
+	manual, guide := 0, 0
+	for _, page := range filesOfModule(t) {
+		if !strings.HasPrefix(page, "docs/") || filepath.Ext(page) != ".md" || strings.HasPrefix(page, "docs/internals/adr/") {
+			continue
+		}
 		text := read(t, page)
+		if manual += len(strings.Fields(text)); filepath.Dir(page) != "docs" {
+			continue
+		}
 		if heading, ok := lookUpFrom[page]; ok {
 			text, _, _ = strings.Cut(text, "\n"+heading+"\n")
 		}
 		words := len(word.FindAllString(notRead.ReplaceAllString(text, ""), -1))
-		if total += words; words > pageWords {
-			t.Errorf("%s has %d words, %d at most: move what a first reader does not need to docs/reference", page, words, pageWords)
+		if guide += words; words > pageWords {
+			t.Errorf("%s has %d words to read, and may have %d: %s", page, words, pageWords, advice)
 		}
 	}
-	t.Logf("the guide has %d words", total)
-	if total > guideWords {
-		t.Errorf("the guide may have %d words: move what a first reader does not need to docs/reference", guideWords)
+	t.Logf("the manual has %d words, and the guide %d to read", manual, guide)
+	if guide == 0 || guide > guideWords || manual > manualWords {
+		t.Errorf("the manual may have %d words, and the guide %d: %s", manualWords, guideWords, advice)
 	}
 }
 
 func TestEveryPageIsInTheContents(t *testing.T) {
 	contents := read(t, "docs/README.md")
 	for _, page := range glob(t, "docs/*.md", "docs/*/*.md") {
-		if page != "docs/README.md" && !strings.Contains(contents, "("+strings.TrimPrefix(page, "docs/")+")") {
+		if page != "docs/README.md" && !strings.Contains(contents, "("+strings.TrimPrefix(page, "docs/")) {
 			t.Errorf("docs/README.md does not list %s", page)
 		}
 	}

@@ -46,6 +46,8 @@ type sharedBatch struct {
 	read chan struct{} // closed once history and err are set
 	history
 	err error
+	// leapFailed says that the replica has given up its search for the ranges of key, and has answered with all events.
+	leapFailed bool
 	// While it is kept.
 	reservation *budget.Reservation
 	expiry      *time.Timer
@@ -92,6 +94,7 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Res
 			return
 		}
 		b.history, b.err = f.read(ctx, q)
+		b.leapFailed = q.ranges != "" && !b.leapt && b.From >= b.Compacted
 	}
 	kept = f.reserveToKeep(b, reservation)
 }
@@ -124,7 +127,7 @@ func (all *sharedBatches) leapHasFailed(key batchKey) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for b := range all.like(key) {
-		if !b.leapt && b.From >= b.Compacted && b.revision-key.from <= 2*(b.revision-b.From) {
+		if b.leapFailed && b.revision-key.from <= 2*(b.revision-b.From) {
 			return true
 		}
 	}

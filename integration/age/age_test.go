@@ -66,7 +66,7 @@ func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
 				q.creates.add(w, perWave, func() { w.create(perWave) })
 				w.write(wave)
 				w.delete(leaving)
-				time.Sleep(waveTime - time.Since(began))
+				time.Sleep(waveTime - time.Since(began)) // waves of equal length make the run span a known number of retention periods
 			})
 			if wave%sampleEvery == sampleEvery-1 {
 				q.sample(w)

@@ -99,7 +99,7 @@ func (w *world) host() *flotilla.Host { return w.c.Node(1).Host }
 // stopNode kills the last node, and waits until the others have elected new leaders.
 func (w *world) stopNode() {
 	w.c.Kill(nodes)
-	time.Sleep(3 * waveTime)
+	time.Sleep(3 * waveTime) // many election timeouts, so that no request of the next wave goes to a dead leader
 }
 
 func (w *world) startNode() {
@@ -199,7 +199,7 @@ func (w *world) putWith(certificate *tls.Config, node flotilla.NodeID, name stri
 
 // wantNoTraces requires that no node has a replica or a file of a past tenant, not even the one that has missed deletions.
 func (w *world) wantNoTraces() {
-	time.Sleep(waveTime)
+	time.Sleep(waveTime) // nodes remove a deleted keyspace's replica and file in the background
 	for _, id := range w.c.Running() {
 		n := w.c.Node(id)
 		view := n.Host.View()
@@ -254,7 +254,7 @@ func (w *world) wantRevocable() {
 	leaked := w.issue(name)
 	must(w.t, w.putWith(leaked, 1, name))
 	must(w.t, w.host().Admin().RevokeCertificate(w.t.Context(), leaked.Certificates[0].Leaf))
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // the other nodes apply the revocation after the call has returned
 	w.wantOnly(name, w.issue(name), leaked)
 }
 

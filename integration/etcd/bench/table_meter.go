@@ -126,7 +126,7 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 	return err
 }
 
-// played returns the preparer of a workload of which each round plays about n requests.
+// played returns a preparer that builds a workload and warms it up. Each round of the benchmark then sends about n of its requests.
 func played(n int, build func(context.Context, pool) (*load, error)) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		l, err := build(ctx, c.pool)

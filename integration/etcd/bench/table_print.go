@@ -125,7 +125,7 @@ func (r row) most(name string) (most float64) {
 
 func both(ours, theirs float64) string { return rounded(ours) + " / " + rounded(theirs) }
 
-// costs is both for figures of which less is better. It marks them if ours is too high.
+// costs formats a figure where lower is better, such as a latency, as "ours / theirs". The pair is bold if ours exceeds markAbove times theirs.
 func costs(ours, theirs float64) string {
 	if ours > markAbove*theirs {
 		return "**" + both(ours, theirs) + "**"

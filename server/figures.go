@@ -201,16 +201,16 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)
 	for _, k := range survey.Busiest(list, labelledKeyspaces) {
-		gauge("keyspace_watches", "Watches open at this node on one of the busiest keyspaces.", float64(k.Watches), k.Name)
-		gauge("keyspace_connections", "Connections at this node to one of the busiest keyspaces.", float64(k.Usage.Connections), k.Name)
+		gauge("keyspace_watches", "The keyspace's watches at this node.", float64(k.Watches), k.Name)
+		gauge("keyspace_connections", "The keyspace's connections at this node.", float64(k.Usage.Connections), k.Name)
 		collectUsage(ch, &k)
 		if k.Measured {
-			gauge("keyspace_leases", "Leases of one of the busiest keyspaces.", float64(k.Leases), k.Name)
-			gauge("keyspace_size_bytes", "Size of one of the busiest keyspaces.", float64(k.SizeBytes), k.Name)
-			gauge("keyspace_quota_bytes", "Quota of one of the busiest keyspaces.", float64(k.QuotaBytes), k.Name)
-			gauge("keyspace_keys", "Keys in one of the busiest keyspaces.", float64(k.Keys), k.Name)
-			gauge("keyspace_revision", "Revision of one of the busiest keyspaces.", float64(k.Revision), k.Name)
-			gauge("keyspace_writes_per_second", "New revisions of one of the busiest keyspaces, over ten seconds.", k.WritesPerSecond, k.Name)
+			gauge("keyspace_leases", "The keyspace's leases.", float64(k.Leases), k.Name)
+			gauge("keyspace_size_bytes", "The keyspace's size.", float64(k.SizeBytes), k.Name)
+			gauge("keyspace_quota_bytes", "The keyspace's quota.", float64(k.QuotaBytes), k.Name)
+			gauge("keyspace_keys", "The keyspace's keys.", float64(k.Keys), k.Name)
+			gauge("keyspace_revision", "The keyspace's revision.", float64(k.Revision), k.Name)
+			gauge("keyspace_writes_per_second", "The keyspace's new revisions, over ten seconds.", k.WritesPerSecond, k.Name)
 		}
 	}
 	// A keyspace whose backup is behind need not be busy, so these are chosen apart.
@@ -230,16 +230,16 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), k.Name, value)
 	}
 	total := k.Usage.Total
-	times := prometheus.NewDesc("flotilla_keyspace_request_seconds", "Reads and writes of one of the busiest keyspaces at this node, and their time.",
+	times := prometheus.NewDesc("flotilla_keyspace_request_seconds", "Duration of the keyspace's reads and writes at this node.",
 		[]string{"keyspace", "kind"}, nil)
 	ch <- prometheus.MustNewConstSummary(times, uint64(total.Reads), float64(total.ReadUS)/1e6, nil, k.Name, "read")
 	ch <- prometheus.MustNewConstSummary(times, uint64(total.Writes), float64(total.WriteUS)/1e6, nil, k.Name, "write")
-	const bytes = "Bytes of messages between this node and the clients of one of the busiest keyspaces."
+	const bytes = "Bytes of messages between this node and the keyspace's clients."
 	counter("bytes_total", bytes, "direction", "received", total.ReceivedBytes)
 	counter("bytes_total", bytes, "direction", "sent", total.SentBytes)
 	for limit, count := range k.Usage.Refused.ByLimit() {
 		if *count > 0 {
-			counter("refusals_total", "What a limit of this node has refused to one of the busiest keyspaces, from its first refusal on.", "limit", limit, *count)
+			counter("refusals_total", "The keyspace's requests that a limit of this node has refused. It appears with the first one.", "limit", limit, *count)
 		}
 	}
 }

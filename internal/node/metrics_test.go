@@ -29,6 +29,8 @@ const metricsPage = `# Metrics
 A node serves the cluster's metrics at ´/metrics´ of its HTTP port, and each tenant's own at the etcd port.
 A scrape of the HTTP port wakes no group and opens no keyspace's file. The [alerts](findings.md#alerts) show which metrics to watch.
 
+Labels stand in braces. Unless its row names another type, a metric is a counter if its name ends in ´_total´, and otherwise a gauge.
+
 ## Metrics of a node
 
 No metric has a label per group, and error counters exist from zero. The usual ´go_*´ and ´process_*´ metrics are there too.
@@ -56,6 +58,25 @@ The etcd port shows the caller's keyspace [under etcd's names](keyspaces.md#a-te
 type family struct {
 	kind, help string
 	labels     []string
+}
+
+// title returns the metric's name with its labels, and with its type if the name does not imply that.
+func (f family) title(name string) string {
+	title := "`" + name + "`"
+	if labels := strings.Join(slices.Sorted(slices.Values(f.labels)), ","); labels != "" {
+		title = "`" + name + "{" + labels + "}`"
+	}
+	if f.kind != usualKind(name) {
+		title += " (" + f.kind + ")"
+	}
+	return title
+}
+
+func usualKind(name string) string {
+	if strings.HasSuffix(name, "_total") {
+		return "counter"
+	}
+	return "gauge"
 }
 
 var (
@@ -87,10 +108,8 @@ func described(c prometheus.Collector) map[string]family {
 	}()
 	for d := range descriptions {
 		m := description.FindStringSubmatch(d.String())
-		f := family{kind: "gauge", labels: strings.Split(m[3], ",")}
-		if f.help, _ = strconv.Unquote(m[2]); strings.HasSuffix(m[1], "_total") {
-			f.kind = "counter"
-		}
+		f := family{kind: usualKind(m[1]), labels: strings.Split(m[3], ",")}
+		f.help, _ = strconv.Unquote(m[2])
 		all[m[1]] = f
 	}
 	return all
@@ -99,11 +118,10 @@ func described(c prometheus.Collector) map[string]family {
 // takeTable lists the metrics with a prefix, and removes them from all.
 func takeTable(all map[string]family, prefix string) string {
 	var table strings.Builder
-	table.WriteString("| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	table.WriteString("| metric | meaning |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if f := all[name]; strings.HasPrefix(name, prefix) {
-			slices.Sort(f.labels)
-			fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", name, f.kind, strings.Join(f.labels, ", "), f.help)
+			fmt.Fprintf(&table, "| %s | %s |\n", f.title(name), f.help)
 			delete(all, name)
 		}
 	}

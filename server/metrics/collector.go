@@ -107,7 +107,7 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	ch <- histogram("log_sync_seconds", "Time per durable write of the log (WAL fsync).", &r.Engine.CommitTimes)
 	count("snapshot_sent_bytes_total", "Bytes of snapshots sent.", float64(r.Snapshots.SentBytes))
 	count("snapshot_received_bytes_total", "Bytes of snapshots received.", float64(r.Snapshots.ReceivedBytes))
-	count("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.", float64(r.Snapshots.Resumed))
+	count("snapshot_resumed_total", "Snapshot transfers that resumed an interrupted one.", float64(r.Snapshots.Resumed))
 	count("log_fdatasyncs_total", "Calls of fdatasync by the log.", float64(r.Log.Fdatasyncs))
 	count("log_commits_total", "Disk commits of the log.", float64(r.Log.Commits))
 	for outcome, n := range map[string]uint64{"applied": r.Proposals.Applied, "not_applied": r.Proposals.NotApplied, "unknown": r.Proposals.Unknown} {
@@ -154,8 +154,8 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 		left[x.Direction] += x.Total - min(x.Done, x.Total)
 	}
 	for _, d := range []courier.Direction{courier.In, courier.Out} {
-		gauge("snapshot_transfers", "Snapshots on their way from and to this node now.", float64(number[d]), "direction", string(d))
-		gauge("snapshot_transfers_left_bytes", "Bytes that the running snapshot transfers have yet to deliver.", float64(left[d]), "direction", string(d))
+		gauge("snapshot_transfers", "Snapshot transfers in progress.", float64(number[d]), "direction", string(d))
+		gauge("snapshot_transfers_left_bytes", "Bytes left to send in snapshot transfers.", float64(left[d]), "direction", string(d))
 	}
 }
 
@@ -168,7 +168,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 		buckets[bound.Seconds()] = sum
 	}
 	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per pass of a Raft worker."), s.Turns, s.TurnTime.Seconds(), buckets)
-	count("metadata_acquisitions_total", "Acquisitions of the leadership of group 0; each raises the epoch by one.", float64(s.Acquisitions))
+	count("metadata_acquisitions_total", "Elections of group 0 won; each raises the epoch by one.", float64(s.Acquisitions))
 	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.", float64(s.Work))
 	count("applied_commands_total", "Commands applied by the replicas here.", float64(s.CommandsApplied))
 	count("snapshot_made_total", "Snapshots made here.", float64(s.SnapshotsMade))
@@ -179,7 +179,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge("pending_groups", "Groups with callers waiting.", float64(s.Pending))
 	gauge("waiting_bytes", "Memory held by the requests that wait in the Raft engine.", float64(s.WaitingBytes))
 	gauge("quarantined_groups", "Groups out of service on this node.", float64(s.Quarantined))
-	gauge("sleeping_groups", "Groups whose replica here sleeps.", float64(s.Asleep))
+	gauge("sleeping_groups", "Groups whose replica here is idle (quiesced).", float64(s.Asleep))
 	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))
 	for _, code := range wire.Codes() {
 		s.Errors[code] += 0 // rate() misses the first error of a series that begins with it
@@ -190,8 +190,8 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 }
 
 func transport(s *quictransport.Stats, gauge, count sendFunc) {
-	count("fence_refused_frames_total", "Frames refused because their epoch was over.", float64(s.FenceRefused+s.AuthorityRefused))
-	count("fence_implausible_frames_total", "Frames refused because their epoch was out of reach.", float64(s.FenceImplausible))
+	count("fence_refused_frames_total", "Frames refused because their epoch was stale.", float64(s.FenceRefused+s.AuthorityRefused))
+	count("fence_implausible_frames_total", "Frames refused because their epoch was implausibly far ahead.", float64(s.FenceImplausible))
 	gauge("transport_peers", "Peers connected now.", float64(s.Peers))
 	for name, lane := range map[string]quictransport.LaneStats{"control": s.Control, "append": s.Append, "forward": s.Forward, "snapshot": s.Snapshot} {
 		traffic := func(direction string, frames, bytes uint64) {
@@ -200,9 +200,9 @@ func transport(s *quictransport.Stats, gauge, count sendFunc) {
 		}
 		traffic("out", lane.SentFrames, lane.SentBytes)
 		traffic("in", lane.ReceivedFrames, lane.ReceivedBytes)
-		count("transport_dropped_messages_total", "Messages turned away by a full lane.", float64(lane.Dropped), "lane", name)
+		count("transport_dropped_messages_total", "Messages dropped because a send queue was full.", float64(lane.Dropped), "lane", name)
 	}
 	for _, reason := range quictransport.Reasons() {
-		count("transport_closed_total", "Ended peer connections.", float64(s.Closed[reason]), "reason", reason.String())
+		count("transport_closed_total", "Closed peer connections.", float64(s.Closed[reason]), "reason", reason.String())
 	}
 }
